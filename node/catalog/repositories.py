@@ -335,19 +335,12 @@ NO_ENTRY = Entry()
 decode_entry = msgspec.json.Decoder(Entry).decode
 
 
-def belongs_on_disk(level: int, refs: int) -> bool:
-    """Whether names and rights belong on disk, given the active level and the number of refs in
-    ``gitquorum/access``."""
-    return Feature.RECORDS_ON_DISK.allowed_at(level) or is_long_list(level, refs)
-
-
 def is_long_list(level: int, length: int) -> bool:
     return Feature.LIST_ON_DISK.allowed_at(level) and length > IN_MEMORY_MAX
 
 
 def stays_on_disk(tag: str) -> bool:
-    """Whether a node that keeps names and rights on disk reads this tag of ``gitquorum/access`` on
-    demand."""
+    """Whether a node reads this tag of ``gitquorum/access`` from its journal on demand (N7)."""
     return ON_DISK_AFTER < tag < ON_DISK_BEFORE
 
 

@@ -2,9 +2,10 @@
 and cluster records.
 
 ``service/access/authorizer.py`` keeps this view current, and ``service/records/lists.py`` performs
-its writes. Until the lists are enabled the view is empty, and all members vote on every repository.
+its writes. A node serves no client until its lists are complete. Until then, the founders vote on
+every unlisted repository.
 
-A long list is on disk (N7). Lookups and pages are still plain calls: each reads a bounded number of
+The list is on disk (N7). Lookups and pages are still plain calls: each reads a bounded number of
 rows from a local file, which costs less than a switch to a thread. They may raise
 ``ListUnreadable``. A caller must yield between pages.
 """
@@ -16,8 +17,8 @@ from typing import Protocol
 from cachetools import FIFOCache
 
 from node.access.records import ACCESS_REPOSITORY
-from node.catalog.index import Index, Kind, changes_between
-from node.catalog.repositories import Listing, Lists, Resolved, key_of, requested_name
+from node.catalog.index import Index, Kind
+from node.catalog.repositories import Listing, Lists, Resolved, requested_name
 from node.peers.nodes import Nodes
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.protocol.model.ids import NodeId, RefName, RepoId
@@ -57,9 +58,6 @@ class Catalog:
         """Whether the view has caught up with the journal's state at startup."""
         self.enabled = self.complete = False
         self.index = Index()
-        self._own_index: Index | None = self.index
-        """The in-memory index, updated by ``advance``.
-        Used only while the repository list is in memory."""
         self._nodes = nodes
         self._source: Source | None = None
         self._subscribers: tuple[Callable[[Collection[RefName]], None], ...] = ()
@@ -247,12 +245,11 @@ class Catalog:
         return None if self.complete else self.founders
 
     def require_complete(self) -> None:
-        """Guards a caller that takes an unlisted repository for an absent one.
-        Raises ``ReadUnavailable``."""
+        """Raises ``ReadUnavailable`` while the lists are being built, or copied to this node."""
         if not self.complete:
             raise ReadUnavailable(
-                "this node does not have the complete list of repositories yet; try again, "
-                "or ask another node"
+                "this node does not have the complete lists of nodes and repositories yet; "
+                "try again, or ask another node"
             )
 
     async def refresh(self) -> None:
@@ -306,30 +303,15 @@ class Catalog:
         return listing is not None and listing.state == "live" and listing.key != name.asked.key
 
     def advance(
-        self, lists: Lists, version: int, changed: Collection[RefName], index: Index | None = None
+        self, lists: Lists, version: int, changed: Collection[RefName], index: Index
     ) -> None:
-        """Switches to a newer version of the lists, in time proportional to ``changed``. The caller
-        must supply ``index`` for a list that is stored on disk. When a list moves back into memory,
-        ``changed`` must contain every tag of that list."""
-        if index is None:
-            keys = [key for key in map(key_of, changed) if key]
-            before = self.lists if self._own_index else Lists()
-            index = self._own_index or Index()
-            self._own_index = index
-            old_entries = {key: before.entries.get(key) for key in keys}
-            new_entries = {key: lists.entries.get(key) for key in keys}
-            index.update(changes_between(old_entries, new_entries))
-        else:
-            self._own_index = None
-
+        """Switches to a newer version of the lists, and tells the subscribers what has changed."""
         replaced = index is not self.index
         self.index = index
-        enabled = lists.enabled
-        complete = lists.complete
         self.lists = lists
         self.version = version
-        self.enabled = enabled
-        self.complete = complete
+        self.enabled = lists.enabled
+        self.complete = lists.complete
         self.loaded = True
         if changed or replaced:
             for subscriber in self._subscribers:

@@ -16,7 +16,6 @@ from node.ports.journal import Loaded
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import Moved
 from node.protocol.model.ids import NodeId, RepoId
-from node.protocol.model.register import Register
 from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.replay import replay
@@ -299,7 +298,7 @@ class Replicas:
         voters = await catalog.first_voters(repository)
         if voters is None:
             raise RepositoryAbsent(f"{repository} does not exist")
-        return replace(loaded, register=Register(repository, voters))
+        return replace(loaded, register=replace(loaded.register, voters=voters))
 
     def _forget_idle(self, spare: ReplicaHost) -> None:
         """Drop surplus idle replicas, least recently used first.

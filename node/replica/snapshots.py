@@ -15,7 +15,7 @@ import structlog
 from msgspec import structs
 
 from node.access.records import ACCESS_REPOSITORY
-from node.catalog.repositories import belongs_on_disk, stays_on_disk
+from node.catalog.repositories import stays_on_disk
 from node.peers.peers import Peers
 from node.ports.errors import NodeError, PackRefused, TransportError
 from node.ports.journal import Journal
@@ -101,22 +101,10 @@ async def _received(
     """Fetches all pages.
     The tags of names and rights are moved from the pages to disk to save memory (N7)."""
     pages: list[SnapshotPage] = []
-    incoming = None
-    refs = 0
-    stripped = 0
+    incoming = await journal.receive_list() if here.repository == ACCESS_REPOSITORY.key else None
     async with aclosing(snapshot_pages(peers, here, holder)) as arriving:
         async for page in arriving:
-            pages.append(page)
-            refs += len(page.refs)
-            if (
-                incoming is None
-                and here.repository == ACCESS_REPOSITORY.key
-                and belongs_on_disk(journal.levels.current.active, refs)
-            ):
-                incoming = await journal.receive_list()
-            while incoming is not None and stripped < len(pages):
-                pages[stripped] = await _without_list(pages[stripped], incoming)
-                stripped += 1
+            pages.append(page if incoming is None else await _without_list(page, incoming))
     return pages, incoming
 
 

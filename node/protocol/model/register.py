@@ -155,7 +155,7 @@ class Register:
                 exists=True,
                 name=change.name,
                 head=head,
-                refs=EMPTY,
+                refs=self.refs,  # it is empty, but may be a table that stays on disk (N7)
                 deleted_at_version=self.deleted_at_version,
                 labeled=self.labeled,
                 chosen_format=change.chosen_format,

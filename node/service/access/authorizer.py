@@ -18,7 +18,7 @@ latest time that the clocks allow.
 """
 
 import asyncio
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
@@ -49,9 +49,7 @@ from node.access.rules import (
 from node.access.state import AccessState
 from node.catalog.repositories import (
     CLUSTER_PREFIX,
-    ENABLED_TAG,
     ENTRY_PREFIX,
-    IN_MEMORY_MAX,
     LIST_PREFIXES,
     Resolved,
     requested_name,
@@ -96,9 +94,6 @@ NON_VOTER_SHARE = 0.6
 
 NOW_S = 0.05
 
-RECORDS_INLINE_MAX = 1000
-"""Larger batches of records, as at startup, are parsed in a thread."""
-
 UNREADABLE_MAX = 1000
 """No more unreadable records than this are logged, and counted as alarms."""
 
@@ -125,8 +120,8 @@ class Access:
         cluster: ClusterView,
         replicas: Replicas,
         read_repair: ReadRepair,
+        index_folder: IndexFolder,
         stamp: StampFile | None = None,
-        index_folder: IndexFolder | None = None,
     ) -> None:
         self._state = AccessState()
         self.stored = self._state
@@ -150,7 +145,6 @@ class Access:
         self._time = float("-inf"), Now.exactly(0), Now.exactly(0).latest
         self._loaded = 0, 0
         """The incarnation in which the records were read, and their version."""
-        self._unread: frozenset[RefName] = frozenset()
         self.unreadable: Sequence[RefName] = ()
         """The first tags that ``state`` cannot read, for alarms."""
         self._started_at = env.clock.now()
@@ -167,11 +161,7 @@ class Access:
         """Cached blobs by object ID. Each entry also has the name of a tag that pointed to the
         blob."""
         self._catalog = cluster.catalog
-        self._follower = (
-            ListFollower(env, storage, replicas, index_folder, self.load) if index_folder else None
-        )
-        self._on_disk = False
-        """Whether names and rights are kept on disk instead of in memory (N7)."""
+        self._follower = ListFollower(env, storage, replicas, index_folder)
 
     @property
     def state(self) -> AccessState:
@@ -183,8 +173,7 @@ class Access:
 
     async def close(self) -> None:
         await self._tasks.end()
-        if self._follower is not None:
-            await self._follower.close()
+        await self._follower.close()
 
     # ------------------------------------------------------------ decisions
 
@@ -462,7 +451,7 @@ class Access:
 
     @property
     def builds_index(self) -> bool:
-        return self._follower is not None and self._follower.builds
+        return self._follower.builds
 
     @property
     def voters(self) -> VoterSet | None:
@@ -516,13 +505,6 @@ class Access:
         incarnation, version = self._loaded
         return version if incarnation == self._storage.journal.identity.incarnation else 0
 
-    @property
-    def _incomplete(self) -> bool:
-        """Whether this node has lost the blob of a record."""
-        return bool(self._unread) or (
-            self._on_disk and self._follower is not None and self._follower.incomplete
-        )
-
     async def run(self) -> None:
         """Keep the access records up to date until this task is cancelled."""
         clock = self._env.clock
@@ -537,11 +519,7 @@ class Access:
                     replica = await self._replicas.get(ACCESS_REPOSITORY.key)
                     # For a set-aside replica, the wait below would return at once.
                     refuse_if_set_aside(replica)
-                    if self._follower is not None:
-                        self._follower.move_if_due(replica.applied_register)
-                    damaged = (
-                        self._on_disk and self._follower is not None and self._follower.damaged
-                    )
+                    damaged = self._follower.damaged
                     if damaged or await replica.wait_applied(self._version + 1, left_s):
                         await self._apply(await self._reader.local(replica))
                 except NodeError as error:
@@ -569,7 +547,10 @@ class Access:
         version, age_s = pong.access
         replica = self._replicas.peek(ACCESS_REPOSITORY.key)
         usable = replica is not None and not (
-            replica.votes or replica.aside or self._incomplete or self._storage.fence.refusal
+            replica.votes
+            or replica.aside
+            or self._follower.incomplete
+            or self._storage.fence.refusal
         )
         if usable and 0 < version <= self._version:
             self._age.adopt(version, age_s, self._cluster.peers.heartbeats.asked_at(peer))
@@ -614,12 +595,9 @@ class Access:
 
     async def load(self, at_least: int = 0) -> None:
         """Loads the records that this node has applied. Raises ``NodeError``."""
+        await self._read_repair.wait_in_service(ACCESS_REPOSITORY.key)
         replica = await self._replicas.get(ACCESS_REPOSITORY.key)
-        if at_least or ENABLED_TAG in replica.register.refs:
-            await self._read_repair.wait_in_service(ACCESS_REPOSITORY.key)
-            await self._apply(
-                await self._reader.local(await self._replicas.get(ACCESS_REPOSITORY.key), at_least)
-            )
+        await self._apply(await self._reader.local(replica, at_least))
         self._catalog.loaded = True
 
     async def _confirm(self, limit_s: float | None = None) -> bool:
@@ -687,57 +665,53 @@ class Access:
         async with self._applying:
             refs = register.refs
             version = register.position.version
-            follower = self._follower if refs.resident is not refs else None
-            again = self._incomplete or (follower and (follower.damaged or not self._on_disk))
+            again = self._follower.incomplete or self._follower.damaged
             oldest_wanted = self._version if again else self._version + 1
             if version < oldest_wanted:
                 return
 
-            stored, changed = self._changes(register)
-            wanted = {refs[ref].oid for ref in changed if ref in refs}
-            blobs = {oid: self.shared[oid][1] for oid in wanted if oid in self.shared}
-            if changed:
-                replica = await self._replicas.get(ACCESS_REPOSITORY.key)
-                blobs |= await replica.read_blobs(register, wanted - blobs.keys())
-            read = {ref: blobs.get(refs[ref].oid, b"") if ref in refs else None for ref in changed}
-            if read:
-                stored = await self._updated(stored, register, read)
-            followed = None
-            if follower:
-                continuous = incarnation == self._loaded[0]
-                followed = await follower.follow(register, continuous=continuous)
+            cluster_records = await self._changed_cluster_records(register)
+            lists = self.stored.lists.updated(cluster_records)
+            continuous = incarnation == self._loaded[0]
+            followed = await self._follower.follow(register, continuous=continuous)
 
             # There must be no await from here on, so that names and rights change together (N4).
-            if followed:
-                lists = replace(stored.lists, entries=followed.entries)
-                stored = replace(followed.rights, lists=lists)
-                read = {**read, **followed.changed}
-            if stored is not self.stored:
-                self._state = AccessState(lists=stored.lists) if self.open else stored
-                self.stored = stored
-                self.changed.set()
-            self._unread = frozenset(
-                ref for ref in changed if ref in refs and refs[ref].oid not in blobs
-            )
+            lists = replace(lists, entries=followed.entries)
+            self.stored = replace(followed.rights, lists=lists)
+            self._state = AccessState(lists=lists) if self.open else self.stored
+            self.changed.set()
             if version > self._version:
                 # Skip the pause, so that a client who just lost access is refused at once.
                 self._queried_at = float("-inf")
             self.refs = refs
             self._loaded = (incarnation, version)
-            self._on_disk = bool(followed)
+            read = {**cluster_records, **followed.changed}
             listed = [tag for tag in read if tag.startswith(LIST_PREFIXES)]
-            self._catalog.advance(
-                stored.lists, version, listed, followed.index if followed else None
-            )
+            self._catalog.advance(lists, version, listed, followed.index)
 
             self._note_unreadable(read)
-            if self._unread:
-                self._storage.damage_signs.add(
-                    register, f"records are missing: {min(self._unread)}"
-                )
             for tag, blob in islice(read.items(), SHARED_MAX):
                 if blob and len(blob) <= SHARED_BYTES_MAX and tag.startswith(ENTRY_PREFIX):
                     self.shared[refs[tag].oid] = tag, blob
+
+    async def _changed_cluster_records(self, register: Register) -> dict[RefName, bytes | None]:
+        """Reads the cluster records that differ from the loaded ones. ``None`` means deleted.
+        Raises ``ReadUnavailable``."""
+        refs = register.refs.resident
+        changed = refs.keys_changed_since(self.refs.resident)
+        tags = [tag for tag in changed if tag.startswith(CLUSTER_PREFIX)]
+        if not tags:
+            return {}
+        oids = {tag: refs[tag].oid for tag in tags if tag in refs}
+        replica = await self._replicas.get(ACCESS_REPOSITORY.key)
+        blobs = await replica.read_blobs(register, set(oids.values()))
+        missing = [tag for tag, oid in oids.items() if not blobs.get(oid)]
+        if missing:
+            self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
+            raise ReadUnavailable(
+                f"the record {min(missing)} is missing on this node; ask another node"
+            )
+        return {tag: blobs[oids[tag]] if tag in oids else None for tag in tags}
 
     def _note_unreadable(self, changed: Container[RefName]) -> None:
         with suppress(ListUnreadable):  # the damage is reported where it is found
@@ -746,48 +720,6 @@ class Access:
                 if tag in changed:
                     log.error("access record not readable", tag=tag, reason=reason)
             self.unreadable = list(found)
-
-    def _changes(self, register: Register) -> tuple[AccessState, set[RefName]]:
-        """Returns the state to update and the tags to load into it. If names and rights are on
-        disk, their tags are skipped. Raises ``ReadUnavailable`` if a long list is about to move to
-        disk, to avoid loading that list into memory."""
-        refs = register.refs
-        if self._follower is not None and refs.resident is not refs:
-            changed = refs.resident.keys_changed_since(self.refs.resident) | self._unread
-            return self.stored, {tag for tag in changed if tag.startswith(CLUSTER_PREFIX)}
-        stored, before = (AccessState(), EMPTY) if self._on_disk else (self.stored, self.refs)
-        if (
-            self._follower is not None
-            and self._follower.move_if_due(register)
-            and len(refs) > len(before) + IN_MEMORY_MAX
-        ):
-            raise ReadUnavailable(
-                "this node is moving the list of repositories to disk; try again, "
-                "or ask another node"
-            )
-        return stored, refs.keys_changed_since(before) | self._unread
-
-    async def _updated(
-        self, stored: AccessState, register: Register, read: Mapping[RefName, bytes | None]
-    ) -> AccessState:
-        """Builds the next state. A bad record denies access.
-        A bad list entry raises an error, so its name is not reused."""
-        missing = [
-            tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)
-        ]
-        if missing:
-            self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
-            raise ReadUnavailable(
-                f"the record {min(missing)} is missing on this node; ask another node"
-            )
-        try:
-            if len(read) > RECORDS_INLINE_MAX:
-                return await asyncio.to_thread(stored.updated, read)
-            return stored.updated(read)
-        except ValueError as error:
-            raise ReadUnavailable(
-                f"this node cannot read the list of repositories: {error}"
-            ) from error
 
 
 def undecided() -> AccessRefused:

@@ -6,9 +6,9 @@ register, cheapest first:
 
 1. While the node runs, the changed tags are found by comparing the two registers' refs.
 2. After a restart, they are found in the history between the two positions.
-3. Otherwise a new file is built from all tags. This also migrates from memory or from an older
-   format, and repairs a damaged file. A build changes no replicated data, so it simply starts over
-   after a crash.
+3. Otherwise a new file is built from all tags. This also replaces a file that is missing, damaged
+   or of an older format. A build changes no replicated data, so it simply starts over after a
+   crash.
 
 Changes take effect in memory and are saved a moment later, so they never wait for the file. The
 file keeps only the current blobs. A request that still reads an earlier version finds the others in
@@ -19,9 +19,8 @@ again with each update.
 """
 
 import asyncio
-import math
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache, partial
 from itertools import islice
@@ -36,7 +35,6 @@ from node.access.terms import Term, unreadable_term
 from node.catalog.index import Changes, FrozenIndex, Index, IndexVersion, changes_between
 from node.catalog.repositories import (
     Entry,
-    belongs_on_disk,
     decode_entry,
     is_access_tag,
     key_of,
@@ -54,12 +52,6 @@ from node.replica.parts import Environment, Storage
 from node.replica.replicas import Replicas
 
 SAVE_DELAY_S = 1.0
-QUIET_POLL_S = 0.02
-"""A move to disk polls at this interval until ``gitquorum/access`` is idle."""
-QUIET_WAIT_S = 10.0
-"""After waiting this long, the move interrupts requests."""
-MOVE_PAUSE_S = 60.0
-"""The pause after a move to disk has failed. The list stays in memory meanwhile."""
 CHANGES_MAX = 20_000
 """The index file may lag by this many changes or tags.
 Beyond that it is rebuilt, as catching up would need more memory."""
@@ -183,16 +175,11 @@ class ListFollower:
         storage: Storage,
         replicas: Replicas,
         folder: IndexFolder,
-        load: Callable[[], Awaitable[None]],
     ) -> None:
-        """The ``load`` callback reloads the register after the list has moved to disk."""
         self._env = env
         self._storage = storage
         self._replicas = replicas
         self._folder = folder
-        self._load = load
-        self._moving: asyncio.Task[None] | None = None
-        self._move_at = -math.inf
         self._list: _IndexedList | None = None
         self._tasks = Tasks()
         self._building: asyncio.Task[None] | None = None
@@ -214,12 +201,8 @@ class ListFollower:
 
     @property
     def builds(self) -> bool:
-        """Whether names and rights cannot be followed until a running build has ended.
-        A move to disk does not count."""
-        building, moving = (
-            task is not None and not task.done() for task in (self._building, self._moving)
-        )
-        return building and not moving
+        """Whether names and rights cannot be followed until a running build has ended."""
+        return self._building is not None and not self._building.done()
 
     @property
     def incomplete(self) -> bool:
@@ -238,8 +221,8 @@ class ListFollower:
             file = await self._folder.open()
             self._list = self._list or (_IndexedList(file) if file else None)
             self._opened = True
-        if self._building is not None and not self._building.done():
-            await self._build_once(register, BUILD_WAIT_S)
+        if self.builds:
+            await self._build_once(register)
         self._checking = self._checking or self._tasks.spawn(self._check_regularly())
         known = self._list
         if known is not None and not known.damaged:
@@ -250,69 +233,25 @@ class ListFollower:
             except ListUnreadable:
                 if not self.damaged:
                     raise
-        await self._build_once(register, BUILD_WAIT_S)
+        await self._build_once(register)
         known = self._list
         if known is None or known.position != register.position:
             raise ListUnreadable(BEING_BUILT)
         return await self._advance(known, register, {})
 
-    async def _build_once(self, register: Register, limit_s: float | None = None) -> None:
+    async def _build_once(self, register: Register) -> None:
         """Builds a new index file for ``register``, or waits for the running build. The wait ends
-        when the build has run for ``limit_s``. Neither this timeout nor a cancellation stops the
-        build. Raises ``ListUnreadable``."""
+        when the build has run for ``BUILD_WAIT_S``. Neither this timeout nor a cancellation stops
+        the build. Raises ``ListUnreadable``."""
         now = self._env.clock.now()
         if self._building is None or self._building.done():
             self._building = self._tasks.spawn(self._build_or_report(register))
             self._build_began_at = now
-        left_s = None if limit_s is None else max(0.0, self._build_began_at + limit_s - now)
+        left_s = max(0.0, self._build_began_at + BUILD_WAIT_S - now)
         if not (await asyncio.wait([self._building], timeout=left_s))[0]:
             raise ListUnreadable(BEING_BUILT)
         if self._failure:
             raise ListUnreadable(self._failure)
-
-    # ------------------------------------------------------------ moving to disk
-
-    def move_if_due(self, register: Register) -> bool:
-        """Starts moving names and rights from memory to disk if they belong there.
-        Returns whether a move is running."""
-        refs = register.refs
-        level = self._storage.journal.levels.current.active
-        if self._moving is not None and not self._moving.done():
-            return True
-        due = register.exists and refs.resident is refs and belongs_on_disk(level, len(refs))
-        if not due or self._env.clock.now() < self._move_at:
-            return False
-        self._moving = self._tasks.spawn(self._move(register))
-        return True
-
-    async def _move(self, register: Register) -> None:
-        """Builds the index while the in-memory list still serves requests, then reloads the replica
-        from the journal."""
-        clock = self._env.clock
-        try:
-            await self._build_once(register)
-            replica = await self._replicas.get(ACCESS_REPOSITORY.key)
-            await replica.write_out()
-
-            until = clock.now() + QUIET_WAIT_S
-            while True:
-                replica = await self._replicas.get(ACCESS_REPOSITORY.key)
-                if not replica.is_in_use or clock.now() >= until:
-                    break
-                await asyncio.sleep(QUIET_POLL_S)
-            if replica.aside:  # the repair reloads the replica
-                self._move_at = clock.now() + QUIET_WAIT_S
-                return
-            replica = await self._replicas.reload(
-                ACCESS_REPOSITORY.key, "the list of repositories is moving to disk; try again"
-            )
-            refs = replica.register.refs
-            if refs.resident is refs:
-                raise ListUnreadable("the list is still in memory after the reload")
-            await self._load()
-        except NodeError as error:
-            self._move_at = clock.now() + MOVE_PAUSE_S
-            log.warning("list not moved to disk", reason=str(error))
 
     # ------------------------------------------------------------ following
 

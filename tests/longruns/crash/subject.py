@@ -49,6 +49,7 @@ from tests.longruns.crash.values import NAME, A, B, Chain, Packed, config, keyri
 from tests.support.fakes.fakes import FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
 from tests.support.fakes.hooks import MemoryCursors
 from tests.support.fakes.mirrors import unused_edges
+from tests.support.fakes.stored_lists import MemoryIndexFolder
 from tests.support.in_process.insides import breakers, replicas
 from tests.support.in_process.messaging import reply_to
 from tests.support.in_process.runtime import push_to
@@ -182,6 +183,7 @@ class Subject:
             direct=FakePeers(self._network, A, epochs),
             epochs=epochs,
             hooks=HookEdges(lambda: (b"",), HttpReceivers(), MemoryCursors(), unused_edges()),
+            index_folder=MemoryIndexFolder(),
         )
         self.runtime = Runtime(settings, adapters)
         # The fake peer ignores heartbeats. Bypass the circuit breaker, so that the node still asks

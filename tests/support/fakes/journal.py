@@ -311,7 +311,7 @@ class MemoryJournal:
         synced = max(row.synced, min(self._deferred.synced(repository), version))
         return Loaded(
             row.record,
-            as_loaded(register, self.levels.current.active),
+            as_loaded(register),
             row.aside,
             synced,
             row.departure,

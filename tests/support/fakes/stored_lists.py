@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import replace
 
 from node.access.records import ACCESS_REPOSITORY
-from node.catalog.repositories import belongs_on_disk, stays_on_disk
+from node.catalog.repositories import stays_on_disk
 from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
 from node.storage.journal.tables.stored_refs import StoredRefs
@@ -32,15 +32,11 @@ class _NoRows:
 _NO_ROWS = _NoRows()
 
 
-def as_loaded(register: Register, level: int) -> Register:
+def as_loaded(register: Register) -> Register:
     """Gives ``gitquorum/access`` the kind of ref table with which the real journal would load
     it."""
     refs = register.refs
-    if (
-        register.repository != ACCESS_REPOSITORY.key
-        or not register.position.version
-        or not belongs_on_disk(level, len(refs))
-    ):
+    if register.repository != ACCESS_REPOSITORY.key:
         return register
     listed = RefTable({name: ref for name, ref in refs.items() if stays_on_disk(name)})
     resident = RefTable({name: ref for name, ref in refs.items() if name not in listed})

@@ -24,15 +24,14 @@ from threading import Lock
 from typing import Any, NamedTuple
 
 from node.access.records import ACCESS_REPOSITORY
-from node.catalog.repositories import ON_DISK_AFTER, ON_DISK_BEFORE, belongs_on_disk, stays_on_disk
+from node.catalog.repositories import ON_DISK_AFTER, ON_DISK_BEFORE, stays_on_disk
 from node.ports.errors import DamagedPart, JournalDamaged, ListUnreadable
 from node.protocol.consensus.acceptor import CommitOp, Op, SnapshotOp
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import Oid, RefName, RepoId
-from node.protocol.model.refs import Ref, RefTable
+from node.protocol.model.refs import EMPTY, Ref, RefTable
 from node.protocol.model.table import MODULUS, entry_hash
 from node.storage.journal.errors import storage_error
-from node.storage.journal.levels import active_level
 from node.storage.journal.tables.rows import RegisterRow, row_sum
 from node.storage.journal.tables.stored_refs import StoredRefs
 
@@ -200,10 +199,10 @@ class StoredList:
         moment: Moment,
         computed: Callable[[Totals], None],
     ) -> StoredRefs | None:
-        """Loads all refs except the repository list. Returns ``None`` if the list should be in
-        memory. ``moment`` must not be newer than the snapshot of ``db``. Recomputed totals are
-        passed to ``computed``. Raises ``JournalDamaged``."""
-        if not _is_on_disk(db):
+        """Loads all refs except the repository list. Returns ``None`` if the journal has not been
+        converted yet. ``moment`` must not be newer than the snapshot of ``db``. Recomputed totals
+        are passed to ``computed``. Raises ``JournalDamaged``."""
+        if not _has_table(db):
             return None
         moment.forget_gap()  # a repair restores rows without starting a new moment
         below, above = (
@@ -227,6 +226,12 @@ class StoredList:
         resident = RefTable({each[0]: _verified(each) for each in (*below, *above)})
         return StoredRefs(resident, moment, newer, totals.rows, totals.total)
 
+    def no_refs(self, db: sqlite3.Connection, moment: Moment) -> StoredRefs:
+        """Returns the empty table of a node that has no copy yet. The tables that follow from it
+        leave their tags on disk. ``moment`` is as for ``refs``."""
+        leftovers = moment.changed_since().union(row[0] for row in _all(db))
+        return StoredRefs(EMPTY, moment, dict.fromkeys(leftovers), 0, 0)
+
     # ------------------------------------------------------------ in the writer thread
 
     @contextmanager
@@ -242,6 +247,8 @@ class StoredList:
         elif op.change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
             self.dropping(db, op.repository)
             yield
+            if _has_table(db):
+                write_totals(db, Totals())
         else:
             updates = (update for request in op.change.requests for update in request.updates)
             before = {
@@ -254,7 +261,7 @@ class StoredList:
     def dropping(self, db: sqlite3.Connection, repository: RepoId) -> None:
         """Copies the list's rows into memory before they are deleted, because older registers may
         still read them."""
-        if repository == ACCESS_REPOSITORY.key and _is_on_disk(db):
+        if repository == ACCESS_REPOSITORY.key:
             self._save((row[0], row) for row in _all(db))
 
     def committed(self) -> None:
@@ -285,7 +292,7 @@ def write_totals(db: sqlite3.Connection, totals: Totals) -> None:
 
 def distrust_totals(db: sqlite3.Connection) -> None:
     """Forces the next load to recompute the totals.
-    It keeps the totals row, which also marks the list as stored on disk."""
+    It keeps the totals row, which ``_may_be_read`` looks for."""
     if _has_table(db):
         db.execute("UPDATE list_totals SET sum = 0")
 
@@ -315,20 +322,10 @@ def _read_totals(db: sqlite3.Connection) -> Totals | None:
     )
 
 
-def _is_on_disk(db: sqlite3.Connection) -> bool:
-    if not _has_table(db):
-        return False
-    return bool(db.execute("SELECT 1 FROM list_totals").fetchone()) or belongs_on_disk(
-        active_level(db), _count(db)
-    )
-
-
 def _may_be_read(db: sqlite3.Connection) -> bool:
     """Whether a ``StoredRefs`` may depend on the rows.
-    Loading one stores the totals, even if there are no rows yet."""
-    return _is_on_disk(db) and bool(
-        db.execute("SELECT 1 FROM list_totals").fetchone() or _count(db)
-    )
+    A creation or a load stores the totals, even if there are no rows yet."""
+    return _has_table(db) and bool(db.execute("SELECT 1 FROM list_totals").fetchone() or _count(db))
 
 
 def _has_table(db: sqlite3.Connection) -> bool:
