@@ -27,6 +27,7 @@ from api.github.native import CommitRoutes
 from api.github.request import Backend
 from api.lfs.app import PATH as LFS_PATH
 from api.lfs.app import Lfs
+from api.list_gate import gated
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.replicate import PATH as REPLICATE_PATH
@@ -81,6 +82,7 @@ from node.maintenance.repair.scrub import Scrub
 from node.membership.membership import Membership
 from node.peers.partition import Isolation
 from node.ports.transport import DirectEndpoint
+from node.service.list_gate import ListGate
 from node.workers.pool import Workers
 
 VERSION = "1.0.0"
@@ -106,6 +108,7 @@ def create_app(
     request_log: RequestLog | None = None,
     upstream: Upstream | None = None,
     ssh: SshContext | None = None,
+    list_gate: ListGate | None = None,
 ) -> FastAPI:
     """Builds the application that serves the node's HTTP port.
     ``isolation`` is passed only if failure drills are enabled."""
@@ -124,7 +127,11 @@ def create_app(
 
     lfs = None if smart_http is None else Lfs(service, config)
     forwarding = HttpForwarding(upstream, config) if upstream else None
-    routed: Callable[[ASGIApp], ASGIApp] = forwarding.around if forwarding else lambda part: part
+
+    def routed(part: ASGIApp) -> ASGIApp:
+        part = gated(list_gate, part) if list_gate else part
+        return forwarding.around(part) if forwarding else part
+
     replicate = None if direct is None else Replicate(direct, config)
     app = _Application(
         lifespan, request_log, routed, web=web, smart_http=smart_http, replicate=replicate, lfs=lfs

@@ -15,10 +15,9 @@ Each message is validated separately: one that cannot be sealed or opened is log
 ``incarnations`` identify the sender's journal epoch (R4), and are read when the envelope is sealed
 (M5). ``ports.Origins`` alone decides whether they are current.
 
-``v`` gives the cluster level of the content: version 3 means level 1, and so on.
-``protocol/levels.py`` decides which versions a node sends and accepts. From level 8, a large
-envelope is signed by its SHA-256. Only the envelope's own ``v`` and size decide that, so nodes at
-different stages of an upgrade agree.
+``v`` gives the cluster level of the content: version 10 means level 8, and so on.
+``protocol/levels.py`` decides which versions a node sends and accepts. A large envelope is signed
+by its SHA-256.
 
 ``amqp.py`` and ``direct.py`` move the bytes. The signatures of votes are made by the runtime.
 """
@@ -50,7 +49,6 @@ from node.ports.errors import NodeError
 from node.ports.journal import LevelState
 from node.ports.system import Signer
 from node.ports.transport import TaggedMessage
-from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST, LOWEST
 from node.protocol.messages import Message, Ping, Pong
 from node.protocol.model.ids import NodeId
@@ -252,7 +250,7 @@ class Codec:
             signature="",
         )
         signed = _encoder.encode(envelope).removesuffix(_UNSIGNED)
-        signature = self._signer.sign(_statement(version, signed))
+        signature = self._signer.sign(_statement(signed))
         data = signed + _ending(signature)
         return Sealed(to, sealed, sent_at_ms, data)
 
@@ -346,17 +344,17 @@ class Codec:
             raise EnvelopeRefused(
                 "bad signature", "the signature must be the last field, in canonical base64"
             )
-        signed = _statement(envelope.v, data.removesuffix(ending))
+        signed = _statement(data.removesuffix(ending))
         if not self._signer.verify(NodeId(envelope.sender), signed, signature):
             raise EnvelopeRefused(
                 "bad signature", f"the envelope was not signed by {envelope.sender[:64]!r}"
             )
 
 
-def _statement(version: int, signed: bytes) -> bytes:
+def _statement(signed: bytes) -> bytes:
     """Returns what the signature is made over. For a large envelope that is its SHA-256, because
     Ed25519 would hash every byte twice, with a slower function."""
-    if len(signed) >= HASHED_BYTES_MIN and Feature.HASHED_ENVELOPES.allowed_at(_LEVELS[version]):
+    if len(signed) >= HASHED_BYTES_MIN:
         return _HASHED_DOMAIN + sha256(signed).digest()
     return _DOMAIN + signed
 

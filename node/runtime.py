@@ -42,6 +42,7 @@ from node.membership.addresses import AddressFinder, Probe
 from node.membership.membership import Membership
 from node.membership.node_list import NodeListKeeper
 from node.membership.rejoin_source import RejoinSource
+from node.migrations.lists import ListBuilder
 from node.outposts.carrier import Carrier
 from node.outposts.reconciler import ReconcilerServices
 from node.outposts.scheduler import Scheduler
@@ -227,6 +228,17 @@ class Runtime:
             base, replication, git, placement.access, admin.writer
         )
 
+        self.list_builder = ListBuilder(
+            env=self.env,
+            storage=self.storage,
+            cluster=self.cluster,
+            replicas=replication.replicas,
+            upgrade=replication.membership.upgrade,
+            reads=git.reads,
+            writer=admin.writer,
+            gate=health.readiness.lists,
+        )
+
         self.service = _client_service(
             base=base,
             replication=replication,
@@ -287,6 +299,7 @@ class Runtime:
             self.activity.alarms,
             repairs.backfill,
             rebalancer,
+            self.list_builder,
         )
         self.storage.fence.subscribe(self.membership, restorer, self.readiness.arrival, *fenced)
 
@@ -307,7 +320,7 @@ class Runtime:
         self.cluster.catalog.subscribe(
             placement.access,
             lambda tags: admin.node_list.on_lists_changed(),
-            lambda tags: admin.writer.on_lists_changed(),
+            lambda tags: self.list_builder.on_lists_changed(),
             lambda tags: admin.mirror_rollbacks.on_lists_changed(),
             admin.outposts.on_lists_changed,
             lambda tags: rebalancer.enter(),
@@ -368,6 +381,7 @@ class Runtime:
         spawn(supervisor("the saving of last uses", self.placement.last_uses.run))
         spawn(supervisor("the search for expiring tokens", self.placement.expiries.run))
         spawn(supervisor("the cleanup of removed names", self.admin.cleanup.run))
+        spawn(supervisor("the building of the lists", self.list_builder.run))
         spawn(supervisor("the list of repositories", self.service.names.transitions.run))
         spawn(supervisor("the removal of dropped entries", self.admin.part_removal.run))
         spawn(supervisor("the removal of expired tokens", self.admin.token_removal.run))
@@ -814,7 +828,6 @@ class Administration:
             cluster=cluster,
             replicas=replicas,
             access=access,
-            reads=reads,
             writes=writes,
             pushes=git.pushes,
         )

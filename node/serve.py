@@ -362,7 +362,13 @@ class _FrontEnd:
         self._connections = Connections(limits, request_log)
         upstream = Upstream(service.routing, network.http_peers.tls, network.dialer)
         ssh = SshContext(
-            service, config, request_log, smart_http.budget, smart_http.rate_limiter, upstream
+            service,
+            config,
+            request_log,
+            smart_http.budget,
+            smart_http.rate_limiter,
+            upstream,
+            readiness.lists,
         )
         self._app = create_app(
             service,
@@ -378,9 +384,10 @@ class _FrontEnd:
             request_log=request_log,
             upstream=upstream,
             ssh=ssh,
+            list_gate=readiness.lists,
         )
-        serves = partial(readiness.accepts_clients, "read")
-        self._ssh = SshListener(ssh, runtime.adapters.host_keys, serves, readiness.on_ssh_changed)
+        host_keys = runtime.adapters.host_keys
+        self._ssh = SshListener(ssh, host_keys, readiness.accepts_ssh, readiness.on_ssh_changed)
 
     async def serve(self) -> bool:
         """Serves clients until a signal arrives or ``cut`` is set.

@@ -27,6 +27,7 @@ from node.ports.errors import FetchRefused
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
+from node.service.list_gate import ListGate
 from node.service.routing import Elsewhere
 
 
@@ -44,6 +45,7 @@ class SshContext:
     budget: Budget
     rate_limiter: RateLimiter
     upstream: Upstream | None = None
+    list_gate: ListGate | None = None
 
 
 @dataclass(frozen=True, slots=True)

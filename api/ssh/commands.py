@@ -19,6 +19,7 @@ from node.access.rules import SELF, Credential, Right
 from node.peers.outages import Patience
 from node.ports.errors import AccessRefused, ReadUnavailable
 from node.protocol.model.names import BadRepositoryName, RepositoryName
+from node.service.list_gate import REFUSAL
 from node.service.routing import Elsewhere, RoutedRequest
 from node.ssh.ipc import Command
 
@@ -72,6 +73,8 @@ async def execute(
 ) -> None:
     """Runs the command. Raises ``Failed`` on error.
     ``Elsewhere`` can be raised only before any input or output."""
+    if ssh_context.list_gate and not await ssh_context.list_gate.admits():
+        raise Failed(REFUSAL)
     if found := _GIT.fullmatch(command.line):
         program, _, path = found.groups()
         name = await _name(ssh_context, by, path)

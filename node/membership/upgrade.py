@@ -8,7 +8,7 @@ import structlog
 
 from node.common.platform.system import VERSION
 from node.ports.errors import NodeError, StorageError, TransportError
-from node.protocol.levels import HIGHEST, UNAWARE, Levels, advance, common
+from node.protocol.levels import FINAL, HIGHEST, UNAWARE, Levels, advance, common
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import MemberState
 from node.replica.parts import ClusterView, Environment, Storage
@@ -97,6 +97,11 @@ class Upgrade:
         own = self._store.current
         level = common([own, *self._reports.values()])
         await self._advance(own.merged(Levels(level, level, level, level)) if first else own)
+
+    async def convert(self) -> None:
+        """Goes straight to the highest level, which cuts off every node of the previous release
+        (U6). The other nodes follow."""
+        await self._advance(FINAL)
 
     async def survey(self) -> UpgradeState:
         """Queries every member now."""

@@ -322,6 +322,14 @@ class Heartbeats:
             for node, peer in self._table.items()
         )
 
+    @property
+    def _levels(self) -> Levels:
+        """The levels to report. A new journal may have been put into a cluster below the lowest
+        level, which must not be raised by accident (U6). No answer from there is accepted."""
+        levels = self._journal.levels.current
+        is_member = self._journal.epochs.member_record.state is MemberState.MEMBER
+        return levels if is_member or self.heard else levels.withheld()
+
     def ping(self, peer: NodeId) -> Ping:
         """Builds the heartbeat for a peer.
         It contains this node's own state and this node's view of the peer (R4)."""
@@ -329,7 +337,7 @@ class Heartbeats:
         gone = self._journal.gone
         if self.is_copy:
             record = replace(epochs.member_record, state=MemberState.REJOINING)
-            return Ping(member_record=record, levels=self._journal.levels.current, copy=True)
+            return Ping(member_record=record, levels=self._levels, copy=True)
         record = epochs.member_record
         if gone:
             record = replace(record, state=MemberState.REJOINING, reason=gone)
@@ -338,7 +346,7 @@ class Heartbeats:
             self._seen.of(peer),
             record,
             newest(epochs.incarnations, peer),
-            levels=self._journal.levels.current,
+            levels=self._levels,
             members=self._members,
             nodes_version=self._nodes.version,
             nodes=self._nodes.update_for(peer),
@@ -431,7 +439,7 @@ class Heartbeats:
     def _pause_s(self, node: NodeId) -> float:
         if node in self.neighbors:
             return self._neighbor_pause_s(node)
-        if self._table[node].told != (self._journal.levels.current, self._nodes.version):
+        if self._table[node].told != (self._levels, self._nodes.version):
             return self._interval_s  # the change happened while the last heartbeat was under way
         now = self._clock.now()
         watched = {

@@ -26,16 +26,18 @@ from dataclasses import dataclass, replace
 
 from node.protocol.features import Feature
 
-LOWEST = 1
+LOWEST = 8
+"""The level of the previous release. A cluster below it is converted (``node/migrations``)."""
 HIGHEST = 9
 """The highest cluster level.
 Each level needs its own journal format (``storage/journal/levels.py``) and envelope version."""
+UNKNOWN = 1
+"""Stands for a level that a node has not reported, or has yet to learn."""
 
 
 @dataclass(frozen=True, slots=True)
 class Levels:
-    """The level that one node has reached in each stage.
-    The defaults describe a program that predates levels."""
+    """The level that one node has reached in each stage."""
 
     supported: int = LOWEST
     """The highest level that the node's program supports."""
@@ -44,7 +46,7 @@ class Levels:
     active: int = LOWEST
 
     def __post_init__(self) -> None:
-        if not LOWEST <= self.active <= self.sending <= self.prepared <= self.supported:
+        if not UNKNOWN <= self.active <= self.sending <= self.prepared <= self.supported:
             raise ValueError(
                 "invalid levels: must satisfy active <= sending <= prepared <= supported"
             )
@@ -67,6 +69,11 @@ class Levels:
         ``sending`` is not stored, so it is assumed to equal the prepared level."""
         return replace(self, sending=self.prepared)
 
+    def withheld(self) -> "Levels":
+        """Return the levels to report while this node cannot know whether its cluster has reached
+        them. They raise no other node."""
+        return replace(UNAWARE, supported=self.supported)
+
     def merged(self, other: "Levels") -> "Levels":
         """Combine two ``Levels`` by taking the maximum for each stage.
         No stage exceeds this node's ``supported`` level."""
@@ -78,11 +85,10 @@ class Levels:
         )
 
 
-UNAWARE = Levels()
+UNAWARE = Levels(UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN)
 """The levels assumed for a member that has not reported its own."""
 INITIAL = Levels(HIGHEST)
-"""A new journal starts at the lowest level, because it may belong to a cluster of older
-programs."""
+"""A new journal starts at the lowest level, because its cluster may not be finalized."""
 FINAL = Levels(HIGHEST, HIGHEST, HIGHEST, HIGHEST)
 
 

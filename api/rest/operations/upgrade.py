@@ -14,14 +14,14 @@ from node.answers.members import UpgradeMember, UpgradeStatus
 from node.config import Config
 from node.facade import Service
 from node.membership.upgrade import MemberLevels, UpgradeRefused, UpgradeState
-from node.protocol.levels import HIGHEST, LOWEST
+from node.protocol.levels import HIGHEST
 
 PATH = "/-/upgrade"
 LEVEL_MAX = 1000
 
 
 class _FinalizeBody(msgspec.Struct, forbid_unknown_fields=True):
-    level: Annotated[int, msgspec.Meta(ge=LOWEST, le=LEVEL_MAX)]
+    level: Annotated[int, msgspec.Meta(ge=1, le=LEVEL_MAX)]
 
 
 FINALIZE_BODY = {
@@ -32,7 +32,7 @@ FINALIZE_BODY = {
     "properties": {
         "level": {
             "type": "integer",
-            "minimum": LOWEST,
+            "minimum": 1,
             "maximum": LEVEL_MAX,
             "description": "A level is never lowered.",
         }

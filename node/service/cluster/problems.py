@@ -63,6 +63,9 @@ class NodeProblems:
             return "starting: replaying the journal"
         if refusal:
             return refusal
+        if not self.readiness.lists.is_open:
+            waits_for = self.readiness.lists.waits_for
+            return f"the list of repositories is not complete: this node waits for {waits_for}"
 
         broker = "" if transport.up else f"{transport.name} is unreachable: {transport.detail}"
         if not write_ready:

@@ -15,6 +15,7 @@ from node.service.cluster.arrival import Arrival
 from node.service.cluster.balancers import STOP_NOTICE_S, Balancers
 from node.service.degradation import Degradation
 from node.service.disk import Disk
+from node.service.list_gate import ListGate
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +44,7 @@ class NodeReadiness:
         self.degradation = degradation
         self.arrival = Arrival(config, cluster.peers)
         self.balancers = Balancers(cluster.peers.clock)
+        self.lists = ListGate(fence)
         self._config = config
         self._fence = fence
         self._cluster = cluster
@@ -54,10 +56,14 @@ class NodeReadiness:
     def on_ssh_changed(self, state: SshState) -> None:
         self.ssh = state
 
+    @property
+    def _takes_part(self) -> bool:
+        return self.started and not self._fence.refusal and not self._disk.failed
+
     def ready(self, role: str) -> bool:
         """For role ``read``, whether this node is serving.
         For role ``write``, a quorum must also be reachable."""
-        serves = self.started and not self._fence.refusal and not self._disk.failed
+        serves = self._takes_part and self.lists.is_open
         return serves and (
             role == "read" or (self.in_reach >= self.quorum and not self._disk.short)
         )
@@ -66,6 +72,11 @@ class NodeReadiness:
         """Like ``ready``, but also requires up-to-date access records.
         Without them, the node refuses every client."""
         return self.ready(role) and self._access.known
+
+    def accepts_ssh(self) -> bool:
+        """Whether the SSH port is open (S9). It is open while the lists are being built, so that
+        users learn why they are refused. No other node would serve them either."""
+        return self._takes_part and self._access.known
 
     def passes_probe(self, role: str) -> bool:
         """Whether /readyz succeeds. It fails until all repositories are restored and the peers

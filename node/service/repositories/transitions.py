@@ -168,7 +168,6 @@ class Transitions:
 
     async def run(self) -> None:
         """Runs until cancelled."""
-        await self._writer.run()
         catalog = self._catalog
         while True:
             for _ in range(EXPIRY_ROUNDS):

@@ -10,7 +10,7 @@ threads.
     deferred.py        notes that wait for another fsync
     reads.py           all queries
     read_pool.py       the reader threads
-    levels.py          the formats of later cluster levels
+    levels.py          the format of each cluster level
     tables/            the rows of each table, with checksums
     startup/           checks and recovery at startup
     integrity/         scrub and repair while the node runs
@@ -36,10 +36,10 @@ from cachetools import FIFOCache
 
 from node.access.records import ACCESS_REPOSITORY
 from node.common.counts import Histogram
+from node.migrations.journal_formats import convert
 from node.ports.errors import (
     DamagedPart,
     JournalDamaged,
-    MembersChanged,
     OutOfResources,
     StorageError,
 )
@@ -72,9 +72,9 @@ from node.storage.journal.group_commit import LINGER_S, WAITING_MAX, GroupCommit
 from node.storage.journal.integrity.checker import SqliteIntegrity
 from node.storage.journal.integrity.path_guard import PathGuard
 from node.storage.journal.integrity.wal_guard import WalGuard
-from node.storage.journal.levels import SqliteLevels
+from node.storage.journal.levels import BASE_FORMAT, SqliteLevels
 from node.storage.journal.read_pool import ReadPool, held_reader
-from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
+from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, schema_of
 from node.storage.journal.startup.clean_shutdown import seal
 from node.storage.journal.startup.file_check import abandon, after_close
 from node.storage.journal.startup.members import check_members
@@ -198,9 +198,9 @@ class SqliteJournal:
         linger_s: float = LINGER_S,
         transactions_max: int = TRANSACTIONS_MAX,
     ) -> "SqliteJournal":
-        """Locks the data directory, and checks or creates the journal. Blocking: call it in a
-        thread. Pass a reason in ``lost`` if a write by this process is known to be missing. The
-        node must then rejoin, whatever the files contain.
+        """Locks the data directory, and checks, converts or creates the journal. Blocking: call it
+        in a thread. Pass a reason in ``lost`` if a write by this process is known to be missing.
+        The node must then rejoin, whatever the files contain.
 
         Raises:
             DataDirectoryInUse: another process uses it.
@@ -219,6 +219,7 @@ class SqliteJournal:
             try:
                 if members is not None:
                     check_members(connection, members)
+                convert(connection, schema_of(BASE_FORMAT))
                 return cls(
                     data_dir,
                     identity,
@@ -229,7 +230,7 @@ class SqliteJournal:
                     linger_s=linger_s,
                     transactions_max=transactions_max,
                 )
-            except (MembersChanged, MemoryError):
+            except (StorageError, MemoryError):
                 abandon(connection, file)
                 raise
             except (OSError, sqlite3.Error) as error:

@@ -1,9 +1,8 @@
-"""Defines the journal formats after the base format, and their cluster levels. Implements
-``ports.LevelStore`` on SQLite.
+"""Defines the journal format of each cluster level. Implements ``ports.LevelStore`` on SQLite.
 
-Every journal is created in the base format, which programs of level 1 can open. Preparing a node
+Every journal is created in the base format, which the previous release can open. Preparing a node
 for a level applies the steps of that level and writes the new format number, in one transaction.
-Older programs refuse that number.
+The previous release refuses that number. ``node/migrations`` converts the earlier formats.
 
 To add a table or an index, append a step (U3); never edit a step. A step may be added to a level
 that is not released yet. Journals that are already prepared for that level apply the step when they
@@ -27,50 +26,9 @@ class FormatChange(NamedTuple):
     statements: tuple[str, ...] = ()
 
 
-IS_OPEN_PULLS_REF = (
-    "name > 'refs/home/metadata/pulls/open/' AND name < 'refs/home/metadata/pulls/open0'"
-)
-"""Part of format 20. SQLite uses that format's index only for a query with the same condition."""
-
+BASE_FORMAT = 20
 FORMATS = {
-    10: FormatChange(LOWEST),
-    11: FormatChange(
-        2,
-        (
-            (
-                "CREATE TABLE level (one INTEGER PRIMARY KEY CHECK (one = 1), "
-                "active INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT"
-            ),
-        ),
-    ),
-    12: FormatChange(
-        2,
-        (
-            (
-                "CREATE TABLE unrestored (repository TEXT PRIMARY KEY, "
-                "sum INTEGER NOT NULL) STRICT, WITHOUT ROWID"
-            ),
-        ),
-    ),
-    13: FormatChange(3),
-    14: FormatChange(
-        3,
-        (
-            (
-                "CREATE TABLE list_totals (one INTEGER PRIMARY KEY CHECK (one = 1), count INTEGER "
-                "NOT NULL, checksum INTEGER NOT NULL, total TEXT NOT NULL, "
-                "sum INTEGER NOT NULL) STRICT"
-            ),
-        ),
-    ),
-    15: FormatChange(4),
-    16: FormatChange(5),
-    17: FormatChange(6),
-    18: FormatChange(7),
-    19: FormatChange(8),
-    20: FormatChange(
-        8, (f"CREATE INDEX refs_of_open_pulls ON refs (repository) WHERE {IS_OPEN_PULLS_REF}",)
-    ),
+    BASE_FORMAT: FormatChange(LOWEST),
     21: FormatChange(9),
 }
 
@@ -84,7 +42,7 @@ class SqliteLevels(LevelState):
             db.execute("BEGIN IMMEDIATE")
             _prepare(db, prepared)
             db.execute("COMMIT")
-        active = active_level(db) if prepared > LOWEST else LOWEST
+        active = active_level(db)
         super().__init__(Levels(HIGHEST, prepared, active, active).restarted())
 
     def begin(self, submit: Submit) -> None:
@@ -93,7 +51,7 @@ class SqliteLevels(LevelState):
 
     async def raise_to(self, levels: Levels) -> None:
         if levels.prepared > self.current.prepared or levels.active > self.current.active:
-            await self._submit(lambda db: _write(db, levels))
+            await self._submit(lambda db: write_levels(db, levels))
         self.current = self.current.merged(levels)
 
 
@@ -115,13 +73,22 @@ def _last_format(level: int) -> int:
     return max(number for number, step in FORMATS.items() if step.level <= level)
 
 
-def _write(db: sqlite3.Connection, levels: Levels) -> None:
+def write_levels(db: sqlite3.Connection, levels: Levels) -> None:
+    """Must run in a transaction."""
     _prepare(db, levels.prepared)
     active = max(levels.active, active_level(db))
     db.execute("INSERT OR REPLACE INTO level VALUES (1, ?, ?)", (active, row_sum("level", active)))
 
 
 def _prepare(db: sqlite3.Connection, level: int) -> None:
+    old = format_of(db)
+    new = max(old, _last_format(level))
+    apply_steps(db, old, new)
+    set_format(db, new)
+
+
+def set_format(db: sqlite3.Connection, number: int) -> None:
+    """Raises ``JournalDamaged``, because a new checksum would hide the damage."""
     old, *owner, checksum = db.execute(
         "SELECT schema, node, cluster, journal, incarnation, sum FROM identity"
     ).fetchone()
@@ -129,16 +96,13 @@ def _prepare(db: sqlite3.Connection, level: int) -> None:
         raise JournalDamaged(
             None, DamagedPart.DATABASE, "the node identity does not match its checksum"
         )
-    new = _last_format(level)
-    if new > old:
-        apply_steps(db, old, new)
-        db.execute(
-            "UPDATE identity SET schema = ?, sum = ?", (new, row_sum("identity", new, *owner))
-        )
+    db.execute(
+        "UPDATE identity SET schema = ?, sum = ?", (number, row_sum("identity", number, *owner))
+    )
 
 
 def active_level(db: sqlite3.Connection) -> int:
-    """Reads the active level.
-    If its row is damaged, returns the lowest level; the node then relearns the level from peers."""
+    """Reads the active level. If its row is missing, damaged or below the lowest level, returns the
+    lowest level. The node then learns the level from its peers."""
     active, checksum = db.execute("SELECT active, sum FROM level").fetchone() or (LOWEST, None)
-    return int(active) if checksum == row_sum("level", active) else LOWEST
+    return max(int(active), LOWEST) if checksum == row_sum("level", active) else LOWEST

@@ -30,7 +30,7 @@ from node.storage.journal.codec import (
     read_transaction,
     read_voters,
 )
-from node.storage.journal.levels import IS_OPEN_PULLS_REF
+from node.storage.journal.schema import IS_OPEN_PULLS_REF
 from node.storage.journal.tables import versions
 from node.storage.journal.tables.departures import SEQUENCE, departure
 from node.storage.journal.tables.rows import (

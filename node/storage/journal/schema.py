@@ -15,7 +15,8 @@ from functools import cache, partial
 from pathlib import Path
 from uuid import uuid4
 
-from node.migrations.first_journal import migrate
+from node.migrations.first_journal import NEW_FORMAT, Schema, migrate
+from node.migrations.journal_formats import OLD_FORMATS, old_schema
 from node.ports.errors import (
     DamagedPart,
     JournalDamaged,
@@ -28,7 +29,7 @@ from node.protocol.model.ids import NodeId
 from node.storage.files import fsync
 from node.storage.journal.errors import DAMAGE, NO_MEMORY, check_pages, primary_code, storage_error
 from node.storage.journal.integrity.live_pages import check_live_pages
-from node.storage.journal.levels import FORMATS, apply_steps, format_of
+from node.storage.journal.levels import BASE_FORMAT, FORMATS, apply_steps, format_of
 from node.storage.journal.startup import file_check
 from node.storage.journal.startup.scope import Scope
 from node.storage.journal.tables import epochs
@@ -36,13 +37,16 @@ from node.storage.journal.tables.rows import row_sum
 
 FOLDER_NAME = ".journal"
 FILE_NAME = "journal.sqlite"
-SCHEMA = 10
-"""The format of a new journal. ``levels.py`` defines the later formats."""
 BUSY_TIMEOUT_S = 5.0
 SQLITE_MIN = (3, 37)
 """The first version with STRICT tables."""
 
-TABLES = """
+IS_OPEN_PULLS_REF = (
+    "name > 'refs/home/metadata/pulls/open/' AND name < 'refs/home/metadata/pulls/open0'"
+)
+"""SQLite uses the index ``refs_of_open_pulls`` only for a query with this very condition."""
+
+TABLES = f"""
 CREATE TABLE identity (
     one INTEGER PRIMARY KEY CHECK (one = 1),
     schema INTEGER NOT NULL, node TEXT NOT NULL, cluster TEXT NOT NULL, journal TEXT NOT NULL, incarnation INTEGER NOT NULL,
@@ -146,6 +150,11 @@ CREATE TABLE tree_sums (prefix TEXT PRIMARY KEY, leaves INTEGER NOT NULL, total 
 CREATE TABLE tree_leaves (
     path TEXT NOT NULL, repository TEXT NOT NULL, version INTEGER NOT NULL, digest TEXT NOT NULL, PRIMARY KEY (path, repository)
 ) STRICT, WITHOUT ROWID;
+
+CREATE TABLE level (one INTEGER PRIMARY KEY CHECK (one = 1), active INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT;
+CREATE TABLE unrestored (repository TEXT PRIMARY KEY, sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
+CREATE TABLE list_totals (one INTEGER PRIMARY KEY CHECK (one = 1), count INTEGER NOT NULL, checksum INTEGER NOT NULL, total TEXT NOT NULL, sum INTEGER NOT NULL) STRICT;
+CREATE INDEX refs_of_open_pulls ON refs (repository) WHERE {IS_OPEN_PULLS_REF};
 """  # noqa: E501  (SQLite stores this text, so it must not change)
 
 
@@ -174,7 +183,7 @@ def open_database(
     except UnicodeDecodeError as error:
         raise _no_text() from error
     try:
-        migrate(connection, folder / FILE_NAME, stamp, (node, cluster), _expected())
+        migrate(connection, folder / FILE_NAME, stamp, (node, cluster), schema_of(NEW_FORMAT))
         file_check.check_pair(connection, stamp)
         identity = _open(connection, node, cluster, scope)
         epochs.count_start(connection)
@@ -308,11 +317,15 @@ def _damaged_pages(connection: sqlite3.Connection, scope: Scope) -> str:
 def has_known_tables(connection: sqlite3.Connection) -> bool:
     """Whether the tables are those of any format. Only then can queries rely on their names."""
     found = _schema(connection)
-    return any(found == _expected(number) for number in reversed(FORMATS))
+    return any(found == schema_of(number) for number in reversed(_known_formats()))
+
+
+def _known_formats() -> list[int]:
+    return [*OLD_FORMATS, *FORMATS]
 
 
 def has_its_tables(connection: sqlite3.Connection) -> bool:
-    return _schema(connection) == _expected(format_of(connection))
+    return _schema(connection) == schema_of(format_of(connection))
 
 
 def _schema(connection: sqlite3.Connection) -> list[tuple[object, ...]]:
@@ -322,12 +335,14 @@ def _schema(connection: sqlite3.Connection) -> list[tuple[object, ...]]:
 
 
 @cache
-def _expected(number: int = SCHEMA) -> list[tuple[object, ...]]:
+def schema_of(number: int) -> Schema:
     """Returns the expected schema for this format.
     The check matters because one corrupt letter could rename a column."""
+    if number in OLD_FORMATS:
+        return old_schema(number, schema_of(BASE_FORMAT))
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as connection:
         _make_tables(connection)
-        apply_steps(connection, SCHEMA, number)
+        apply_steps(connection, BASE_FORMAT, number)
         return _schema(connection)
 
 
@@ -342,7 +357,7 @@ def _create(connection: sqlite3.Connection, node: NodeId, cluster: str) -> None:
     A crash leaves an empty file, and the next start tries again."""
     connection.execute("BEGIN IMMEDIATE")
     _make_tables(connection)
-    row = (SCHEMA, str(node), cluster, str(uuid4()), 1)
+    row = (BASE_FORMAT, str(node), cluster, str(uuid4()), 1)
     connection.execute(
         "INSERT INTO identity VALUES (1, ?, ?, ?, ?, ?, ?)", (*row, row_sum("identity", *row))
     )
@@ -351,7 +366,7 @@ def _create(connection: sqlite3.Connection, node: NodeId, cluster: str) -> None:
 
 def _identity(connection: sqlite3.Connection, node: NodeId, cluster: str) -> Identity:
     (schema,) = connection.execute("SELECT schema FROM identity").fetchone() or (None,)
-    if schema not in FORMATS and not _flipped(connection):
+    if schema not in _known_formats() and not _flipped(connection):
         raise JournalRefused(
             f"the journal has format {schema}, "
             f"but this program supports only up to {max(FORMATS)}; start a matching version"
@@ -385,4 +400,4 @@ def _flipped(connection: sqlite3.Connection) -> bool:
         ).fetchone()
     except (sqlite3.Error, TypeError):
         return False  # the file has a format without these columns
-    return any(row_sum("identity", number, *row[1:]) == kept_sum for number in FORMATS)
+    return any(row_sum("identity", number, *row[1:]) == kept_sum for number in _known_formats())

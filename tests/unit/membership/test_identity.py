@@ -12,10 +12,11 @@ from node.membership.vouchers import FORGOTTEN
 from node.ports.errors import NodeError, RejoinRefused
 from node.ports.identity import FoundingRecord
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.levels import UNAWARE
+from node.protocol.levels import LOWEST
 from node.protocol.model.names import RepositoryName
 from node.protocol.recovery.founding import cluster_id
 from node.service.cluster.nodes import PlacementUpdate
+from tests.support.in_process.levels import unfinalized
 from tests.support.in_process.runtime import (
     A,
     B,
@@ -139,9 +140,7 @@ async def test_an_accidental_second_cluster_is_reported_and_both_clusters_stay_i
 
 @simulated
 async def test_a_node_of_another_cluster_is_ignored_for_upgrades_and_rejoins():
-    cluster = InProcessCluster()
-    cluster[C].journal.levels.current = UNAWARE
-    async with cluster:
+    async with unfinalized() as cluster:
         await pushed(cluster)
         key = cluster[B].key
         volumes = await stopped(cluster)
@@ -151,7 +150,7 @@ async def test_a_node_of_another_cluster_is_ignored_for_upgrades_and_rejoins():
         await restart(cluster[A], volumes[A])
         await restart(cluster[B], key=key)
         await cluster.settle(20)
-        assert state(cluster[A]).levels.prepared == 1
+        assert state(cluster[A]).levels.prepared == LOWEST
         assert state(cluster[B]).member_state == "rejoining"
         assert cluster[C].journal.epochs.incarnations == ()
         with pytest.raises(RejoinRefused, match=r"node-3 .*another cluster"):

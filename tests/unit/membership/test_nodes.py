@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from node.access.records import RecordRefused
 from node.catalog.node_edits import NodeChangeRefused
 from node.crypto.keys import KeyRefused
-from node.protocol.levels import UNAWARE
 from node.protocol.model.names import RepositoryName
 from node.service.cluster.nodes import NodeUpdate, PlacementUpdate
+from tests.support.in_process.levels import PREVIOUS
 from tests.support.in_process.runtime import MAIN, A, B, C, InProcessCluster, oid, simulated
 
 D = "node-4"
@@ -69,6 +69,7 @@ async def test_bad_input_changes_nothing():
             with pytest.raises((NodeChangeRefused, RecordRefused, KeyRefused), match=reason):
                 await change(BY, *arguments)
 
+        before = cluster[A].journal.sequence, cluster[A].data.nodes
         await refused("in use", nodes.add, B, record)
         for reason, wrong in {
             "address of node-2": {"url": "http://127.0.0.1:3002/"},
@@ -86,14 +87,13 @@ async def test_bad_input_changes_nothing():
         await refused("use --key", nodes.invite, D, record)
         cluster[D].clock.ahead_ms = 3_600_000
         await refused("clock", nodes.add, D, record)
-        cluster[D].journal.levels.current = UNAWARE
+        cluster[D].journal.levels.current = PREVIOUS
         await refused("too old", nodes.add, D, record)
         await cluster[D].crash()
         await refused("must run at", nodes.add, D, record)
         await cluster[C].crash()
         await refused("must run at", nodes.update, C, NodeUpdate(url="http://127.0.0.1:3009"))
-        assert cluster[A].journal.sequence == 0
-        assert cluster[A].data.nodes is None
+        assert (cluster[A].journal.sequence, cluster[A].data.nodes) == before
 
 
 @simulated

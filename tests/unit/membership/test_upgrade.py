@@ -11,9 +11,9 @@ from node import __version__
 from node.checks.versions import summarize
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import DiskFull
-from node.protocol.levels import FINAL, HIGHEST, INITIAL, UNAWARE
+from node.protocol.levels import FINAL, HIGHEST, INITIAL, LOWEST
 from tests.support.asgi import ask
-from tests.support.in_process.levels import at_level_1
+from tests.support.in_process.levels import PREVIOUS, unfinalized
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 
 
@@ -31,7 +31,7 @@ async def test_a_new_cluster_begins_at_the_highest_level(nodes):
 @pytest.mark.parametrize("upgraded", [False, True])
 @simulated
 async def test_wiping_a_node_does_not_raise_the_cluster_level(upgraded):
-    async with at_level_1(upgraded=upgraded) as cluster:
+    async with unfinalized(upgraded=upgraded) as cluster:
         await cluster.create()
         await cluster[A].crash()
         cluster[A].wipe()
@@ -39,12 +39,12 @@ async def test_wiping_a_node_does_not_raise_the_cluster_level(upgraded):
         await cluster.settle()
         await cluster.push(A, 1)
         assert await cluster.main(C) == 1
-        assert levels(cluster) <= {INITIAL, UNAWARE}
+        assert levels(cluster) <= {INITIAL, PREVIOUS}
 
 
 @simulated
 async def test_a_refused_finalize_reports_every_obstacle_and_changes_nothing():
-    async with at_level_1(upgraded=False) as cluster:
+    async with unfinalized(upgraded=False) as cluster:
         await cluster[B].crash()
         with pytest.raises(UpgradeRefused, match=rf"node-2: no answer.*node-3: .*level {HIGHEST}"):
             await cluster[A].service.upgrade.finalize(HIGHEST)
@@ -54,7 +54,7 @@ async def test_a_refused_finalize_reports_every_obstacle_and_changes_nothing():
         await cluster.settle(2)
         with pytest.raises(UpgradeRefused, match="node-2: it is rejoining"):
             await cluster[A].service.upgrade.finalize(HIGHEST)
-        assert levels(cluster) == {INITIAL, UNAWARE}
+        assert levels(cluster) == {INITIAL, PREVIOUS}
 
 
 @pytest.mark.slow
@@ -64,7 +64,7 @@ async def test_a_refused_finalize_reports_every_obstacle_and_changes_nothing():
 )
 @simulated
 async def test_finalizing_survives_a_kill_at_any_step(victim, stage, stored, everyone):
-    async with at_level_1() as cluster:
+    async with unfinalized() as cluster:
         await cluster.create()
         await cluster.push(A, 1)
         store = cluster[victim].journal.levels
@@ -72,7 +72,7 @@ async def test_finalizing_survives_a_kill_at_any_step(victim, stage, stored, eve
         raise_to = store.raise_to
 
         async def stop_there(wanted):
-            if getattr(wanted, stage) == 1 or stored:
+            if getattr(wanted, stage) == LOWEST or stored:
                 await raise_to(wanted)
             if getattr(wanted, stage) == HIGHEST:
                 reached.set()
@@ -99,10 +99,10 @@ async def test_finalizing_survives_a_kill_at_any_step(victim, stage, stored, eve
 
 @simulated
 async def test_a_full_disk_delays_the_upgrade_until_there_is_space():
-    async with at_level_1() as cluster:
+    async with unfinalized() as cluster:
         cluster[C].journal.failure = DiskFull("no space")
         assert (await cluster[A].service.upgrade.finalize(HIGHEST)).in_progress
-        assert {each.sending for each in levels(cluster)} == {1}
+        assert {each.sending for each in levels(cluster)} == {LOWEST}
         cluster[C].journal.failure = None
         await cluster.settle()
         assert levels(cluster) == {FINAL}
@@ -111,7 +111,7 @@ async def test_a_full_disk_delays_the_upgrade_until_there_is_space():
 @pytest.mark.parametrize("lost", [True, False])
 @simulated
 async def test_a_node_with_a_lost_or_rolled_back_disk_learns_the_level_again(lost):
-    async with at_level_1() as cluster:
+    async with unfinalized() as cluster:
         await cluster.create()
         before = cluster[B].copy_disk()
         await cluster[A].service.upgrade.finalize(HIGHEST)
@@ -127,7 +127,7 @@ async def test_a_node_with_a_lost_or_rolled_back_disk_learns_the_level_again(los
 
 
 async def test_the_api_and_the_level_metric_reflect_an_upgrade():
-    async with at_level_1() as cluster:
+    async with unfinalized() as cluster:
         app = create_app(cluster[A].service, cluster.config(A))
 
         async def call(method, path, body=None):
@@ -154,7 +154,7 @@ async def test_the_api_and_the_level_metric_reflect_an_upgrade():
             ({"level": 1}, 200),
         ):
             assert (await call("POST", "/-/upgrade/finalize", body)).status == status
-        assert await shown() == ("ready", 1, 1, "gitquorum upgrade finalize")
+        assert await shown() == ("ready", LOWEST, LOWEST, "gitquorum upgrade finalize")
         for _ in range(2):
             done = await call("POST", "/-/upgrade/finalize", {"level": HIGHEST})
             assert [(each["version"], each["level"]) for each in done.json["members"]] == [
@@ -164,10 +164,10 @@ async def test_the_api_and_the_level_metric_reflect_an_upgrade():
 
 
 def test_an_old_release_becomes_a_problem_only_after_the_upgrade_is_finalized():
-    old = {"node_id": "node-1", "version": "0.1.0"}
-    new = {"node_id": "node-2", "version": "0.3.0", "supported_level": 2}
+    old = {"node_id": "node-1", "version": "0.9.0", "level": 8, "supported_level": 8}
+    new = {"node_id": "node-2", "version": "0.10.0", "level": 8, "supported_level": 9}
     assert summarize([old, new, None]).severity == "note"
-    assert summarize([old, new | {"level": 2, "prepared_level": 2}])[1::2] == (
+    assert summarize([old, new | {"level": 9, "prepared_level": 9}])[1::2] == (
         "problem",
         "upgrade node-1",
     )

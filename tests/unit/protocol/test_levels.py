@@ -14,7 +14,7 @@ import pytest
 from node.protocol import levels
 from node.protocol.levels import Levels
 
-STAGES = (Levels(), Levels(2), Levels(2, 2), Levels(2, 2, 2), Levels(2, 2, 2, 2))
+STAGES = (Levels(), Levels(9), Levels(9, 9), Levels(9, 9, 9), Levels(9, 9, 9, 9))
 OLD, NEW, PREPARED, SENDING, ACTIVE = range(5)
 
 
@@ -52,7 +52,7 @@ def steps(node, peers, faults):
     if "disk" in faults:
         for earlier in STAGES[: node.peak + 1]:
             yield node.at(
-                earlier.restarted(), has_new_data=node.has_new_data and earlier.sending == 2
+                earlier.restarted(), has_new_data=node.has_new_data and earlier.sending == 9
             )
 
 
@@ -109,7 +109,7 @@ def test_the_rules_hold_in_every_reachable_state(faults):
         ("received", lambda own, level: own, "U2"),
         (
             "merged",
-            lambda own, other: STAGES[ACTIVE] if own.supported == other.prepared == 2 else own,
+            lambda own, other: STAGES[ACTIVE] if own.supported == other.prepared == 9 else own,
             "U4",
         ),
         ("merged", lambda own, other: own, "does not finish"),

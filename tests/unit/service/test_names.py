@@ -8,7 +8,6 @@ from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.catalog import repository_edits as naming
 from node.catalog.repository_edits import NameTaken
-from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import AccessRefused, ReadUnavailable, RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Prepare, Promise
@@ -18,7 +17,6 @@ from node.protocol.model.table import SMALL_MAX, Table
 from node.service.read.reads import Consistency
 from tests.support.fakes.fakes import LATENCY_S
 from tests.support.in_process.accounts import SITE, TARGET, WEB, account, holder, with_web
-from tests.support.in_process.levels import at_level_1
 from tests.support.in_process.names import Client, committed, parse, race
 from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster, simulated
 from tests.support.waiting import until
@@ -96,21 +94,6 @@ async def test_a_slow_creation_is_not_lost_when_the_repository_list_is_first_bui
         committed(await creating)
         await enabling
         assert await client.main(SITE) == 0
-
-
-@simulated
-async def test_enabling_the_repository_list_requires_level_2_and_every_member_online():
-    async with at_level_1(trash_days=7) as cluster:
-        committed(await Client(cluster).create(WEB))
-        with pytest.raises(UpgradeRefused, match="upgrade finalize"):
-            await Client(cluster).rename(WEB, SITE)
-        assert not Client(cluster).lists.enabled
-    async with with_web(trash_days=0) as (cluster, client):
-        await cluster[C].crash()
-        await cluster.settle(5)
-        with pytest.raises(ReadUnavailable, match="start node-3"):
-            await client.rename(WEB, SITE)
-        assert not client.lists.enabled
 
 
 @simulated

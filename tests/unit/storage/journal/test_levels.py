@@ -4,7 +4,7 @@ import signal
 import subprocess
 import sys
 
-from node.protocol.levels import FINAL, HIGHEST, INITIAL, Levels
+from node.protocol.levels import FINAL, HIGHEST, INITIAL, LOWEST, Levels
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal import levels
 from node.storage.journal.journal import SqliteJournal
@@ -17,7 +17,7 @@ from node.storage.journal import levels
 db = sqlite3.connect(sys.argv[1], isolation_level=None)
 db.execute("PRAGMA cache_size = 1")
 db.execute("BEGIN IMMEDIATE")
-levels._write(db, FINAL)
+levels.write_levels(db, FINAL)
 os.kill(os.getpid(), signal.SIGKILL)
 """
 
@@ -35,11 +35,11 @@ async def reopened(folder, *raised):
 
 async def test_preparing_for_a_higher_level_upgrades_the_journal_format(tmp_path):
     assert await reopened(tmp_path, INITIAL) == INITIAL
-    assert sql(tmp_path, "SELECT schema FROM identity") == [(10,)]
-    assert await reopened(tmp_path, Levels(HIGHEST, 2)) == Levels(HIGHEST, 2, 1, 1)
-    assert sql(tmp_path, "SELECT schema FROM identity") == [(12,)]
-    assert await reopened(tmp_path) == Levels(HIGHEST, 2, 2, 1)
-    assert await reopened(tmp_path, FINAL, Levels(2, 2)) == FINAL
+    assert sql(tmp_path, "SELECT schema FROM identity") == [(20,)]
+    assert await reopened(tmp_path, Levels(9, 9)) == Levels(9, 9, 8, 8)
+    assert sql(tmp_path, "SELECT schema FROM identity") == [(21,)]
+    assert await reopened(tmp_path) == Levels(9, 9, 9, 8)
+    assert await reopened(tmp_path, FINAL, INITIAL) == FINAL
     assert await reopened(tmp_path) == FINAL
 
 
@@ -51,10 +51,10 @@ async def test_a_kill_before_the_commit_leaves_the_old_format(tmp_path):
     assert await reopened(tmp_path, FINAL) == FINAL
 
 
-async def test_a_damaged_cluster_level_falls_back_to_level_1(tmp_path):
+async def test_a_damaged_cluster_level_falls_back_to_the_lowest(tmp_path):
     await reopened(tmp_path, FINAL)
     sql(tmp_path, "UPDATE level SET active = 66")
-    assert (await reopened(tmp_path)).active == 1
+    assert (await reopened(tmp_path)).active == LOWEST
     await reopened(tmp_path, FINAL)
     assert await reopened(tmp_path) == FINAL
 
@@ -78,4 +78,4 @@ async def test_a_migration_runs_only_if_the_journal_is_prepared_for_the_required
         INITIAL,
     ]
     assert sql(prepared, "SELECT schema, (SELECT count(*) FROM more) FROM identity") == [(99, 0)]
-    assert sql(unprepared, "SELECT schema FROM identity") == [(10,)]
+    assert sql(unprepared, "SELECT schema FROM identity") == [(20,)]
