@@ -168,7 +168,7 @@ def create_app(
         LostArchiveRoutes(service).router,
         QuotaRoutes(service).router,
         MissingFileRoutes(service).router,
-        PreviewRoutes(service, config).router,
+        PreviewRoutes(service).router,
         SearchRoutes(service, web.workers if web else None).router,
         HookRoutes(service, config).router,
         MirrorRoutes(service, config).router,

@@ -192,6 +192,7 @@ class Adapters:
     epochs: SeenEpochs
     """Supplies the sender's identity for every envelope."""
     hooks: HookEdges
+    index_folder: IndexFolder
     fallback: Transport | None = None
     budget: RetryBudget | None = None
     """Needed if an adapter retries requests itself, and must share the node's retry budget."""
@@ -203,7 +204,6 @@ class Adapters:
     probe: Probe | None = None
     access_stamp: StampFile | None = None
     uses: UseFile | None = None
-    index_folder: IndexFolder | None = None
     identity: ClusterIdentity | None = None
     show_voucher: ShowVoucher | None = None
     sockets: Sockets | None = None
@@ -477,7 +477,7 @@ class Runtime:
         )
         yield from readings.of_data(config, report, self.health.data)
         yield from readings.of_sizes(config, self.housekeeping.usage)
-        yield from readings.of_moves(self.activity.transfers, self.cluster.catalog)
+        yield from readings.of_moves(self.activity.transfers)
         yield from readings.of_outposts(self.cluster.outposts, self.env.clock.wall_ms())
         yield from readings.of_hooks(self.hooks)
         yield from readings.of_mirrors(self.hooks)
@@ -836,7 +836,6 @@ class Administration:
         self.edits = AccessEdits(
             access=access,
             reads=reads,
-            writes=writes,
             writer=writer,
             issuers=issuers,
             levels=levels,
@@ -851,7 +850,6 @@ class Administration:
             access=access,
             reads=reads,
             writes=writes,
-            edits=self.edits,
             writer=writer,
             quotas=git.quotas,
         )
@@ -1136,14 +1134,13 @@ class ClusterServices:
             storage=storage,
             cluster=cluster,
             transfers=transfers,
-            writer=admin.writer,
             keeper=admin.node_list,
             disk=base.disk,
             readiness=health.readiness,
             probe=admin.probe,
         )
         self.outposts = OutpostService(
-            env.entropy, cluster, access, admin.writer, admin.names.transitions, admin.outposts
+            env.entropy, cluster, access, admin.names.transitions, admin.outposts
         )
         self.recovery = RecoveryService(
             env=env,

@@ -15,7 +15,6 @@ from api.rest.router import RestRouter
 from node.access.records import SYSTEM
 from node.answers.previews import FILES_LISTED_MAX, DeletionPreview, LargeFileSet, SweepPreview
 from node.catalog import wiki_edits
-from node.config import Config
 from node.facade import Service
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
@@ -32,7 +31,7 @@ Commits = Annotated[
 
 
 class PreviewRoutes:
-    def __init__(self, service: Service, config: Config) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
         one = "/repos/{owner}/{repo}"

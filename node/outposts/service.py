@@ -24,7 +24,6 @@ from node.protocol.model.outpost_refs import Policy
 from node.protocol.reports import OutpostReport
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
-from node.service.records.lists import ListWriter
 from node.service.repositories.transitions import Transitions
 
 
@@ -54,7 +53,6 @@ class OutpostService:
         entropy: Entropy,
         cluster: ClusterView,
         access: Access,
-        writer: ListWriter,
         transitions: Transitions,
         scheduler: Scheduler,
     ) -> None:

@@ -21,7 +21,6 @@ from node.facade import Service
 from node.hooks.sender import Sender
 from node.maintenance.housekeeping.usage import Usage
 from node.membership.membership import Membership
-from node.peers.catalog import Catalog
 from node.peers.outpost_view import OutpostView
 from node.peers.peers import Peers
 from node.ports import mirrors
@@ -136,7 +135,7 @@ def of_sizes(config: Config, usage: Usage) -> Iterator[Reading]:
             yield from each("repository_bytes", sizes.largest)
 
 
-def of_moves(transfers: Transfers, catalog: Catalog) -> Iterator[Reading]:
+def of_moves(transfers: Transfers) -> Iterator[Reading]:
     progress = transfers.progress
     if progress.version:
         yield Reading("under_replicated", progress.under_replicated)

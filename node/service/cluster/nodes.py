@@ -33,7 +33,6 @@ from node.replica.transfer.moves import Transfers
 from node.service.cluster.balancers import REMOVAL_NOTICE_S
 from node.service.cluster.readiness import NodeReadiness
 from node.service.disk import Disk
-from node.service.records.lists import ListWriter
 
 INVITATION_S = 30 * 60
 PAGE = 1000
@@ -118,7 +117,6 @@ class NodeService:
         storage: Storage,
         cluster: ClusterView,
         transfers: Transfers,
-        writer: ListWriter,
         keeper: NodeListKeeper,
         disk: Disk,
         readiness: NodeReadiness,

@@ -62,7 +62,6 @@ from node.service.records.lists import ListWriter
 from node.service.records.notes import with_notes
 from node.service.routing import Elsewhere
 from node.service.write.races import Races
-from node.service.write.writes import Writes
 
 TRIES = 20
 """The maximum number of attempts per edit.
@@ -122,7 +121,6 @@ class AccessEdits:
         self,
         access: Access,
         reads: Reads,
-        writes: Writes,
         writer: ListWriter,
         issuers: Sequence[str],
         levels: LevelStore,

@@ -52,7 +52,6 @@ from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
-from node.service.records.access_edits import AccessEdits
 from node.service.records.lists import ListWriter, NotWritten
 from node.service.records.notes import with_notes
 from node.service.repositories.transitions import Transitions
@@ -88,7 +87,6 @@ class NameService:
         access: Access,
         reads: Reads,
         writes: Writes,
-        edits: AccessEdits,
         writer: ListWriter,
         quotas: QuotaService,
     ) -> None:

@@ -433,7 +433,7 @@ class SqliteJournal:
         return replace(loaded, synced=max(loaded.synced, noted))
 
     async def _load_access(self, members: VoterSet) -> Loaded:
-        """Loads ``gitquorum/access``, and leaves a long list of repositories on disk (N7)."""
+        """Loads ``gitquorum/access``, and leaves the tags of names and rights on disk (N7)."""
         moment = self._list.now
         computed = list[Totals]()
 
@@ -441,7 +441,14 @@ class SqliteJournal:
             stored = self._list.refs(db, row, moment, computed.append)
             return read_refs(db, row) if stored is None else stored
 
-        loaded = await self._query(lambda db: reads.load(db, ACCESS_REPOSITORY.key, members, refs))
+        def load(db: sqlite3.Connection) -> Loaded:
+            loaded = reads.load(db, ACCESS_REPOSITORY.key, members, refs)
+            if loaded.register.position.version:
+                return loaded
+            blank = replace(loaded.register, refs=self._list.no_refs(db, moment))
+            return replace(loaded, register=blank)
+
+        loaded = await self._query(load)
         if computed:
             # If this fails or the totals are outdated, the next load recomputes them.
             with suppress(StorageError):
