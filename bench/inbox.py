@@ -56,7 +56,7 @@ class Site:
         # ``while_stopped`` creates one more.
         idle = size - ACTIVE - 1
         write = partial(add_repositories, 0, idle, models, commit(ZERO, "idle\n"))
-        while_stopped(cluster, sys.executable, write)
+        while_stopped(cluster, write)
         settle(cluster)
         copies = sum(len(list(node.data.glob("team-*/*.git"))) for node in cluster.nodes)
         assert copies == 3 * idle, copies

@@ -20,6 +20,7 @@ import os
 import secrets
 import shutil
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -33,16 +34,17 @@ import aiohttp
 
 from api.git.pkt import FLUSH_PKT, pkt
 from bench.growth.idle import process_of
-from bench.long_list import released_cluster
 from bench.names import BUILD_TIMEOUT_S, RATIO_MAX, TIMEOUT_S, restart, settle
 from node.access.credentials.tokens import sha256_of
 from node.client.rest import Connection, acting_with, request
 from node.command.credential_store import CredentialStore
 from node.config import Config
 from node.deploy.local import processes
+from node.deploy.local.home import Home
 from node.diagnose.drill.push import ZERO, Fate, commit
 from node.service.access.authorizer import PAUSE_S
 from node.storage.list_index import FOLDER
+from tests.support.cluster.harness import free_port_range
 from tests.support.cluster.idle_records import add_records, write_pack
 from tests.support.cluster.idle_repositories import SEED, list_idlers_in_bulk, seed
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, peak_mib, tell
@@ -272,6 +274,31 @@ def measure(clusters: Sequence[Lab], sized: int, rounds: int) -> list[dict[str, 
     for figures, cluster in zip(results, clusters, strict=True):
         figures["memory_mb"] = process_of(cluster, 1).memory_info().rss / 1e6
     return results
+
+
+@contextmanager
+def released_cluster(release: Path, nodes: int) -> Iterator[Lab]:
+    """Yields a new cluster of an earlier release, and stops it afterwards.
+    Requests in the block are made as an operator."""
+
+    def gitquorum(*arguments: str) -> None:
+        python = release.resolve() / ".venv/bin/python"
+        subprocess.run(
+            [python, "-P", "-m", "node", "-C", home.folder, *arguments],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            timeout=BUILD_TIMEOUT_S,
+            check=True,
+        )
+
+    with ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-records-"))
+        home = Home(Path(folder) / "state")
+        stack.callback(gitquorum, "down")
+        ports = str(free_port_range(nodes))
+        gitquorum("up", "--nodes", str(nodes), "--broker", "direct", "--base-port", ports)
+        stack.enter_context(acting_with(CredentialStore(home)))
+        yield Lab(home, home.load())
 
 
 def main() -> None:

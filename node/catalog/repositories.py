@@ -238,7 +238,7 @@ class Lists:
     @property
     def founders(self) -> VoterSet:
         """The cluster's founding members.
-        They are known only once the list of repositories is enabled."""
+        They are known once the record ``ENABLED`` exists."""
         return VoterSet.of(msgspec.json.decode(self.cluster[ENABLED]))
 
     @property

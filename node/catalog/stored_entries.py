@@ -1,4 +1,4 @@
-"""The entries of a long list of repositories, read on demand (N7).
+"""The entries of the list of repositories, read on demand (N7).
 
 A lookup first finds the entry's tag in the register's refs. It then reads the tagged blob from the
 index file. The refs and the blobs are immutable, so the entries never change, and their version

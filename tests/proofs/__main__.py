@@ -8,7 +8,6 @@ Exit code 0: every proof has passed.
 
 import argparse
 import os
-import shutil
 import signal
 import sys
 import time
@@ -16,7 +15,7 @@ import time
 from node import __version__
 from tests import ROOT
 from tests.compatibility import checkout
-from tests.proofs.claims import OLD_RELEASES, PROOFS, TABLES
+from tests.proofs.claims import PROOFS, TABLES
 from tests.proofs.page import rows_of, table
 from tests.proofs.runs import Results, run_all
 from tools.generate.pages import filled
@@ -40,10 +39,6 @@ def main():
         for proof in PROOFS.values():
             results.forget(proof)
         _write(results, page="")
-    for folder, commit in OLD_RELEASES.items():
-        if any(folder in proof.command for proof in due):
-            shutil.rmtree(ROOT / folder, ignore_errors=True)
-            checkout.extract(commit, ROOT / folder)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     try:

@@ -3,9 +3,6 @@ The sizes are chosen so that all proofs take under four hours on two cores."""
 
 from tests.proofs.proof import Proof
 
-OLD_RELEASES = {".proofs/checkout-0.3.0": "0252c061", ".proofs/checkout-0.4.0": "9500abfe"}
-"""The checkouts that a command may name. They are extracted from this repository's history."""
-
 _SCHEDULES = (r"^(\d+) schedules from seed",)
 _WRITES = r"^acknowledged +(\d+)"
 _READS = r"^reads +(\d+)"
@@ -416,22 +413,6 @@ OPERATIONS = [
         "GITQUORUM_TEST_REPOSITORIES=5",
         4,
         "From Gitea, repositories, wikis and releases arrived and were updated",
-    ),
-    Proof(
-        "records",
-        "Rights survive their migration",
-        'make bench-records_upgrade ARGS="--release .proofs/checkout-0.4.0 --records 10000 '
-        '--repositories 100 --pairs 1000"',
-        4,
-        "Each node was killed while it migrated, and all sampled decisions stayed the same",
-    ),
-    Proof(
-        "long-list",
-        "A long list survives its migration",
-        'make bench-long_list ARGS="upgrade --release .proofs/checkout-0.3.0 --names 20000 '
-        '--repositories 30"',
-        3,
-        "All names resolved as before, after a kill of all nodes",
     ),
     Proof(
         "journal",

@@ -9,7 +9,6 @@ import asyncio
 import time
 
 from node.access.records import ACCESS_REPOSITORY
-from node.catalog.repositories import IN_MEMORY_MAX
 from node.config import Config
 from node.protocol.model.ids import Position
 from node.storage.journal.journal import SqliteJournal
@@ -17,14 +16,13 @@ from tests.longruns.nemesis.faulty_cluster import PATIENCE_S, FaultyCluster
 from tests.longruns.nemesis.members import unfinished_moves
 from tests.support.cluster.idle_repositories import SEED, list_idlers
 
-IDLE_NAMES = IN_MEMORY_MAX + 100
+IDLE_NAMES = 5100
 BUILT = '"list index built"'
 QUIET_S = 2.0
 
 
 async def lengthen_list(cluster: FaultyCluster) -> None:
-    """Writes the entries into the journals of the stopped nodes, and returns when every node has
-    built its index."""
+    """Writes the entries into the journals of the stopped nodes, and starts the nodes again."""
     await cluster.insist("POST", "/repos", {"repo_id": "idle/first"}, (201, 409))
     # Makes ``SEED`` a former name; ``list_idlers`` uses its entry as a template.
     for name in (SEED, "idle/last"):
@@ -41,11 +39,6 @@ async def lengthen_list(cluster: FaultyCluster) -> None:
     await cluster.restart(*cluster.members)
     # A real commit certifies the added entries.
     await cluster.insist("POST", "/repos/idle/first/rename", {"to": "idle/first"})
-    while late := [
-        number for number in cluster.members if BUILT not in cluster.nodes[number].log()
-    ]:
-        assert time.monotonic() < give_up_at, f"these nodes have not moved the list to disk: {late}"
-        await asyncio.sleep(0.5)
 
 
 async def _stopped_alike(cluster: FaultyCluster, configs: list[Config]) -> bool:
