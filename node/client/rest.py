@@ -356,9 +356,6 @@ class Response:
         with _network_errors(self._url):
             return self._response.read(size)
 
-    def check_complete(self) -> None:
-        self.read(1)
-
     def lines(self) -> Iterator[bytes]:
         with _network_errors(self._url):
             yield from self._response
