@@ -333,7 +333,7 @@ def problem(
 
 def shown_code(code: str | Unset | None, text: str = "") -> str:
     """Returns the ``code`` field of an answer.
-    Give ``text`` only if an older node may have written it without a code."""
+    Give ``text`` only if a journal may have stored it without a code."""
     if code:
         return code
     reason = received(code, text)

@@ -268,12 +268,7 @@ def _refusal(
     # Other codes are dropped, because callers would take the peer's trouble for this node's.
     if code == Reason.REJOINING.value:
         said = Reason.REJOINING.worded(said)
-    if code:
-        wrong_version = code == Reason.WRONG_VERSION.value
-    else:
-        # Nodes before 0.7.0 send no code, and some put a space after the colon. JSON escapes any
-        # quoted text.
-        wrong_version = b'"detail":"wrong version: ' in body.replace(b'": "', b'":"')
+    wrong_version = code == Reason.WRONG_VERSION.value
     if status == 404 and content_type == PROBLEM:
         return NotOnPeer(said, wrong_version=wrong_version)
     if certain:

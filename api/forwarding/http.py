@@ -93,14 +93,12 @@ class _Context(msgspec.Struct, frozen=True):
     scheme: str
     host: str | None
     address: str
-    repository: RepoId | None = None
-    consistency: str = ""
-    unchecked: bool = False
-    """Whether the name is still unresolved. If so, ``repository`` is ``gitquorum/access``.
-    Never sent to older releases."""
-    site: str = ""
-    """The base URL for links, if the sender has a ``public_url``.
-    Older releases neither send nor read this field."""
+    repository: RepoId | None
+    consistency: str
+    unchecked: bool
+    """Whether the name is still unresolved. If so, ``repository`` is ``gitquorum/access``."""
+    site: str
+    """The base URL for links, if the sender has a ``public_url``."""
 
 
 class HttpForwarding:

@@ -9,8 +9,7 @@ certainly not acted, the same voter is first tried again on a new connection.
 A request is first sent as an offer. A voter that is cut off from the others, or degraded, declines
 the offer before reading or doing anything. If no voter accepts, the request goes to the first voter
 that declined, unless this node has a copy itself. That voter can still serve a local read, or
-report which nodes are missing from the quorum. Release 0.3.0 ignores the offer header and never
-sends it.
+report which nodes are missing from the quorum.
 """
 
 import asyncio

@@ -51,7 +51,7 @@ _UNSUPPORTED = (
     "custom_properties",
 )
 """Unsupported fields of a new repository. Only gh gets an error for them.
-For other clients they are ignored, as in 0.3.0."""
+For other clients they are ignored."""
 
 
 class _NewRepository(Struct):

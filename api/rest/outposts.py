@@ -186,7 +186,7 @@ def shown_outposts(states: Sequence[OutpostState]) -> list[OutpostInfo]:
             unsent_seconds=round(each.oldest_s, 1),
             conflicts=report.conflicts,
             problem=report.problem,
-            code=shown_code(report.code, report.problem),
+            code=shown_code(report.code),
             problem_seconds=round(each.failing_s, 1),
             pack_bytes_needed=report.pack_bytes_needed,
         )

@@ -55,8 +55,7 @@ class _Context(msgspec.Struct, frozen=True):
     client_url: str
     read: bool
     consistency: str
-    ssh_url: str = ""
-    """Older releases neither send nor read this field."""
+    ssh_url: str
 
 
 async def forward(

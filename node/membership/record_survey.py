@@ -23,8 +23,7 @@ from node.protocol.recovery.rejoin_repository import Wait, decide
 from node.replica.parts import ClusterView
 
 NAMED_MAX = 1024
-"""With ``Feature.LONG_SURVEYS``, one query may name this many repositories.
-Older releases are limited to ``RECORDS_PAGE``."""
+"""One query may name this many repositories."""
 
 log = structlog.get_logger()
 

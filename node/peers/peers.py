@@ -39,7 +39,6 @@ from node.ports.errors import NoAnswer, PeerUnreachable, StorageError, Transport
 from node.ports.journal import Journal
 from node.ports.system import Clock
 from node.ports.transport import Answers, Direct
-from node.protocol.features import Feature
 from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
@@ -530,10 +529,7 @@ class Peers:
             if not self.identity.founders:
                 return f"the cluster ID cannot be stored: {error}"
             same = True  # this node already knows its cluster, so the failed write is harmless
-        # Nodes of earlier releases rejoin before they know their cluster, so they are admitted
-        # without founders.
-        checks_ids = Feature.CLUSTER_IDS.allowed_at(heartbeat.levels.supported)
-        self.epochs.set_admitted(peer, heartbeat.epoch, same and (bool(founders) or not checks_ids))
+        self.epochs.set_admitted(peer, heartbeat.epoch, same and bool(founders))
         if not same:
             return (
                 f"it belongs to cluster {cluster_id(founders)}, and this node to {self.identity.id}"

@@ -16,8 +16,7 @@ A request is not overdue while a thin link may still be carrying it. A *bulky* o
 others on the one connection to the broker, so it goes alone, and over HTTP.
 
 Both paths carry the same signed envelopes, which may be lost, late or duplicated anyway (M1 to M6),
-so no safety rule depends on this module. A peer gets messages over HTTP only if its heartbeat
-advertises support for them, which older versions lack.
+so no safety rule depends on this module.
 """
 
 import asyncio
@@ -57,7 +56,6 @@ _HTTP = 2
 class _Route:
     """What is known about the paths to one peer."""
 
-    accepts_http: bool = False
     has_broker: bool = True
     replied_at: float = float("-inf")
     """When the peer's last reply came through the broker."""
@@ -114,9 +112,9 @@ class Router:
     def unroutable(self) -> frozenset[NodeId]:
         """The peers that are unreachable because this node has lost its broker connection and has
         no fallback path to them."""
-        if self.transport.up:
+        if self.transport.up or self.has_fallback:
             return frozenset()
-        return frozenset(peer for peer, route in self._routes.items() if not route.accepts_http)
+        return frozenset(self._routes)
 
     @property
     def without_broker(self) -> frozenset[NodeId]:
@@ -130,11 +128,8 @@ class Router:
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         route = self._routes[peer]
-        route.accepts_http = self.has_fallback and pong.http_fallback
         route.has_broker = pong.transport_up
-        if not route.accepts_http:
-            route.in_flight.clear()
-        if not (route.accepts_http and self._connected(route)):
+        if not self._connected(route):
             route.silent_since = None
 
     def _connected(self, route: _Route) -> bool:
@@ -161,16 +156,12 @@ class Router:
             self._post_requests(to, self._routes[to], messages)
 
     def _post_bulky(self, to: NodeId, tagged: TaggedMessage) -> None:
-        route = self._routes.get(to)
-        if self._fallback is not None and route is not None and route.accepts_http:
+        if self._fallback is not None and to in self._routes:
             self._fallback.post(to, [tagged])
         else:
             self.transport.post(to, [tagged])
 
     def _post_requests(self, to: NodeId, route: _Route, messages: Sequence[TaggedMessage]) -> None:
-        if not route.accepts_http:
-            self.transport.post(to, messages)
-            return
         if to in self.far:
             assert self._fallback is not None
             self._fallback.post(to, messages)
@@ -202,7 +193,7 @@ class Router:
             if paths & _HTTP:
                 by_http.append(tagged)
         unsent = by_broker and not self._try_broker(to, by_broker)
-        if unsent and route.accepts_http:
+        if unsent:
             self._post_http(to, messages)
         elif by_http:
             self._post_http(to, by_http)
@@ -255,7 +246,7 @@ class Router:
     def _returned(self, to: NodeId, reason: str, after_s: float) -> None:
         """Handles messages bounced by the broker because the peer has no queue."""
         route = self._routes.get(to)
-        if route is not None and route.accepts_http:
+        if route is not None:
             self._divert(to, route)
         else:
             self._sink.undeliverable(to, reason, after_s)

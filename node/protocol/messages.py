@@ -199,7 +199,7 @@ class Vote:
     signature: bytes = b""
     held_ms: float | None = None
     """How long the voter took to answer.
-    This field and ``disk_ms`` are only for display; older releases omit both."""
+    This field and ``disk_ms`` are only for display."""
     disk_ms: float | None = None
     """The part of ``held_ms`` that the voter spent waiting for its journal."""
 
@@ -238,7 +238,7 @@ KEEPALIVES_MAX = 1024
 @dataclass(frozen=True, slots=True)
 class Keepalives:
     """Says that the sender is still working on these ballots, as their coordinator or as a voter
-    (C14). It needs level 5."""
+    (C14)."""
 
     ballots: tuple[tuple[RepoId, Ballot], ...]
 
@@ -268,7 +268,7 @@ class Stage:
     """For a fork, the parent repository.
     If the receiver stores the parent, it reuses the parent's packs by linking them."""
     part: Literal["piece", "rest"] | Unset = UNSET
-    """Set if a garbage collection is split into several packs (level 3). The last pack is ``rest``,
+    """Set if a garbage collection is split into several packs. The last pack is ``rest``,
     and the others are ``piece`` (K3)."""
 
     def __post_init__(self) -> None:
@@ -301,7 +301,7 @@ class InlineFile:
 
 @dataclass(frozen=True, slots=True)
 class StoreFiles:
-    """Gives a voter the small files of one upload request (level 8).
+    """Gives a voter the small files of one upload request.
     It replies when all are durable (L2)."""
 
     repository: RepoId
@@ -381,10 +381,9 @@ class Delegate(Struct, frozen=True):
     judged_head: RefName | None = None
     list_version: int | None = field(name="listed", default=None)
     in_round: int | Unset = UNSET
-    """See ``Submitted.in_round``.
-    It is set only from level 3, because an older node would ignore it."""
+    """See ``Submitted.in_round``."""
     searched_to: int | Unset = UNSET
-    """See ``Submitted.searched_to``. Releases before 0.8.0 ignore it."""
+    """See ``Submitted.searched_to``."""
     nonce: str | Unset = UNSET
     """The receiver's ``Status.nonce``, if the sender is no voter (D7)."""
 
@@ -413,7 +412,7 @@ class Staged:
     copied_bytes: int = 0
     """For a fork, the size of the packs that had to be copied because they could not be linked."""
     code: str | Unset = UNSET
-    """The code of ``reason``, if it has one. Older nodes drop it (U2)."""
+    """The code of ``reason``, if it has one."""
 
 
 SUMMARY_PAGE = 256
@@ -457,8 +456,7 @@ PROBE_BYTES_MAX = 192 * 1024
 
 @dataclass(frozen=True, slots=True)
 class LinkProbe:
-    """Tests the network between two nodes, on a connection of its own.
-    Releases before 0.7.0 refuse it."""
+    """Tests the network between two nodes, on a connection of its own."""
 
     padding: bytes = b""
     answer_bytes: int = 0
@@ -493,7 +491,7 @@ class Ping(Struct, frozen=True):
     Answers from an older incarnation no longer count."""
     levels: Levels = UNAWARE
     members: tuple[NodeId, ...] = ()
-    """The sender's ``members`` setting. Earlier releases do not send it."""
+    """The sender's ``members`` setting."""
     nodes_version: int = 0
     """The version of the sender's node list."""
     nodes: bytes = b""
@@ -557,7 +555,7 @@ class Pong(Struct, frozen=True):
     at_ms: int = 0
     """The time on the answering node's clock, in milliseconds since 1970."""
     version: str = ""
-    """The answering node's release. It is empty for releases that predate webhooks."""
+    """The answering node's release."""
     free_bytes: int | None = None
     """Free space on the answering node's disk at its last check, for display only."""
     behind_s: float | Unset = UNSET
@@ -570,7 +568,7 @@ class Pong(Struct, frozen=True):
     broker."""
     levels: Levels = UNAWARE
     members: tuple[NodeId, ...] = ()
-    """The sender's ``members`` setting. Earlier releases do not send it."""
+    """The sender's ``members`` setting."""
     nodes_version: int = 0
     nodes: bytes = b""
     """Same as ``Ping.nodes``."""
@@ -595,8 +593,7 @@ class Pong(Struct, frozen=True):
     """The earliest and the latest time, if the answering node knows a majority of the clocks and
     they agree."""
     condition: Condition | Unset = UNSET
-    """Tells degraded nodes where to forward their clients' requests.
-    Releases before 0.6.0 do not send it."""
+    """Tells degraded nodes where to forward their clients' requests."""
     copy: bool | Unset = UNSET
     """Tells the asking process that another one answers at its node's URL, so that it must stop
     (I9)."""
@@ -727,9 +724,9 @@ class Status:
     """Set if the voter knows that a slow round is making progress, so that a read should keep
     waiting for it (C14)."""
     code: str | Unset = UNSET
-    """The code of ``set_aside``, if it has one. Older nodes drop it (U2)."""
+    """The code of ``set_aside``, if it has one."""
     nonce: str | Unset = UNSET
-    """Admits one ``Delegate`` message to this process (D7). Releases before 0.8.0 issue none."""
+    """Admits one ``Delegate`` message to this process (D7)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -870,8 +867,7 @@ class TransactionReport:
 
 @dataclass(frozen=True, slots=True)
 class PushQuery:
-    """Asks a voter about earlier copies of a push that may be a repeat (D3, D4).
-    It is sent only from level 4."""
+    """Asks a voter about earlier copies of a push that may be a repeat (D3, D4)."""
 
     repository: RepoId
     key: str
@@ -893,9 +889,8 @@ class PushReport:
     advertised: int
     """The highest version that the node remembers having advertised to that client for a push, or
     0."""
-    forgotten_to: int
-    """The node may have forgotten advertisements up to this version.
-    Only releases before 0.7.0 read it."""
+    forgotten_to: int = 0
+    """Release 0.9.0 requires this field, but does not use it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from node.protocol.model.ids import NodeId, RepoId
-from node.protocol.model.reasons import Reason, received
+from node.protocol.model.reasons import Reason, from_code
 from node.protocol.unset import UNSET, Unset
 
 REPORTS_MAX = 64
@@ -55,14 +55,13 @@ class OutpostReport:
     problem: str = ""
     """Why the last attempt to reconcile failed."""
     failing_since_ms: int = 0
-    """When the consecutive failures began.
-    Older nodes drop this field and the next, which are only informational (U2)."""
+    """When the consecutive failures began."""
     pack_bytes_needed: int = 0
     """A suggested value for ``pack_bytes_max``.
     It is set if the new objects of one ref exceed the current limit."""
     code: str | Unset = UNSET
-    """The code of ``problem``, or "" if it has none. Older nodes drop it, and send none."""
+    """The code of ``problem``, or "" if it has none."""
 
     @property
     def reason(self) -> Reason | None:
-        return received(self.code, self.problem) if self.problem else None
+        return from_code(self.code) if self.problem else None

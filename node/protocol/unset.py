@@ -1,5 +1,5 @@
-"""Marks fields that do not exist at level 1. Unset fields are not encoded, so level 1 messages and
-rows stay identical (U2).
+"""Marks optional fields. Unset fields are not encoded, so a new field changes no stored row, digest
+or signature (U2).
 
 ``UNSET`` is falsy, like ``None``. The protocol imports only these declarations from msgspec, and
 encodes nothing itself.

@@ -9,10 +9,6 @@ from collections import OrderedDict
 
 CLIENTS_MAX = 256
 
-EVERY_VERSION = 2**62
-"""The value of ``PushReport.forgotten_to``.
-With less, a node before 0.7.0 could infer a success from the report."""
-
 
 class Advertisements:
     """The highest version that each recent client was shown."""

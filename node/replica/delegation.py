@@ -103,7 +103,7 @@ async def delegate_to_voter(
             unknown = refusal.with_reason(f"it was passed to {peer}: {error}", OutcomeKind.UNKNOWN)
             return replace(unknown, sent=True)
         if reply.outcome is not None:
-            return reply.outcome.as_received()
+            return reply.outcome
         problems[peer] = reply.refusal
 
     said = ", ".join(

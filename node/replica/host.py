@@ -94,7 +94,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.reads.staleness import Confirmation
 from node.protocol.replica import Replica, machines
-from node.replica.advertisements import EVERY_VERSION, Advertisements
+from node.replica.advertisements import Advertisements
 from node.replica.applier import Applier
 from node.replica.catch_up import CatchingUp
 from node.replica.commits import Commits
@@ -344,9 +344,7 @@ class ReplicaHost:
             changes.append(doubt)
         in_doubt = any(request.key == key for change in changes for request in change.requests)
         pending = key in self._receiving or self._answers.has_key(key) or in_doubt
-        return PushReport(
-            pending, self.advertisements.shown_to(query.client), forgotten_to=EVERY_VERSION
-        )
+        return PushReport(pending, self.advertisements.shown_to(query.client))
 
     def request(
         self, sender: NodeId, number: str, message: TransportRequest, obstacle: str = ""
@@ -804,7 +802,7 @@ class ReplicaHost:
         if reply.version and reply.outcome and reply.outcome.kind is OutcomeKind.REJECTED:
             await self.wait_applied(reply.version, self._env.config.timing.recall_s)
         self._delegations.pop(effect.submitted.request.txn, None)
-        self.feed(Returned(effect.txn, reply.outcome and reply.outcome.as_received()))
+        self.feed(Returned(effect.txn, reply.outcome))
 
     def _wake(self, at: float) -> None:
         """Sets the timer, unless it is already set for an earlier time.

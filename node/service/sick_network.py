@@ -76,7 +76,7 @@ class SickNetwork:
         """When a large payload last went to each peer and back."""
         self._sound_at: dict[NodeId, float] = {}
         self._refused_at: dict[NodeId, float] = {}
-        """When each peer last refused a probe, as older releases do. Its link is then unknown."""
+        """When each peer last refused a probe, as a busy one does. Its link is then unknown."""
 
     @property
     def sick(self) -> bool:

@@ -67,8 +67,8 @@ class _Contexts(Struct):
 class _Rule(Struct):
     required_status_checks: StatusChecks | None = None
     required_pull_request_reviews: Reviews | None = None
-    """Unlike on GitHub, null keeps the approvals. A script written for 0.8.0 could send nothing
-    else, so null is no wish to remove them. Terraform removes them with a DELETE."""
+    """Unlike on GitHub, null keeps the approvals. A script that was written without them sends
+    null, and must not remove them. Terraform removes them with a DELETE."""
     enforce_admins: bool | None = None
     restrictions: People | None = None
     allow_force_pushes: bool | None = None

@@ -125,8 +125,7 @@ async def roots_of(journal: Journal, register: Register, first: int, last: int) 
     ``register`` must not be older than ``last``.
 
     If the logs of statuses had over ``ROOTS_MAX`` earlier values, all of those are omitted. Nothing
-    reads them, and such a repository could otherwise never be collected. An earlier release fails
-    in this case, so no node finds other roots."""
+    reads them, and such a repository could otherwise never be collected."""
     roots: set[Oid] = set()
     old_logs: set[Oid] = set()
     at_last: dict[RefName, Oid] = {}

@@ -1,8 +1,7 @@
 """What an admin has asked of a garbage collection, as its mark stores it.
 
 A new field of ``Request`` would need a cluster level. The options are therefore stored in the
-idempotency key, which a mark otherwise lacks. Releases up to 0.6.0 ignore that key, and always drop
-orphans.
+idempotency key, which a mark otherwise lacks.
 """
 
 from dataclasses import dataclass, replace

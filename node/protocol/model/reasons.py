@@ -2,9 +2,9 @@
 SQLSTATE does.
 
 Inside a process, a ``Sentence`` carries its reason. Messages, records and REST answers have a field
-for the code. Nodes before 0.6.0 drop that field and send none, so ``received`` recovers the reason
-from their text (see also ``released_text.py``). Released nodes and commands compare it too, so the
-sentences must not change. A reason that only people read is a plain string.
+for the code. Journals hold some sentences without one, and git's report of a push has no such
+field. ``received`` recovers the reason from these sentences (see also ``released_text.py``), so
+they must not change. A reason that only people read is a plain string.
 """
 
 import re
@@ -111,7 +111,7 @@ def as_text(value: object) -> str:
 
 
 def received(code: str | Unset | None, text: str) -> Reason | None:
-    """Returns the reason in what a node has sent or stored.
+    """Returns the reason in a stored record, or in git's report of a push.
     Without a code, the whole text must be a released sentence."""
     if isinstance(code, str):
         return from_code(code)

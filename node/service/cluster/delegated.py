@@ -10,7 +10,7 @@ from node.ports.errors import NodeError
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.events import Submitted
 from node.protocol.messages import Delegate, Delegated
-from node.protocol.model.ids import NodeId, TxnId
+from node.protocol.model.ids import NodeId
 from node.protocol.unset import UNSET
 from node.replica.delegation import STAGE_S
 from node.replica.parts import Environment, Storage
@@ -22,10 +22,6 @@ REMEMBERED_MAX = 1024
 REMEMBERED_S = 2 * STAGE_S
 """How long an answer is cached for duplicate messages.
 A sender resends a message only right after a connection breaks, or after a short outage."""
-
-_Attempt = str | tuple[NodeId, TxnId, int]
-"""A nonce. A release before 0.8.0 sends none, so its message is known by the sender, the request,
-and the number of its attempt."""
 
 
 class DelegatedWrites:
@@ -47,7 +43,7 @@ class DelegatedWrites:
         self._replicas = replicas
         self._disk = disk
         self._tasks = tasks
-        self._answers = FIFOCache[_Attempt, asyncio.Task[Delegated]](REMEMBERED_MAX)
+        self._answers = FIFOCache[str, asyncio.Task[Delegated]](REMEMBERED_MAX)
         self._unused_nonces = FIFOCache[str, None](REMEMBERED_MAX)
 
     def issue_nonce(self) -> str:
@@ -61,15 +57,14 @@ class DelegatedWrites:
         or ``unknown`` if this process does not remember that answer."""
         if message.in_round:
             return await self._take_delegation(sender, message, message.in_round)
-        key = message.nonce or (sender, message.request.txn, message.tries)
-        if key not in self._answers:
-            if message.nonce:
-                if message.nonce not in self._unused_nonces:
-                    return _possibly_taken(message)
-                del self._unused_nonces[message.nonce]
-            self._answers[key] = self._tasks.spawn(self._coordinate(sender, message))
-            asyncio.get_running_loop().call_later(REMEMBERED_S, self._answers.pop, key, None)
-        return await asyncio.shield(self._answers[key])
+        nonce = message.nonce or ""
+        if nonce not in self._answers:
+            if nonce not in self._unused_nonces:
+                return _possibly_taken(message)
+            del self._unused_nonces[nonce]
+            self._answers[nonce] = self._tasks.spawn(self._coordinate(sender, message))
+            asyncio.get_running_loop().call_later(REMEMBERED_S, self._answers.pop, nonce, None)
+        return await asyncio.shield(self._answers[nonce])
 
     async def _take_delegation(self, sender: NodeId, message: Delegate, in_round: int) -> Delegated:
         """Submit a request whose sender believes that this node owns the round.
@@ -112,10 +107,8 @@ class DelegatedWrites:
         request = message.request
         # Every accepted request already has a record.
         known = await self._storage.journal.transaction(request.txn)
-        if known is not None and known.outcome is not OutcomeKind.ABORTED:
-            is_resubmission = message.nonce and known.outcome is OutcomeKind.REJECTED
-            if not is_resubmission:
-                return _possibly_taken(message)
+        if known is not None and known.outcome not in (OutcomeKind.ABORTED, OutcomeKind.REJECTED):
+            return _possibly_taken(message)
         try:
             with self._storage.store.files.kept(request.lfs.adds if request.lfs else ()):
                 async with asyncio.timeout(STAGE_S):

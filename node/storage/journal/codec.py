@@ -23,14 +23,13 @@ T = TypeVar("T")
 
 
 class VoterExtras(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The register fields added by level 2. They share the ``voters`` column, so row layout and
-    checksums stay valid."""
+    """Register fields without a column of their own. They share the ``voters`` column, so that the
+    layout and checksums of stored rows stay valid."""
 
     labeled: int = 0
     departed_at: Position | None = None
     """See ``departures.py``."""
     chosen_format: ObjectFormat | None = None
-    """This field is set only from level 3 on."""
 
 
 def to_text(value: Accepted | Certificate | Change | TransactionRecord | VoterSet) -> str:

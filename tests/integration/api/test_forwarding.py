@@ -586,7 +586,10 @@ async def check_signatures(site):
     """A signature is valid for only one request to one node."""
     routing = site.cluster[site.outsider].service.routing
     voter, other, _ = site.voters
-    context = '{"method": "GET", "scheme": "http", "host": null, "address": "127.0.0.1"}'
+    context = (
+        '{"method": "GET", "scheme": "http", "host": null, "address": "127.0.0.1", '
+        '"repository": null, "consistency": "", "unchecked": false, "site": ""}'
+    )
 
     async def status(node, signature, path=f"/repos/{WEB}", token=None):
         headers = {upstream.CONTEXT_HEADER: context, upstream.SIGNATURE_HEADER: signature}

@@ -2,15 +2,13 @@
 
 import asyncio
 from collections.abc import Sequence
-from http import HTTPStatus
 
 import pytest
 from aiohttp import web
 
 from broker import http_peer
-from broker.codec import EnvelopeRefused, Opened, Sealed
+from broker.codec import Opened, Sealed
 from broker.direct import HELD_MAX, HOLD_S, STOP_S, DirectTransport, HttpPeers
-from broker.direct_server import problem
 from node.ports.errors import PeerUnreachable
 from node.ports.transport import TaggedMessage
 from node.protocol.messages import Download
@@ -196,13 +194,3 @@ async def test_a_large_prepare_is_not_sent_again_while_it_is_in_transit(pack_byt
     transport.post(TWO, tag_all(prepare(pack_bytes=pack_bytes)))
     await transport.stop()
     assert len(line.sent) == copies + 1
-
-
-@pytest.mark.parametrize("reason", ["wrong version", "unknown kind"])
-def test_only_a_peers_own_words_mean_that_its_version_is_wrong(reason) -> None:
-    answer = problem(
-        HTTPStatus.BAD_REQUEST, str(EnvelopeRefused(reason, '"detail":"wrong version: 6"'))
-    )
-    assert http_peer._refusal(TWO, "ping", answer.status, answer.body).wrong_version == (
-        reason == "wrong version"
-    )

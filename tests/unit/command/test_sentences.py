@@ -11,7 +11,6 @@ from node.client.rest import NodeAnswer
 from node.command.cluster import nodes, removal
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.reasons import Reason
-from node.protocol.model.released_text import Symptom
 
 
 @pytest.mark.parametrize(
@@ -40,25 +39,6 @@ def test_only_the_nodes_own_words_determine_the_outcome_of_a_push(reason, code, 
     failed = PushFailed("refs/heads/main", reason)
     assert failed.code == code
     assert failed.transaction_path == path
-
-
-@pytest.mark.parametrize(
-    ("sentence", "symptoms"),
-    [
-        ("Disk failed: I/O error. Try again, or ask another node.", "DISK_FAILED"),
-        ("alarm on a/b: version 3 cannot be applied: disk full", "DISK_FULL"),
-        ("alarm on a/b: permission denied: repos/disk full", "PERMISSION_DENIED"),
-        (
-            'node-2 refused a ping: 503 {"detail":"this node is rejoining"}',
-            "PEER_REFUSES_WHILE_REJOINING",
-        ),
-        ("unreachable (it is new)", "UNREACHABLE"),
-        ("node-1 cannot reach it", "UNREACHABLE"),
-        ("acme/outreach: the copy is damaged", ""),
-    ],
-)
-def test_doctor_sees_a_symptom_only_in_the_nodes_own_words(sentence, symptoms):
-    assert [each.name for each in Symptom if each.shown_by(sentence)] == symptoms.split()
 
 
 def test_a_removal_is_repeated_until_the_node_has_checked_every_repository(monkeypatch):

@@ -9,8 +9,7 @@ from node.diagnose.doctor.recovery import _moves
 from node.peers.breaker import FAILURES_MAX
 from node.ports.errors import NotAMember, PeerRefused
 from node.protocol.messages import Ping, Query
-from node.protocol.model.reasons import Reason, code_of, reason_of
-from node.protocol.model.released_text import Symptom
+from node.protocol.model.reasons import Reason, reason_of
 from tests.support.in_process.insides import direct, peers
 from tests.support.in_process.runtime import A, B, C, cluster_with_repository, simulated
 from tests.support.values.journal import REPO
@@ -46,7 +45,7 @@ async def test_the_state_of_a_peer_keeps_the_code_of_its_refusals(refused, monke
                 with pytest.raises(PeerRefused):
                     await view.request(B, Query(REPO), timeout_s=1)
         (reason,) = [peer.reason for peer in view.states() if peer.node == B]
-        assert Symptom.PEER_REFUSES_WHILE_REJOINING.shown_by(reason, code_of(reason))
+        assert reason_of(reason) is Reason.REJOINING
 
 
 @simulated
@@ -62,11 +61,10 @@ async def test_the_list_of_nodes_has_a_code_for_an_unreachable_node():
     ("listed", "details"),
     [
         ({"problem": "any words", "problem_code": "unreachable"}, ["d cannot join: any words"]),
-        ({"problem": "it cannot reach a"}, ["d cannot join: it cannot reach a"]),
         ({"problem": "unreachable", "problem_code": "rejoining"}, []),
     ],
 )
-def test_doctor_sees_a_failing_join_by_its_code_or_by_the_words_of_an_older_node(listed, details):
+def test_doctor_sees_a_failing_join_by_its_code(listed, details):
     members = {"d": {"state": "joining", **listed}}
     cluster = SimpleNamespace(unlisted=[], members=members, working=["a"])
     assert [check.detail for check in _moves(cluster)] == details

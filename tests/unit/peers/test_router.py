@@ -7,7 +7,6 @@ import pytest
 
 from node.peers.router import HEDGE_S
 from node.protocol.messages import Prepare, TransportReply, TransportRequest, Vote
-from node.protocol.model.reasons import Reason
 from tests.support.fakes.fakes import LATENCY_S, Network
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 
@@ -124,26 +123,3 @@ async def test_nodes_start_without_the_broker_and_report_its_absence():
         assert state.transport_up is False
         assert state.on_fallback == (B, C)
         assert all(words in state.problem for words in ("no broker", "over HTTP"))
-
-
-@simulated
-async def test_the_http_fallback_is_not_used_for_peers_on_an_older_release():
-    async with with_fallback() as cluster:
-        await cluster.create(A)
-        await cluster.settle(2)
-        await cluster[C].crash()
-        http = cluster.fallback
-        cluster.fallback = None
-        await cluster[C].start()
-        cluster.network.without_broker(*NODES)
-        await cluster.settle()
-        assert (await cluster.push(A, 1)).confirmed == 2
-        assert {to for _, to, _ in http.log} == {A, B}
-        await cluster[B].crash()
-        await cluster.settle(3)
-        outcome = await cluster.push(A, 2, 1)
-        assert outcome.code is Reason.NO_QUORUM
-        assert all(
-            words in outcome.reason
-            for words in (f"{B} unreachable, {C} unreachable (", "no HTTP fallback")
-        )

@@ -1,6 +1,6 @@
 """Stores how far the scrub has read old history, in a file beside the journal.
 
-The file is no part of the journal's format, and earlier releases ignore it. If it is missing or
+The file is no part of the journal's format. If it is missing or
 damaged, the rotation starts from the beginning.
 """
 
