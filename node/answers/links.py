@@ -8,7 +8,7 @@ SURVEY_S_MAX = 7.0
 """A node answers after this long, with what it has measured by then."""
 
 ProbeResult = Literal["ok", "failed", "refused"]
-"""A refusal says nothing about the link. Releases before 0.7.0 refuse every probe."""
+"""A refusal says nothing about the link."""
 
 
 class Link(TypedDict):

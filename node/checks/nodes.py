@@ -11,7 +11,7 @@ from node.common.platform.operator_files import RESCUED
 from node.common.text.wording import counted
 from node.crypto.validity import RENEW, helm_remedy
 from node.protocol.model.reasons import Reason, from_code
-from node.protocol.model.released_text import Symptom
+from node.protocol.model.released_text import shows_disk_fault
 
 RESCUE = "gitquorum repo rescue --yes"
 
@@ -59,7 +59,7 @@ def nodes_reachable(statuses: Reports) -> list[Check]:
             found.append(_not_serving(node, state))
         elif not state["ready"]:
             found.append(_not_ready(node, state))
-        elif _has(state, Symptom.PERMISSION_DENIED):
+        elif _has(state, Reason.PERMISSION_DENIED):
             fix = (
                 "give the file back to the node's user; under systemd: chown -R gitquorum: "
                 "/srv/gitquorum"
@@ -131,15 +131,17 @@ def zones_known(listed: ListedNodes | None) -> list[Check]:
     return [Check("zones", "note", detail, fix, elsewhere=tuple(steps))]
 
 
-def _has(state: NodeStatus, symptom: Symptom) -> bool:
-    code = (state.get("health") or {}).get("problem_code")
-    return symptom.shown_by(state["reason"], code)
+def _problem_code(state: NodeStatus) -> str | None:
+    return (state.get("health") or {}).get("problem_code")
+
+
+def _has(state: NodeStatus, fault: Reason) -> bool:
+    return shows_disk_fault(fault, state["reason"], _problem_code(state))
 
 
 def is_full(state: NodeStatus) -> bool:
-    # Releases before 0.6.0 have only the sentence.
     is_degraded = (state.get("health") or {}).get("degraded") == "disk_full"
-    return bool(state["serving"]) and (is_degraded or _has(state, Symptom.DISK_FULL))
+    return bool(state["serving"]) and (is_degraded or _has(state, Reason.DISK_FULL))
 
 
 def disk_full(node: str, reason: str, folder: str = "its data directory") -> Check:
@@ -196,11 +198,11 @@ def _not_ready(node: CheckedNode, state: NodeStatus) -> Check:
     problem = partial(Check, "nodes", "problem", f"{node.id} cannot write: {state['reason']}")
     commands = node.installation.restart
     restart = node.installation.advice(*commands)
-    if _has(state, Symptom.DISK_FAILED):
+    if _has(state, Reason.DISK_FAILED):
         return problem(f"dmesg | tail; if the disk is good again: {restart}").at(node, *commands)
     if standing == "stopped":
         return problem(f"stop any other process of {node.id}, then: {restart}").at(node, *commands)
-    if standing in ("new", "rejoining") or _has(state, Symptom.RESTORING):
+    if standing in ("new", "rejoining") or from_code(_problem_code(state)) is Reason.RESTORING:
         return problem(
             "wait for it (gitquorum status), unless another finding says that it needs help"
         )

@@ -197,8 +197,7 @@ class Heartbeats:
         self.on_nodes_changed()
 
     def subscribe(self, since: Callable[[NodeId], int | Unset]) -> None:
-        """``since`` supplies ``Ping.since``.
-        Older releases lack that field, so it is sent only once a node list exists."""
+        """``since`` supplies ``Ping.since``."""
         self._since = since
 
     def subscribe_to_stalls(

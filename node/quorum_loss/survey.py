@@ -20,7 +20,7 @@ from node.ports.errors import NodeError, RepositoryAbsent
 from node.protocol.messages import Query, Status
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
-from node.protocol.model.reasons import Reason, received
+from node.protocol.model.reasons import Reason, from_code
 from node.protocol.queries import Locate, Locations
 from node.quorum_loss.reports import Stored, StoredCopy, StoredPage
 from node.replica.parts import ClusterView, Storage
@@ -159,7 +159,7 @@ class Survey:
             unrestored=tuple(
                 node
                 for node, status in answers.items()
-                if received(status.code, status.set_aside) is Reason.UNRESTORED
+                if from_code(status.code) is Reason.UNRESTORED
             ),
             has_majority=len(answering) >= voters.majority,
             copies=copies,

@@ -59,7 +59,6 @@ class Replicas:
             RepositoryAbsent: the list of repositories is complete, and does not include this one.
             NotAMember: this node is not serving any repositories now.
             StorageError: the replica cannot be loaded.
-            BadRepositoryName: older releases would refuse any message or row with this name (U2).
         """
         self.check()
         known = self.at_hand(repository)

@@ -12,7 +12,7 @@ from node.command.cluster.status import REQUEST_TIMEOUT_S
 from node.common.text.files import read_toml
 from node.deploy.local.home import Home
 from node.diagnose.doctor.statuses import Statuses
-from node.protocol.model.released_text import Symptom
+from node.protocol.model.reasons import Reason, from_code
 
 
 def peers_connected(statuses: Statuses) -> list[Check]:
@@ -39,10 +39,8 @@ def peers_connected(statuses: Statuses) -> list[Check]:
         if peer["state"] == "alive" or name in unlisted or target is None:
             continue
         standing = (statuses[target]["health"] or {}).get("standing", "member")
-        if standing == "stopped" or (
-            standing != "member"
-            and Symptom.PEER_IS_NO_MEMBER.shown_by(peer["reason"], peer.get("code"))
-        ):
+        reason = from_code(peer["code"])
+        if standing == "stopped" or (standing != "member" and reason is Reason.NO_MEMBER):
             continue  # not a network fault; the readiness check reports this node
         fix = f"check the firewall, DNS and certificates between them, and the log of {target.id}"
         commands: tuple[str, ...] = ()
@@ -52,9 +50,7 @@ def peers_connected(statuses: Statuses) -> list[Check]:
             commands = (_update(target.id, target.url, name),)
         elif target.address:
             fix += f"; {if_moved(target.id)}"
-        if standing == "member" and Symptom.PEER_REFUSES_WHILE_REJOINING.shown_by(
-            peer["reason"], peer.get("code")
-        ):
+        if standing == "member" and reason is Reason.REJOINING:
             fix = f"{target.id} has only just rejoined: run doctor again in a few seconds"
             commands = ()
         detail = f"{name} cannot reach {target.id} at {peer['url']}: {peer['reason']}"
@@ -160,4 +156,4 @@ def identities(statuses: Statuses) -> list[Check]:
 
 def _refuses_key(url: str) -> bool:
     answer = get(url, "/whoami")
-    return Symptom.KEY_UNKNOWN.shown_by(answer.reason, answer.problem.get("code"))
+    return from_code(answer.problem.get("code")) is Reason.KEY_UNKNOWN

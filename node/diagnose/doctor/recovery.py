@@ -30,7 +30,7 @@ from node.common.text.wording import counted
 from node.deploy.local.folders import is_lost
 from node.deploy.local.home import ClusterNode
 from node.protocol.model.quorum import blocking
-from node.protocol.model.released_text import Symptom
+from node.protocol.model.reasons import Reason, from_code
 from node.quorum_loss.reports import Stored
 from node.service.repositories.snapshot_reports import Copy
 
@@ -188,7 +188,7 @@ def _moves(cluster: Availability) -> list[Check]:
     """Reports individual moves and joins that fail even though all nodes answer."""
     found = [_not_added(cluster.by_id[name]) for name in cluster.unlisted]
     for name, each in cluster.members.items():
-        is_unreachable = Symptom.UNREACHABLE.shown_by(each["problem"], each.get("problem_code"))
+        is_unreachable = from_code(each["problem_code"]) is Reason.UNREACHABLE
         if each["state"] == "joining" and is_unreachable:
             fix = "check the network between the nodes, or cancel the join"
             commands = _node(cluster, f"remove {name} --yes")

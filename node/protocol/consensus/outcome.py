@@ -8,7 +8,7 @@ from enum import Enum
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change
 from node.protocol.model.ids import NodeId, Position, RefName, RepoId, TxnId
-from node.protocol.model.reasons import Reason, Sentence, from_code, received
+from node.protocol.model.reasons import Reason, Sentence, from_code
 from node.protocol.unset import UNSET, Unset
 
 
@@ -121,11 +121,11 @@ class Outcome:
     The runtime adds it (``replica/waiting_clients.py``)."""
     reason_code: str | Unset = UNSET
     """The code of ``reason``. It is set if that is a ``Sentence``, and stays if plain text replaces
-    it. Older nodes drop this field and the next (U2)."""
+    it."""
     ref_codes: tuple[tuple[RefName, str], ...] | Unset = UNSET
     """The codes of those ``rejections`` that have one, set in the same way."""
     shortfall: Shortfall | Unset = UNSET
-    """The facts in ``reason``, if a coordinator has missed its quorum. Older nodes drop it too."""
+    """The facts in ``reason``, if a coordinator has missed its quorum."""
 
     def __post_init__(self) -> None:
         if isinstance(self.reason, Sentence):
@@ -139,21 +139,6 @@ class Outcome:
             plain_rejections = tuple((ref, str(text)) for ref, text in self.rejections)
             object.__setattr__(self, "ref_codes", tuple(all_codes.items()))
             object.__setattr__(self, "rejections", plain_rejections)
-
-    def as_received(self) -> "Outcome":
-        """Adds the codes that are missing because an older node has sent the outcome."""
-
-        def coded(text: str) -> str:
-            reason = received(None, text)
-            return reason.worded(text) if reason else text
-
-        if self.reason_code or self.ref_codes:
-            return self
-        return replace(
-            self,
-            reason=coded(self.reason),
-            rejections=tuple((ref, coded(text)) for ref, text in self.rejections),
-        )
 
     def with_reason(self, reason: str | Shortfall, kind: OutcomeKind | None = None) -> "Outcome":
         """Returns the outcome with a different reason, to which the present code does not apply."""

@@ -495,8 +495,7 @@ class NodeService:
         await self._keeper.change(actor, edit)
 
     async def _take_out_of_balancers(self, node: NodeId) -> None:
-        """A removed node can serve no client, so its load balancers must drop it first.
-        Releases before 0.6.0 ignore this."""
+        """A removed node can serve no client, so its load balancers must drop it first."""
         peers = self._cluster.peers
         if node in peers.heartbeats.heard:
             with suppress(TransportError):

@@ -1,5 +1,5 @@
 """Programs decide by a reason's code.
-Released nodes compare its sentence, and old journals hold it, so neither changes."""
+Old journals hold its sentence, so neither changes."""
 
 from dataclasses import replace
 
@@ -8,7 +8,7 @@ import pytest
 
 from node.protocol.consensus.outcome import Outcome, OutcomeKind, Shortfall, VoterReport
 from node.protocol.model.reasons import Reason, received
-from node.protocol.model.released_text import RejoinFlag, Symptom
+from node.protocol.model.released_text import RejoinFlag, shows_disk_fault
 from node.protocol.unset import UNSET
 
 RELEASED = """\
@@ -53,7 +53,7 @@ def over_the_wire(outcome, **changes):
     sent = msgspec.to_builtins(outcome) | changes
     return msgspec.convert(
         {name: value for name, value in sent.items() if value is not UNSET}, Outcome
-    ).as_received()
+    )
 
 
 def test_each_reason_keeps_its_code():
@@ -87,9 +87,7 @@ def test_a_reason_keeps_its_released_sentence_and_is_recognized_by_it(line):
         ("no: repository does not exist", None),
     ],
 )
-def test_the_text_of_an_older_node_has_a_reason_only_if_all_of_it_is_a_released_sentence(
-    text, reason
-):
+def test_a_stored_text_has_a_reason_only_if_all_of_it_is_a_released_sentence(text, reason):
     assert received(None, text) is reason
 
 
@@ -118,10 +116,9 @@ def test_each_refused_ref_keeps_its_code_when_rejections_are_merged_and_sent():
     ]
 
 
-def test_the_outcome_of_an_older_node_gets_its_codes_and_the_code_of_a_later_node_is_tolerated():
+def test_the_code_of_a_later_node_is_tolerated():
     moved = Reason.REF_MOVED.sentence()
     outcome = Outcome(OutcomeKind.REJECTED, "t", reason=moved, rejections=((MAIN, moved),))
-    assert over_the_wire(outcome, reason_code=UNSET, ref_codes=UNSET) == outcome
     later = over_the_wire(outcome, reason_code="not-invented-yet", ref_codes=[[MAIN, "nor-this"]])
     assert later.code is None
     assert later.code_of(MAIN) is None
@@ -156,20 +153,24 @@ def test_causes_are_added_from_the_facts_of_a_refusal_whatever_its_words(facts, 
     assert explained.code is Reason.NO_QUORUM
 
 
-def test_the_refusal_of_an_older_node_keeps_its_words():
-    outcome = Outcome(OutcomeKind.ABORTED, "t").with_reason(Shortfall(1, 2, ("a",)))
-    older = over_the_wire(outcome, shortfall=UNSET)
-    assert older.with_causes({"a": "it is slow"}).reason == outcome.reason
-
-
 def test_the_facts_of_a_refusal_do_not_outlive_its_reason():
     outcome = Outcome(OutcomeKind.ABORTED, "t").with_reason(Shortfall(1, 2, ("a",)))
     assert outcome.with_reason("withdrawn").with_causes({"a": "it is slow"}).reason == "withdrawn"
 
 
-def test_the_code_of_a_symptom_overrules_its_sentence():
-    assert Symptom.DISK_FAILED.shown_by("any words", "disk-failed")
-    assert not Symptom.DISK_FULL.shown_by("disk full", "disk-failed")
+@pytest.mark.parametrize(
+    ("problem", "code", "faults"),
+    [
+        ("Disk failed: I/O error. Try again, or ask another node.", "", [Reason.DISK_FAILED]),
+        ("alarm on a/b: version 3 cannot be applied: disk full", "", [Reason.DISK_FULL]),
+        ("alarm on a/b: permission denied: repos/disk full", "", [Reason.PERMISSION_DENIED]),
+        ("acme/outreach: the copy is damaged", "", []),
+        ("disk full", "disk-failed", [Reason.DISK_FAILED]),
+    ],
+)
+def test_a_disk_fault_is_known_by_its_code_or_else_by_the_nodes_own_words(problem, code, faults):
+    known = (Reason.DISK_FULL, Reason.DISK_FAILED, Reason.PERMISSION_DENIED)
+    assert [each for each in known if shows_disk_fault(each, problem, code)] == faults
 
 
 def test_a_torn_journal_is_marked_as_earlier_releases_mark_it():
