@@ -1,4 +1,4 @@
-"""Decodes text of unknown encoding, using its byte order mark, UTF-8, or the guess of chardet.
+"""Decodes files in the encoding that chardet detects.
 
 Undecodable bytes are kept, and ``visible`` shows them as escapes. Paths are never transcoded: links
 need their exact bytes.
@@ -6,7 +6,6 @@ need their exact bytes.
 
 import codecs
 import re
-from contextlib import suppress
 
 SNIFF_BYTES = 8000
 """Git calls a file binary if it has a NUL within this many bytes."""
@@ -30,6 +29,7 @@ _WIDE = {
     codecs.BOM_UTF16_BE: "UTF-16BE",
 }
 _CODECS = {
+    UTF_8: "utf-8",
     **{f"windows-{number}": f"cp{number}" for number in (874, *range(1250, 1259))},
     **{f"ISO-8859-{number}": f"iso8859-{number}" for number in (2, 4, 5, 6, 7, 8, 13)},
     "IBM866": "cp866",
@@ -37,19 +37,18 @@ _CODECS = {
     "KOI8-U": "koi8-u",
     "Shift_JIS": "cp932",
     "EUC-JP": "euc_jis_2004",
+    "ISO-2022-JP": "iso2022_jp_2",
     "EUC-KR": "cp949",
     "GBK": "gb18030",
     "Big5": "big5hkscs",
 }
-"""The legacy encodings that can be detected: the name that browsers use for each, and its Python
-codec."""
+"""The encodings that can be detected: the name that browsers use for each, and its Python codec."""
 _NAMES = {codec: name for name, codec in _CODECS.items()}
-_CONTROLS = bytes([*range(0x09), *range(0x0E, 0x20)])
-"""chardet takes a text with a few of these bytes, such as a colored log, for binary data."""
+_DETECTED = ("ascii", "utf-8-sig", *_NAMES)
 
 
 def decode(raw: bytes, charset: str = "") -> str:
-    """Decodes the text, and strips its byte order mark."""
+    """Decodes a file, and strips its byte order mark."""
     charset = charset or charset_of(raw)
     codec = _CODECS.get(charset, charset)
     try:
@@ -60,30 +59,27 @@ def decode(raw: bytes, charset: str = "") -> str:
 
 def charset_of(raw: bytes) -> str:
     """Detects the encoding, and returns the name that browsers use for it."""
-    wide = wide_charset(raw)
-    if wide:
-        return wide
-    if raw.isascii() and b"\x1b$" in raw:
-        with suppress(UnicodeDecodeError):
-            raw.decode("ISO-2022-JP")
-            return "ISO-2022-JP"
-    if raw.startswith(codecs.BOM_UTF8) or _is_mostly_utf_8(raw):
-        return UTF_8
-    return _guess(sample(b"".join(line + b"\n" for line in raw.split(b"\n") if not line.isascii())))
+    import chardet  # its models take 30 MB, which a node's own process never needs
+
+    # Otherwise, the code of a source file would outweigh the language of its comments.
+    lines = (line for line in raw.split(b"\n") if not line.isascii() or b"\x1b" in line)
+    found = chardet.detect(b"\n".join(lines), include_encodings=_DETECTED, compat_names=False)
+    return wide_charset(raw) or _NAMES.get(found["encoding"] or "", UTF_8)
 
 
-def _guess(raw: bytes) -> str:
-    from chardet import detect  # its models take 30 MB, which most workers never need
+def decode_field(raw: bytes) -> str:
+    """Decodes a name, a message or a line of git's output.
+    A page has thousands of them, so only those that are not UTF-8 are worth a detection."""
+    try:
+        return raw.decode().removeprefix("\ufeff")
+    except UnicodeDecodeError:
+        return decode(raw)
 
-    found = detect(raw.translate(None, _CONTROLS), include_encodings=_NAMES, compat_names=False)
-    return _NAMES.get(found["encoding"] or "", "windows-1252")
 
-
-def sample(raw: bytes) -> bytes:
-    """Returns the start of a text, cut at a character boundary if possible.
-    Half a character would mislead the detector."""
-    head = raw[:SAMPLE_BYTES]
-    return head if len(head) < SAMPLE_BYTES else head[: max(map(head.rfind, b"\n ,")) + 1] or head
+def diff_charset(raw: bytes) -> str:
+    """Returns the encoding in which a diff shows a file.
+    It is never a guess, which could hide a change from a reviewer."""
+    return wide_charset(raw) or UTF_8
 
 
 def wide_charset(raw: bytes) -> str:
@@ -117,12 +113,3 @@ def revealed(text: str) -> str:
 def _escaped(found: re.Match[str]) -> str:
     code = ord(found[0])
     return f"\\x{code & 0xFF:02x}" if code < 0x100 or 0xDC80 <= code <= 0xDCFF else f"\\u{code:04x}"
-
-
-def _is_mostly_utf_8(raw: bytes) -> bool:
-    """Whether the text is UTF-8, apart from a few stray bytes.
-    Other encodings rarely form valid UTF-8 by chance."""
-    text = raw.decode(errors="ignore")
-    invalid = len(raw) - len(text.encode())
-    valid = len(text) - len(text.encode("ascii", "ignore"))
-    return valid >= 4 * invalid

@@ -26,7 +26,7 @@ from node.common.commit_graph import is_sound
 from node.common.recorder import RECORDER
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.workers.budget import Budget
-from node.workers.charsets import decode, text_of, visible
+from node.workers.charsets import decode_field, text_of, visible
 from node.workers.identities import identity_in
 from node.workers.jobs import BEYOND_GIT, Job, Limits
 from node.workers.revisions import FULL_ID
@@ -415,7 +415,7 @@ def entries_of(output: bytes) -> list[Entry]:
 def commits_of(output: bytes) -> list[Commit]:
     """Parses output in ``COMMIT_FORMAT``.
     Git truncates a message at its first NUL, so no field contains a NUL."""
-    fields = [decode(field) for field in output.split(b"\0")]
+    fields = [decode_field(field) for field in output.split(b"\0")]
     rows = (
         fields[at : at + COMMIT_FIELDS]
         for at in range(0, len(fields) - COMMIT_FIELDS, COMMIT_FIELDS)
@@ -434,7 +434,7 @@ def commits_of(output: bytes) -> list[Commit]:
 
 
 def _identity_fields(commit: bytes) -> dict[str, Any]:
-    text = decode(commit)
+    text = decode_field(commit)
     author = identity_in(text, "author")
     committer = identity_in(text, "committer")
     return {"author": author.shown, "written_at": author.at, "committed_at": committer.at}

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from markupsafe import Markup
 
 from node.protocol.model.object_format import OID_PATTERN
-from node.workers.charsets import decode, is_binary, visible, wide_charset
+from node.workers.charsets import decode, decode_field, is_binary, visible, wide_charset
 from node.workers.git import Absent, Commit, Git, TooMuch, seconds
 from node.workers.html import ignored_revs
 from node.workers.html.files import TEXT_BYTES_MAX, facts_of, is_too_long
@@ -101,7 +101,7 @@ def _commits_by_line(git: Git, output: bytes) -> dict[int, Commit]:
         else:
             if oid not in commits:
                 author, written, committed, summary = (
-                    decode(fields[key])[:200]
+                    decode_field(fields[key])[:200]
                     for key in (b"author", b"author-time", b"committer-time", b"summary")
                 )
                 commits[oid] = Commit(

@@ -3,7 +3,7 @@
 import re
 from functools import partial
 
-from node.workers.charsets import decode, visible
+from node.workers.charsets import decode_field, visible
 from node.workers.comparison import Comparison
 from node.workers.git import SUBMODULE, Absent, Git, TooMuch, is_plain
 from node.workers.html import diffs, files
@@ -93,7 +93,7 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
         "commit.html",
         job,
         commit=commit,
-        body=decode(body).strip(),
+        body=decode_field(body).strip(),
         whole=whole,
         diff=diff,
         new=commit.oid,
@@ -156,7 +156,7 @@ def _annotations(git: Git, job: PageJob, oid: str) -> bytes:
     html = b""
     for _ in range(NESTED_MAX):
         output, complete = git.limited_output("cat-file", "tag", oid, bytes_max=TAG_BYTES_MAX)
-        content = decode(output)
+        content = decode_field(output)
         headers = _HEADERS.match(content)
         if not headers:
             break

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
-from node.workers.charsets import decode
+from node.workers.charsets import decode, diff_charset
 from node.workers.git import Git
 from node.workers.html.highlighting import (
     COLOURED_LENGTH_MAX,
@@ -57,7 +57,8 @@ def tokenize(git: Git, sides: Sequence[Side]) -> tuple[Mapping[Side, Mapping[int
     with suppress(OutOfTime), in_time(git.budget.work_left_s - RESERVE_S):
         for side in sides:
             name = PurePosixPath(side.path).name
-            found[side] = tokens_of(decode(blobs[side.oid]), name, side.lines)
+            blob = blobs[side.oid]
+            found[side] = tokens_of(decode(blob, diff_charset(blob)), name, side.lines)
         return found, False
     return found, True
 

@@ -9,7 +9,7 @@ from typing import Protocol
 from markupsafe import Markup
 
 from node.protocol.model.object_format import ObjectFormat, is_zero
-from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary, text_of
+from node.workers.charsets import SNIFF_BYTES, UTF_8, decode, diff_charset, is_binary, text_of
 from node.workers.diffs import NO_MODE, ChangedFile, patches_of
 from node.workers.git import LINK, SUBMODULE, Absent, Git, TooMuch
 from node.workers.html.diff_syntax import Side, tokenize
@@ -51,8 +51,8 @@ class Options(Protocol):
 class File(ChangedFile):
     rows: list[Row] = field(default_factory=list)
     charsets: tuple[str, ...] = ()
-    """The encodings of the old and the new side, in that order.
-    A side that is pure ASCII is omitted."""
+    """The encodings of the old and the new side, if the file was converted from UTF-16 or UTF-32.
+    Other files are shown as UTF-8, with invalid bytes as escapes."""
     syntax: Sequence[Tokens] = ()
     """The tokens of each row, if the file is highlighted."""
 
@@ -154,7 +154,6 @@ def between(git: Git, job: Options, old: str, new: str) -> Diff:
     hunks = dict(_hunks(text_of(patch))) if complete else {}
     for file in shown:  # if a file became a symlink, git shows a deletion followed by an addition
         file.rows = hunks.get(file.patch_key) or _both(hunks, file)
-        _decode_rows(file)
 
     binary = [
         file
@@ -198,24 +197,6 @@ def _highlight(git: Git, files: Sequence[File]) -> bool:
     return hurried
 
 
-def _decode_rows(file: File) -> None:
-    """Decodes the rows. The old and the new side may have different encodings."""
-    raw = [(row, row.text.encode(errors="surrogateescape")) for row in file.rows]
-    sides = [b"\n".join(text for row, text in raw if row.sign in signs) for signs in (" -", " +")]
-    # A hunk does not begin with a byte order mark.
-    charsets = [charset_of(b"\n" + side) for side in sides]
-    old, new = charsets
-    file.charsets = tuple(
-        charset
-        for charset, side in zip(charsets, sides, strict=True)
-        if charset != UTF_8 or not side.isascii()
-    )
-    if {old, new} != {UTF_8}:
-        file.rows = [
-            row._replace(text=decode(text, old if row.sign == "-" else new)) for row, text in raw
-        ]
-
-
 def _compare_as_text(git: Git, job: Options, file: File, rows_max: int) -> None:
     """Diffs a UTF-16 file by converting it to UTF-8, since git treats UTF-16 as binary.
     Skips large and truly binary files."""
@@ -229,7 +210,7 @@ def _compare_as_text(git: Git, job: Options, file: File, rows_max: int) -> None:
     with TemporaryDirectory() as folder:
         paths = Path(folder, "old"), Path(folder, "new")
         for path, side in zip(paths, sides, strict=True):
-            path.write_bytes(decode(side).encode(errors="replace"))
+            path.write_bytes(decode(side, diff_charset(side)).encode(errors="surrogateescape"))
         spaces = ("-w",) if job.ignore_spaces else ()
         words = ("diff", "--no-index", "--text", "--full-index", *spaces, *map(str, paths))
         patch, complete = git.limited_output(
@@ -238,7 +219,7 @@ def _compare_as_text(git: Git, job: Options, file: File, rows_max: int) -> None:
 
     rows = [row for _, hunk in _hunks(text_of(patch)) for row in hunk]
     if complete and len(rows) <= rows_max:
-        file.charsets = tuple(charset_of(side) for side in sides if side)
+        file.charsets = tuple(diff_charset(side) for side in sides if side)
         file.rows = rows
         file.binary = False
         file.added = sum(row.sign == "+" for row in rows)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from node.protocol.model.lfs import file_named_by
-from node.workers.charsets import SAMPLE_BYTES, charset_of, is_binary, sample
+from node.workers.charsets import SAMPLE_BYTES, charset_of, is_binary
 from node.workers.git import Absent, Git, TooMuch
 from node.workers.html import blame, commits, files, manual, notes, proposals, refs, search
 from node.workers.html.formatting import render
@@ -44,7 +44,7 @@ def blob(git: Git, job: PageJob) -> PageResult:
     if not entry.is_file:
         raise Absent("The requested path is not a file.")
     head = git.blob(entry.oid, SAMPLE_BYTES)
-    charset = "" if is_binary(head) else charset_of(sample(head))
+    charset = "" if is_binary(head) else charset_of(head)
     return PageResult(
         oid=entry.oid, size_bytes=entry.size, charset=charset, large_file=file_named_by(head) or ""
     )

@@ -1,6 +1,6 @@
 """Shows what a branch proposes to its base: for a pull request, and before one is opened."""
 
-from node.workers.charsets import decode
+from node.workers.charsets import decode_field
 from node.workers.comparison import Comparison
 from node.workers.git import Git, TooMuch
 from node.workers.html import diffs
@@ -50,7 +50,7 @@ def preview(git: Git, job: PageJob) -> PageResult:
     return PageResult(
         html=html,
         commit=compared.head,
-        message=decode(message).encode(errors="replace").decode(),
+        message=decode_field(message).encode(errors="replace").decode(),
         hurried=diff is None or diff.hurried,
     )
 

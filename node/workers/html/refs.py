@@ -3,7 +3,7 @@
 import re
 from typing import NamedTuple
 
-from node.workers.charsets import decode, text_of
+from node.workers.charsets import decode_field, text_of
 from node.workers.git import Git, TooMuch, seconds
 from node.workers.html.formatting import render
 from node.workers.html.job import PageJob, PageResult
@@ -90,7 +90,7 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
     fields = output.split(b"\0")
     width = len(_FIELDS)
     rows = (
-        map(decode, fields[at : at + width])
+        map(decode_field, fields[at : at + width])
         for at in range((page - 1) * SHOWN * width, len(fields) - width, width)
     )
     refs = [
@@ -105,7 +105,7 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
     with git.reader() as reader:
         for ref in unparsed:
             (content,) = reader.contents(ref.oid)
-            parsed[ref] = _with_author(ref, decode(content or b""))
+            parsed[ref] = _with_author(ref, decode_field(content or b""))
     return [parsed.get(ref, ref) for ref in refs]
 
 

@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from node.workers.charsets import decode
+from node.workers.charsets import decode_field
 from node.workers.git import Git, ObjectReader, Unreadable
 
 BATCH = 500
@@ -23,7 +23,7 @@ class Parsed:
 
     @classmethod
     def of(cls, oid: str, raw: bytes) -> "Parsed":
-        head, _, message = valid(decode(raw)).partition("\n\n")
+        head, _, message = valid(decode_field(raw)).partition("\n\n")
         return cls(oid, re.findall(r"^([\w-]+) (.*(?:\n .*)*)", head, re.MULTILINE), message)
 
     def all(self, name: str) -> list[str]:

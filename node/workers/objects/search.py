@@ -2,7 +2,7 @@
 
 import msgspec
 
-from node.workers.charsets import decode
+from node.workers.charsets import decode_field
 from node.workers.git import Absent, Git, Unreadable
 from node.workers.jobs import PARTIAL_CACHE_S
 from node.workers.objects.calls import CallResult, Search
@@ -42,7 +42,7 @@ def run(git: Git, job: Search) -> CallResult:
         {
             "path": name.decode(errors="replace"),
             "line": int(number),
-            "text": valid(decode(text)).removesuffix("\r")[:TEXT_LENGTH_MAX],
+            "text": valid(decode_field(text)).removesuffix("\r")[:TEXT_LENGTH_MAX],
         }
         for name, number, text in found[: job.matches_max]
     ]

@@ -91,7 +91,7 @@ async def test_a_readme_is_found_in_every_supported_location_and_format(here):
     assert "This is docs/README.md" in await html(here)
 
 
-async def test_legacy_encodings_are_readable_on_every_page(here):
+async def test_legacy_encodings_are_readable_on_every_page_but_diffs(here):
     await here.create(
         WEB, {codec: f"{text}\nold\nend\n".encode(codec) for codec, text in TEXTS.items()}
     )
@@ -103,7 +103,6 @@ async def test_legacy_encodings_are_readable_on_every_page(here):
     )
     for codec, text in TEXTS.items():
         assert text in await html(here, f"/files/main:{codec}")
-        assert text in await html(here, "/commit/main")
         assert re.search(
             f"Work.*{text} {message}.*new Work.*end",
             await here.stranger().reads(f"/{WEB}/blame/main:{codec}"),
@@ -112,6 +111,17 @@ async def test_legacy_encodings_are_readable_on_every_page(here):
         assert text in raw.body.decode(raw.headers["content-type"].partition("charset=")[2])
     for path in ("", "/log", "/refs", "/commit/main"):
         assert message in await html(here, path)
+
+
+async def test_a_page_names_the_detected_encoding_and_a_diff_shows_the_bytes(here):
+    await here.create(WEB, {"legacy": TEXTS["cp1251"].encode("cp1251"), "modern": "Größe"})
+    assert "windows-1251" in await html(here, "/files/main:legacy")
+    assert "UTF-8" not in await html(here, "/files/main:modern")
+
+    await here.commit(WEB, {"a.py": b"size = 'Gr\xf6\xdfe'\n", "wide": "上 wide".encode("utf-16")})
+    diff = await here.stranger().reads(f"/{WEB}/commit/main")
+    assert r"Gr\xf6\xdfe" in diff
+    assert "上 wide" in diff
 
 
 async def test_the_front_page_shows_the_tip_commit_even_if_it_changed_no_file(here):
