@@ -176,9 +176,6 @@ class DirectServer:
                     reply = replace(reply, entries=reply.entries[:half], packs=())
                     continue
                 _log.error("%s to %s not sent: %s", type(reply).__name__, opened.sender, refusal)
-                asked = BY_MESSAGE[type(request.message)].word
-                # This line has the same text as in older releases.
-                _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)
                 return problem(
                     HTTPStatus.INTERNAL_SERVER_ERROR, f"the answer cannot be sent: {refusal}"
                 )

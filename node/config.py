@@ -37,6 +37,7 @@ from node.access.records import RESERVED
 from node.common.fault_points import FaultPoint
 from node.common.text.files import read_toml
 from node.common.text.hosts import canonical_host, is_ipv6, is_loopback_host, url_host
+from node.migrations.settings import without_retired
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import check_node_id, check_owner, check_token_name
 from node.protocol.model.quorum import VoterSet, quorum
@@ -725,7 +726,6 @@ class Config(BaseSettings):
             "Maintenance gets 10 s more for each MB of packs."
         ),
     )
-    plain_packs: bool = Field(default=True, description="Has no effect: git validates every pack.")
     inflated_bytes_max: int = Field(
         default=4 * 1024**3,
         ge=1024**2,
@@ -1042,6 +1042,11 @@ class Config(BaseSettings):
                 "as they belong to one RabbitMQ cluster"
             )
         return value
+
+    @model_validator(mode="before")
+    @classmethod
+    def _current(cls, settings: dict[str, object]) -> dict[str, object]:
+        return without_retired(settings)
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:

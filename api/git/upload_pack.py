@@ -185,7 +185,6 @@ async def _send_all(
     except NodeError as error:
         reason = f"the answer was cut short: {error}" if client.begun else str(error)
         log_entry.record(_result_of(error), reason)
-        log_entry.alias = "fetch cut short" if client.begun else ""
         if client.begun:
             # Leave the response truncated; if it ended normally, it would look complete.
             return

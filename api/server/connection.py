@@ -572,9 +572,7 @@ class Connection(HttpToolsProtocol):
         if reason is None:
             return
         if cycle is not None:
-            log_entry = log_entry_of(dict(cycle.scope))
-            log_entry.record("left", reason)
-            log_entry.alias = "client gave up on"
+            log_entry_of(dict(cycle.scope)).record("left", reason)
         self.transport.reset()
 
     def _check_wait(self, waited_s: float, crowded: bool) -> None:

@@ -19,8 +19,6 @@ from typing import TextIO, cast
 import structlog
 from structlog.typing import EventDict, Processor
 
-from node.common.log_aliases import former_name
-
 FILE_BYTES_MAX = 16 * 1024**2
 """A log file that grows beyond this size is renamed with the suffix ``.1``, replacing the previous
 such file."""
@@ -57,7 +55,7 @@ def configure(level: str = "info", file: Path | None = None) -> None:
         _note_fault,
     ]
     structlog.configure(
-        processors=[*shared, _render],
+        processors=[*shared, _json],
         wrapper_class=structlog.make_filtering_bound_logger(number),
         logger_factory=structlog.WriteLoggerFactory(file=output),
         cache_logger_on_first_use=True,
@@ -67,18 +65,10 @@ def configure(level: str = "info", file: Path | None = None) -> None:
     handler.setFormatter(
         structlog.stdlib.ProcessorFormatter(
             foreign_pre_chain=[*shared, structlog.stdlib.add_logger_name],
-            processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, _render],
+            processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, _json],
         )
     )
     logging.basicConfig(level=max(number, logging.WARNING), handlers=[handler], force=True)
-
-
-def _render(logger: object, method: str, line: EventDict) -> str:
-    """Renders a log line. A renamed event is logged under both names.
-    If events were merged, ``alias`` gives the old name."""
-    alias = line.pop("alias", None) or former_name(str(line["event"]))
-    lines = [line, {**line, "event": alias, "alias_of": line["event"]}] if alias else [line]
-    return "\n".join(str(_json(logger, method, each)) for each in lines)
 
 
 def _note_fault(logger: object, method: str, line: EventDict) -> EventDict:

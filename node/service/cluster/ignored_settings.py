@@ -106,8 +106,6 @@ def unused_settings(config: Config) -> Iterator[IgnoredSetting]:
             if not is_on and getattr(config, name) != Config.model_fields[name].default:
                 fix = f"set {needed} or remove {name}, and restart the node"
                 yield _ignored(name, f"it needs {needed}", fix)
-    if not config.plain_packs:
-        yield _ignored("plain_packs", "git validates every pack", "remove the setting")
 
 
 def overridden_settings(

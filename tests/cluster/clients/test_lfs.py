@@ -42,7 +42,7 @@ def test_a_pushed_file_is_still_served_after_one_node_has_died(
     )
     assert (cloned(ssh.url(3, name), tmp_path / "copy").path / "logo.psd").read_bytes() == logo
     # Authenticates with http.extraHeader.
-    ssh.cli("repo", "mirror", name, str(tmp_path / "mirror.git"), "--node", "2")
+    ssh.cli("repo", "export", name, str(tmp_path / "mirror.git"), "--node", "2")
     assert [path.read_bytes() for path in tmp_path.glob("mirror.git/lfs/objects/*/*/*")] == [logo]
 
 

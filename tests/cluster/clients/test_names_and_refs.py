@@ -34,7 +34,7 @@ def test_unusual_names_and_refs_survive_gc_fork_mirror_import_and_restore(ssh, w
 
     ssh.cli("repo", "sweep", name.lower(), "--now", "--yes")
     assert ssh.post(2, "/repos", {"repo_id": "ada/_fork", "from": name.lower()}).ok
-    ssh.cli("repo", "mirror", name.lower(), str(tmp_path / "mirror.git"))
+    ssh.cli("repo", "export", name.lower(), str(tmp_path / "mirror.git"))
     ssh.cli("repo", "import", str(tmp_path / "mirror.git"), "ada/_import")
     ssh.cli("backup", str(tmp_path / "backups"))
     assert json.loads((tmp_path / "backups/backups/000001.json").read_text())["format"] == 7

@@ -150,10 +150,10 @@ def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster)
     password = closed.cli("token", "operator").out.strip()
     address = closed.url(1, "ada/app").replace("://", f"://x:{password}@")
     work.git("push", address, "HEAD:main")
-    assert "mirrored ada/app" in closed.cli("repo", "mirror", "ada/app", str(copy)).out
+    assert "mirrored ada/app" in closed.cli("repo", "export", "ada/app", str(copy)).out
 
     closed.cli("repo", "create", "ada/other")
-    other = closed.cli("repo", "mirror", "ada/other", str(copy), ok=False)
+    other = closed.cli("repo", "export", "ada/other", str(copy), ok=False)
     assert "is not a mirror of ada/other" in other.err, "it would remove all that is there"
 
     second = work.commit("second")
@@ -168,7 +168,7 @@ def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster)
         )
 
     wait(unknown, 60, "node-1 no longer knows who may do what", 0.5)
-    one = ("repo", "mirror", "ada/app", str(copy), "--node", "1")
+    one = ("repo", "export", "ada/app", str(copy), "--node", "1")
     assert closed.cli(*one, ok=False).code == Exit.FAILED
     assert "updated ada/app" in closed.cli(*one, "--local").out
     assert git("rev-parse", "main", cwd=copy).out.strip() == second

@@ -152,7 +152,7 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
         rescued.run("update-ref", "refs/rescued/node-1-1/heads/main", commit)
     assert "repo rescue --yes" in first.run("doctor").out
     (saved,) = first.run("repo", "rescue", "--yes", "--json").json["rescued"]
-    assert first.run("repo", "mirror", saved["repo_id"], "saved.git").code == 0
+    assert first.run("repo", "export", saved["repo_id"], "saved.git").code == 0
     assert LocalRepository(first.home / "saved.git").refs() == {"refs/heads/main": commit}
     assert first.run("repo", "rescue", "--json").json["rescued"] == []
     aside = first.home / SAVED

@@ -62,12 +62,12 @@ async def test_a_trashed_repository_can_be_recovered_by_id(tmp_path, capsys):
                 "verify",
                 "repo where",
                 "repo recover",
-                "repo mirror",
+                "repo export",
                 f"repair --node {survivor}",
             ):
                 await shell.run(f"{command} --id acme/none", code=3)
             guest = (await here.account("eve")).token
-            for command in ("verify", "repo where", "repo recover", "repo mirror"):
+            for command in ("verify", "repo where", "repo recover", "repo export"):
                 refusal = (await shell.run(f"{command} --id {WEB}", token=guest, code=1)).err
                 assert "trash" not in refusal
 
@@ -78,7 +78,7 @@ async def test_a_trashed_repository_can_be_recovered_by_id(tmp_path, capsys):
             assert f"{WEB} (in the trash, --id {WEB})" in shown
             done = (await shell.run(re.search("gitquorum (repo recover .*)", shown)[1])).out
             await shell.run(
-                f"repo mirror --id {WEB} {tmp_path / 'old.git'} --local --node {survivor}"
+                f"repo export --id {WEB} {tmp_path / 'old.git'} --local --node {survivor}"
             )
             assert await tip_of(tmp_path / "old.git", tmp_path) == tip
             assert (

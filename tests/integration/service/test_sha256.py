@@ -261,9 +261,9 @@ async def test_a_sha256_repository_supports_import_mirror_fork_and_restore(
     work.commit("second")
     async with site(tmp_path, replicas=1) as here, terminal(here, capsys) as shell:
         await shell.run("repo create acme/later")
-        await shell.run(f"repo mirror acme/later {mirror}")
+        await shell.run(f"repo export acme/later {mirror}")
         await shell.run(f"repo import --update {work.path} acme/later")
-        await shell.run(f"repo mirror acme/later {mirror}")
+        await shell.run(f"repo export acme/later {mirror}")
         assert Work(mirror).tip() == work.tip()
 
         await shell.run(f"repo import {work.path} {WEB}")
@@ -301,12 +301,12 @@ async def test_mirrors_work_with_the_defaults_of_git_3(tmp_path, capsys, monkeyp
     async with site(tmp_path, replicas=1) as here, terminal(here, capsys) as shell:
         await shell.run(f"repo create {WEB}")
         for copy in (empty, broken):
-            await shell.run(f"repo mirror {WEB} {copy.path}")
+            await shell.run(f"repo export {WEB} {copy.path}")
         broken.run("config", "extensions.objectformat", "sha256")  # as 0.4.0 did
         assert not broken.succeeds("symbolic-ref", "HEAD")
         await shell.run(f"repo import --update {work.path} {WEB}")
         for copy, option in ((empty, ""), (broken, ""), (by_id, "--id")):
-            await shell.run(f"repo mirror {option} {WEB} {copy.path}")
+            await shell.run(f"repo export {option} {WEB} {copy.path}")
             assert copy.run("rev-parse", "--show-ref-format", "HEAD").split() == [
                 "reftable",
                 work.tip(),

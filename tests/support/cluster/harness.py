@@ -93,7 +93,7 @@ _CLIENT_COMMANDS = {
     "verify",
     "whoami",
 }
-_SPAWNING_SUBCOMMANDS = {"export", "import", "join", "mirror", "replace", "reset", "restart"}
+_SPAWNING_SUBCOMMANDS = {"export", "import", "join", "replace", "reset", "restart"}
 
 
 @dataclass(frozen=True)

@@ -72,22 +72,6 @@ def test_a_log_that_was_removed_is_recreated(tmp_path: Path) -> None:
     assert events(file.read_text()) == ["after"]
 
 
-def test_a_renamed_event_is_also_written_under_its_former_name() -> None:
-    script = """logs.configure(); log.warning("disk low on space", free=1); \
-log.info("request", alias="fetch cut short")
-logging.getLogger("broker").warning("message dead-lettered: %s: %s", "refused", "100% forged")"""
-    lines = [json.loads(line) for line in run(script).stderr.splitlines()]
-    former = [
-        "disk short of room",
-        "fetch cut short",
-        "a message to the dead letters: refused: 100% forged",
-    ]
-    assert lines[1::2] == [
-        {**line, "event": name, "alias_of": line["event"]}
-        for line, name in zip(lines[::2], former, strict=True)
-    ]
-
-
 def test_a_flood_from_one_library_is_summed_up_and_hides_no_other_library() -> None:
     script = """import time
 logs.time = type("Clock", (), {"monotonic": lambda: now, "time": time.time})

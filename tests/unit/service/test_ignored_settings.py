@@ -64,7 +64,7 @@ async def test_doctor_says_that_the_open_files_limit_the_connections():
         ({"amqp_url": "amqp://a:hunter2@localhost", "transport": "amqp"}, []),
         ({"lfs_secret_key": "hunter2"}, ["lfs_secret_key"]),
         ({"ssh_port": 22, "access": "open"}, ["ssh_port"]),
-        ({"plain_packs": False}, ["plain_packs"]),
+        ({"plain_packs": False}, []),  # it no longer exists, but old files have it
     ],
 )
 def test_a_setting_of_a_feature_that_is_off_is_named_without_its_value(settings, ignored):

@@ -82,7 +82,7 @@ def test_repositories_can_be_imported_saved_and_mirrored_on_windows(laptop, mach
     run("backup", "encrypted", "--secret-file", "secret.txt")
     run("backup", "my backups")
     run("restore", "my backups", "--only", "ada/copy", "--as", "ada/restored")
-    run("repo", "mirror", "--all", "my mirrors")
+    run("repo", "export", "--all", "my mirrors")
     mirror = laptop.home / "my mirrors/ada/restored.git"
     refs = [subprocess.check_output([*git, each, "show-ref"]) for each in (source, mirror)]
     assert refs[0] == refs[1]

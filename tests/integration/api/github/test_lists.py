@@ -79,7 +79,7 @@ async def check_root(here, ada, bob, guest):
             for number in (web["id"], 1)
         ]
         assert hidden.body == absent.body
-    for path in "pulls?state=open", "pulls?sort=popularity&state=merged", "commits/main/pulls":
+    for path in "pulls?state=open", "commits/main/pulls":
         assert await ada.get(path) == []
         await bob("GET", path, status=404)
         await guest("GET", path, status=401)
