@@ -51,4 +51,6 @@ def _lines(folder: Path) -> set[str]:
 
 
 def _open(path: str, flags: int) -> int:
-    return os.open(path, flags | _NO_FOLLOW, 0o644)
+    """A new file is readable for those who can read its folder."""
+    folder_mode = Path(path).parent.stat().st_mode
+    return os.open(path, flags | _NO_FOLLOW, folder_mode & 0o644)
