@@ -47,7 +47,9 @@ class ScheduledBackup(TypedDict):
 
     destination: str
     node_id: Annotated[str, "The node whose machine has the folder. Empty for a bucket."]
-    timer: Annotated[bool, "Whether a systemd timer on that machine makes the backups."]
+    timer: Annotated[
+        bool, "Whether a systemd timer makes the backups. Its results are not reported."
+    ]
     every_hours: int
     at: Annotated[str, "The time of one of the day's runs, in UTC. Empty for a timer."]
     verify_every_days: Annotated[int, "0 if no verification is scheduled."]

@@ -112,7 +112,8 @@ class Schedule(_Record, frozen=True):
     fallbacks: tuple[str, ...] = ()
     """After a restore, the secrets to try if those are refused. The first backup decides."""
     timer: bool = False
-    """Whether a systemd timer makes the backups. Its node then only reports them."""
+    """Whether a systemd timer of an earlier release makes the backups. No node runs such a
+    schedule, and its results are no longer updated."""
     restored: bool = False
     """Whether the schedule comes from a backup of another cluster, and so waits for a takeover."""
     by: str = ""

@@ -6,16 +6,13 @@ from collections.abc import Iterator, Mapping
 from node.answers.backups import ScheduledBackup
 from node.answers.nodes import Health
 from node.checks.check import Check, CheckedNode, Reports
-from node.common.platform.installation import BACKUP
-
-OLD_AGE_S_MAX = 26 * 3600
-"""The age at which the nightly backup of a 0.6.0 node is overdue."""
 
 _STATES = {"ok": "ok", "failed": "problem", "overdue": "problem"}
 
 
-def scheduled_backups(statuses: Reports) -> list[Check]:
-    """A cluster may be backed up from elsewhere, so the lack of a schedule is only a note."""
+def scheduled_backups(statuses: Reports, timers: Mapping[str, str] = {}) -> list[Check]:
+    """A cluster may be backed up from elsewhere, so the lack of a schedule is only a note.
+    ``timers`` maps a node to the folder of its systemd timer, which the cluster may not know of."""
     reports = {node: state["health"] or {} for node, state in statuses.items()}
     # A node that reaches a majority knows the latest runs.
     schedules = {
@@ -24,16 +21,15 @@ def scheduled_backups(statuses: Reports) -> list[Check]:
         for each in report.get("backups", ())
     }
     found = [check for each in schedules.values() for check in _of_schedule(each, reports)]
-    for node, report in reports.items():
-        age_s = report.get("backup_age_s")
-        if "backups" not in report and age_s is not None:
-            found.append(_of_old_node(node, age_s))
+    stored = {owner: each["destination"] for owner, each in schedules.items() if each["timer"]}
+    folders = {**stored, **timers}
+    found += [_of_timer(node, folders[node.id]) for node in reports if node.id in folders]
 
     is_local = any(node.installation.kind == "local" for node in reports)
-    if found or is_local or not any("backup_age_s" in each for each in reports.values()):
+    if found or is_local or not any("backups" in each for each in reports.values()):
         return found
     detail = "no backup is scheduled"
-    if not all("backup_age_s" in each for each in reports.values()):
+    if not all("backups" in each for each in reports.values()):
         detail = "the nodes that answer know of no backup schedule"
     fix = (
         "gitquorum schedule-backup s3://BUCKET/PREFIX, or FOLDER (see: gitquorum manual run/backup)"
@@ -57,6 +53,8 @@ def _of_schedule(
         off = f"gitquorum schedule-backup {destination} --off"
         yield Check("backup", "problem", detail, fix, (off,))
         return
+    if schedule["timer"]:
+        return
 
     check = Check("backup", _STATES.get(backup["state"], "note"), f"{name}: {backup['detail']}")
     if node and not reports[node]:
@@ -65,8 +63,6 @@ def _of_schedule(
         yield Check("backup", "problem", detail, fix)
     elif check.state != "problem":
         yield check
-    elif node and schedule["timer"]:
-        yield _with_timer_advice(check.detail, node)
     else:
         yield _with_advice(check.detail, destination)
 
@@ -74,8 +70,19 @@ def _of_schedule(
         yield _with_advice(f"{name}: {verification['detail']}", destination)
     elif backup["completed_at"]:
         state = _STATES.get(verification["state"], "note")
-        fix = "from level 6 on, run schedule-backup again" if schedule["timer"] else ""
-        yield Check("backup", state, f"{name}: {verification['detail']}", fix)
+        yield Check("backup", state, f"{name}: {verification['detail']}")
+
+
+def _of_timer(node: CheckedNode, folder: str) -> Check:
+    detail = (
+        f"a systemd timer on {node.id} makes backups that the cluster neither watches nor "
+        "verifies, so a failure would go unnoticed"
+    )
+    fix = "replace the timer with a schedule, which takes over its settings"
+    if not folder.startswith("/"):
+        return Check("backup", "problem", detail, f"{fix}: gitquorum schedule-backup FOLDER")
+    command = f"gitquorum schedule-backup {shlex.quote(folder)}"
+    return Check("backup", "problem", detail, fix).at(node, command)
 
 
 def _with_advice(detail: str, destination: str) -> Check:
@@ -83,22 +90,3 @@ def _with_advice(detail: str, destination: str) -> Check:
     return Check(
         "backup", "problem", detail, fix, (f"gitquorum schedule-backup {destination} --now",)
     )
-
-
-def _of_old_node(node: CheckedNode, age_s: int) -> Check:
-    """0.6.0 reports the age of its schedule if it has no backup, so a low age proves nothing."""
-    if age_s <= OLD_AGE_S_MAX:
-        detail = f"{node.id} has a nightly backup that is not overdue, but may not have run yet"
-        return Check("backup", "note", detail)
-    return _with_timer_advice(
-        f"{node.id} has made no good backup for {age_s // 3600:,} hours", node
-    )
-
-
-def _with_timer_advice(detail: str, node: CheckedNode) -> Check:
-    fix = (
-        "remove the cause that this shows, and run the backup: "
-        f"{node.installation.advice(f'journalctl -u {BACKUP}')}"
-    )
-    again = (f"systemctl reset-failed {BACKUP}", f"systemctl start {BACKUP}")
-    return Check("backup", "problem", detail, fix).at(node, *again)

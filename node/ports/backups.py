@@ -6,7 +6,6 @@ from typing import Literal, Protocol
 import msgspec
 
 from node.catalog.backup_schedules import Plan, Task
-from node.common.platform.operator_files import BackupSchedule
 
 
 class BackupJob(msgspec.Struct, frozen=True):
@@ -38,8 +37,5 @@ class BackupRunner(Protocol):
 
     async def remove_leftovers(self) -> None:
         """Removes the temporary files of a job whose node was killed."""
-
-    async def timer(self) -> BackupSchedule | None:
-        """Returns the record of this machine's systemd timer, if it has one."""
 
     async def has_backups(self, folder: str) -> bool: ...

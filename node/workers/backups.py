@@ -17,7 +17,6 @@ from pathlib import Path
 import msgspec
 import psutil
 
-from node.common.platform.operator_files import BackupSchedule, read_schedule
 from node.common.tasks import cancel_all
 from node.ports.backups import BackupJob, BackupResult
 
@@ -81,9 +80,6 @@ class BackupProcesses:
                     os.killpg(process.pid, signal.SIGKILL)
             await asyncio.wait([reading], timeout=ENDING_S)
             await cancel_all([reading])
-
-    async def timer(self) -> BackupSchedule | None:
-        return await asyncio.to_thread(read_schedule, self._node_folder)
 
     async def has_backups(self, folder: str) -> bool:
         return await asyncio.to_thread(os.path.isdir, Path(folder, "backups"))

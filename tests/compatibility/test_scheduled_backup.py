@@ -1,13 +1,14 @@
 """The backup that an earlier release scheduled keeps running, and brings back its cluster."""
 
+import json
 import os
+import shlex
 import shutil
 import tomllib
 
 import pytest
 
 from node.backup.folder.backup_set import BackupSet
-from node.common.platform.operator_files import read_schedule
 from tests.compatibility import machines
 from tests.compatibility.fixtures import having
 from tests.compatibility.machines import LAST_WITH_TIMER, WITH_SCHEDULE, finalize, run_backup_unit
@@ -28,9 +29,6 @@ def test_the_old_unit_adds_to_the_old_folder_before_and_after_the_cluster_is_fin
     with machines.unpacked(release, tmp_path) as (servers, _, _):
         first = servers[0]
         backup = first.root / machines.BACKUP
-        recorded = read_schedule(first.folder)
-        assert recorded.folder == str(backup)
-        assert recorded.good_at_s
         machines.start(*servers)
 
         run_backup_unit(first)
@@ -38,13 +36,15 @@ def test_the_old_unit_adds_to_the_old_folder_before_and_after_the_cluster_is_fin
         finalize(first)
         run_backup_unit(first)
         assert BackupSet(backup).numbers() == [2, 3]
-        assert read_schedule(first.folder).good_at_s != recorded.good_at_s
         assert first.run("backup", "verify", str(backup)).code == 0
 
+        (advice,) = timer_problems(first)
+        assert advice["commands"][0].endswith(f" schedule-backup {backup}")
         units = first.unit.parent
         assert {"gitquorum-backup.service", "gitquorum-backup.timer"} <= set(os.listdir(units))
         assert first.run("schedule-backup", "--off", "--yes").code == 0
         assert not list(units.glob("gitquorum-backup.*"))
+        assert not timer_problems(first)
 
 
 @pytest.mark.parametrize("release", having("timer"))
@@ -67,8 +67,13 @@ def test_a_timer_that_the_cluster_has_stored_keeps_running_until_a_schedule_repl
             result = first.run(*words)
             assert result.code == 0, result.err
 
-        replaced = first.run("schedule-backup", str(backup), "--keep", "2", "--yes")
-        assert replaced.code == 0, replaced.err
+        (remote,) = timer_problems(servers[1])
+        assert remote["elsewhere"][0]["command"] == f"gitquorum schedule-backup {backup}"
+        (advice,) = timer_problems(first)
+        (command,) = advice["commands"]
+        replaced = first.run(*shlex.split(command)[1:], "--yes", "--json").json
+        assert (replaced["keep"], replaced["at"]) == (2, "03:15")
+        assert not timer_problems(first)
         assert [each["timer"] for each in machines.stored_schedules(first)] == [False]
         assert not list(first.unit.parent.glob("gitquorum-backup.*"))
 
@@ -102,6 +107,11 @@ def test_an_empty_machine_gets_the_data_keys_and_settings_from_the_old_folder(re
 @pytest.mark.parametrize("release", WITHOUT_TIMER)
 def test_an_empty_machine_gets_the_same_from_an_encrypted_backup(release, tmp_path):
     check_restore(release, tmp_path, lambda _: machines.ENCRYPTED)
+
+
+def timer_problems(machine):
+    findings = json.loads(machine.run("doctor", "--json").out)
+    return [each for each in findings if each["state"] == "problem" and "timer" in each["detail"]]
 
 
 def check_restore(release, tmp_path, source_of):

@@ -229,12 +229,6 @@ def only_one_node_has_not_heard_of_the_last_backup(main: Scraped) -> None:
     main.set("backup_overdue", 1, MINUTE, node="node-1")
 
 
-@situation(12, "BackupOverdue node-1")
-def the_nightly_backup_of_an_older_release_is_more_than_a_day_old(main: Scraped) -> None:
-    main.omit("backup_overdue")
-    main.set("backup_age_seconds", 27 * 3600, MINUTE, node="node-1")
-
-
 @situation(14, "NodeCutOff node-3", "Behind node-3", "InDoubt node-3")
 def a_node_is_cut_off_in_the_middle_of_a_push(main: Scraped) -> None:
     main.set("peer_up", 0, MINUTE, peer="node-3")

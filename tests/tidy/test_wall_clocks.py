@@ -50,9 +50,6 @@ EXCEPTIONS = {
         "node/crypto/certificates.py node/crypto/tls.py node/diagnose/doctor/settings.py "
         "node/command/local/authority.py node/command/setup/names.py"
     ),
-    "the age of this machine's backup, which only raises a warning": (
-        "node/command/backup/machine.py node/command/schedule/timer.py"
-    ),
     "the order of two clusters' takeovers, which share no clock": "node/backup/save/succession.py",
     "this machine's time zone": "node/command/schedule/options.py",
     "a pause that another server requests": "node/hooks/receivers.py node/importing/hosts/api.py",

@@ -9,12 +9,7 @@ import typer
 
 from node.backup import BackupOutcome, Destination, make_backup
 from node.command.backup.destination import BackupFolder
-from node.command.backup.machine import (
-    as_backup_owner,
-    is_run_by_timer,
-    keys_at,
-    record_good_backup,
-)
+from node.command.backup.machine import as_backup_owner, keys_at
 from node.command.backup.prune import NO_PERIODS, Periods
 from node.command.options import From, NodeUrl
 from node.command.output import Output
@@ -22,6 +17,7 @@ from node.common.text.sizes import megabytes
 from node.common.text.wording import counted
 from node.crypto.invitations import Welcome
 from node.deploy.local.home import Home
+from node.migrations.backup_timer import is_run_by_timer
 
 
 def make(
@@ -61,8 +57,6 @@ def make(
         )
     with as_backup_owner(home, directory) if directory else nullcontext():
         backup(url, path, keep, output, keys, periods=periods)
-    if directory:
-        record_good_backup(home, directory)
 
 
 def backup(

@@ -1,25 +1,16 @@
-"""What a backup needs from a node's machine: its shared keys, its user, and its schedule."""
+"""What a backup needs from a node's machine: its shared keys, its user and its disk."""
 
-import time
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
-import msgspec
-from msgspec.structs import replace
-
 from node.client.errors import CommandError, Exit
-from node.common.platform.installation import BACKUP
-from node.common.platform.operator_files import SCHEDULE, BackupSchedule, read_schedule
 from node.config import Member, StoredConfig
 from node.crypto.invitations import Welcome
 from node.crypto.keys import KeyRefused
 from node.deploy.local.home import Home
 from node.deploy.machine_node import MachineNode, as_owner_of
 from node.membership.welcome import welcome
-from node.storage.files import fsync, write_private_text
 from node.storage.node_list import load_nodes
-
-CGROUPS = Path("/proc/self/cgroup")
 
 
 def shared_by(config_file: Path) -> Welcome:
@@ -54,7 +45,7 @@ def keys_at(home: Home, url: str) -> Welcome:
 
 
 def as_backup_owner(home: Home, backup: Path) -> AbstractContextManager[None]:
-    """Root writes as the service's user in that user's folder, because the nightly backup could not
+    """Root writes as the service's user in that user's folder, because a scheduled backup could not
     use root's files."""
     is_services = (
         isinstance(home, MachineNode)
@@ -62,11 +53,6 @@ def as_backup_owner(home: Home, backup: Path) -> AbstractContextManager[None]:
         and backup.stat().st_uid == home.folder.stat().st_uid
     )
     return as_owner_of(backup) if is_services else nullcontext()
-
-
-def save_schedule(node_folder: Path, schedule: BackupSchedule) -> None:
-    write_private_text(node_folder / SCHEDULE, msgspec.json.encode(schedule))
-    fsync(node_folder)
 
 
 def disk_warning(home: Home, backup: Path) -> str:
@@ -78,22 +64,3 @@ def disk_warning(home: Home, backup: Path) -> str:
         "it is on the same file system as the node's data, and would be lost with it: "
         "use a bucket or another disk, and check that the disk is mounted"
     )
-
-
-def is_run_by_timer() -> bool:
-    """The units of earlier releases pass no option that says so, but systemd names the cgroup of
-    each process after its unit."""
-    try:
-        groups = CGROUPS.read_text().splitlines()
-    except OSError:
-        return False
-    return any(group.endswith(f"/{BACKUP}.service") for group in groups)
-
-
-def record_good_backup(home: Home, backup: Path) -> None:
-    """Records the time, if this is the folder of the machine's nightly backup."""
-    schedule = read_schedule(home.folder)
-    if schedule and schedule.folder == str(backup.resolve()):
-        good = replace(schedule, good_at_s=int(time.time()), warning=disk_warning(home, backup))
-        with as_owner_of(home.folder):
-            save_schedule(home.folder, good)

@@ -29,6 +29,8 @@ from node.deploy import compose
 from node.deploy.local.folders import is_lost, newest_list
 from node.deploy.local.home import FOLDER, Cluster, ClusterNode, Home, NoCluster
 from node.deploy.local.init import PORT
+from node.deploy.machine_node import MachineNode, system_path
+from node.deploy.machines import UNITS
 from node.deploy.observability import containers
 from node.diagnose.doctor import (
     alerts,
@@ -55,6 +57,7 @@ from node.diagnose.doctor import (
 )
 from node.diagnose.doctor.links import LinkTests
 from node.diagnose.doctor.statuses import Statuses
+from node.migrations.backup_timer import installed_timer
 
 LIMIT_S = 25.0
 RECHECK_S = 2.0
@@ -251,7 +254,7 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
     found += lfs.never_uploaded(statuses)
     found += webhooks.hooks_run(statuses)
     found += mirrors.mirrors_run(statuses)
-    found += backups.scheduled_backups(statuses)
+    found += backups.scheduled_backups(statuses, _timers(home, cluster))
     found += expiries.expiring_credentials(statuses, every=every)
     found += founding.rescued(statuses)
     found += leftovers.unfinished_renames(statuses)
@@ -259,6 +262,14 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
     # This comes last, because it waits long for a silent node.
     if not isinstance(home, RemoteHome):
         found += rotation.shared_keys(home)
+
+
+def _timers(home: Home, cluster: Cluster) -> dict[str, str]:
+    """Maps this machine's node to the folder of its backup timer, if it has one."""
+    timer = installed_timer(system_path(UNITS)) if isinstance(home, MachineNode) else None
+    if timer is None:
+        return {}
+    return {node.id: timer.folder for node in cluster.nodes if node.folder == home.folder}
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:

@@ -156,6 +156,16 @@ def _own_zone() -> str:
     return setting
 
 
+def utc_time(plan: Plan) -> str:
+    """Returns the time of one of today's runs."""
+    return clock(plan.utc_minute(int(time.time() * 1000)))
+
+
+def clock(minute_of_day: int) -> str:
+    hour, minute = divmod(minute_of_day, 60)
+    return f"{hour:02}:{minute:02}"
+
+
 def when(every_h: int, utc_time: str) -> str:
     if every_h == 24:
         return f"every day at {utc_time} UTC"

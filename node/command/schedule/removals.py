@@ -3,24 +3,21 @@
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 
-from node.answers.backups import ScheduledBackup
 from node.catalog.backup_schedules import Plan
-from node.command.schedule.options import what_is_kept, when
+from node.command.schedule.options import utc_time, what_is_kept, when
 from node.command.schedule.reach import reach, reach_h
 from node.common.text.wording import counted
 
 
-def dropped_settings(old: ScheduledBackup, new: Plan, new_at: str) -> Iterator[str]:
-    """``new_at`` is the time of the new plan, in UTC."""
-    yield from dropped_retention(old["keep"], new.keep)
-    if 0 < reach_h(new.keep, new.every_h) < reach_h(old["keep"], old["every_hours"]):
-        before = reach(old["keep"], old["every_hours"])
+def dropped_settings(old: Plan, new: Plan) -> Iterator[str]:
+    yield from dropped_retention(old.keep, new.keep)
+    if 0 < reach_h(new.keep, new.every_h) < reach_h(old.keep, old.every_h):
+        before = reach(old.keep, old.every_h)
         yield f"shorten the reach of the backups from {before} to {reach(new.keep, new.every_h)}"
-    if (old["every_hours"], old["at"]) != (new.every_h, new_at):
-        yield f"stop backing up {when(old['every_hours'], old['at'])}"
-    days = old["verify_every_days"]
-    if days and not 0 < new.verify_days <= days:
-        yield f"stop verifying the backups every {counted(days, 'day')}"
+    if (old.every_h, utc_time(old)) != (new.every_h, utc_time(new)):
+        yield f"stop backing up {when(old.every_h, utc_time(old))}"
+    if old.verify_days and not 0 < new.verify_days <= old.verify_days:
+        yield f"stop verifying the backups every {counted(old.verify_days, 'day')}"
 
 
 def dropped_retention(old: Mapping[str, int], new: Mapping[str, int]) -> Iterator[str]:

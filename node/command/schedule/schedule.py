@@ -1,13 +1,8 @@
 """``gitquorum schedule-backup``: gives the cluster a backup schedule, and waits for its first
-backup. The nodes run it (``service/backups``).
-
-Below level 6 a cluster cannot store a schedule, so a nightly backup to a folder gets a systemd
-timer instead.
-"""
+backup. The nodes run it (``service/backups``)."""
 
 import os
-import time
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -18,7 +13,6 @@ import msgspec
 import typer
 
 from node.answers.backups import ScheduledBackup
-from node.answers.nodes import Health
 from node.backup import (
     Destination,
     check_destination,
@@ -26,11 +20,10 @@ from node.backup import (
     is_encrypted,
     is_url,
     secrets_of,
-    storable,
 )
 from node.catalog.backup_schedules import Plan
 from node.client.errors import CommandError, Exit
-from node.client.rest import NodeSilent, first_alive, get
+from node.client.rest import NodeSilent, first_alive
 from node.client.schedules import (
     PresentSchedule,
     present_schedule,
@@ -42,22 +35,29 @@ from node.client.schedules import (
 )
 from node.client.writes import redone
 from node.command.backup.destination import StoreOptions, destination_of
-from node.command.backup.machine import disk_warning
 from node.command.options import Confirm, Consent, From
 from node.command.output import Output, facts
-from node.command.schedule import timer
 from node.command.schedule.folder import check_folder, hand_over, open_to_service
 from node.command.schedule.location import updated_destination
-from node.command.schedule.options import PlanOptions, given_options, what_is_kept, when
+from node.command.schedule.options import (
+    PlanOptions,
+    clock,
+    given_options,
+    utc_time,
+    what_is_kept,
+    when,
+)
 from node.command.schedule.reach import reach
-from node.command.schedule.removals import deletions, dropped_retention, dropped_settings
+from node.command.schedule.removals import deletions, dropped_settings
 from node.command.schedule.waiting import await_results
 from node.command.setup.machine import DryRun, machine_of, show_first
-from node.common.platform.installation import BACKUP
+from node.common.text.shell import quoted
 from node.deploy.local.home import ClusterNode, Home
 from node.deploy.machine_node import MachineNode
 from node.deploy.setup import service
-from node.protocol.features import Feature
+from node.migrations.backup_timer import Timer
+
+UNKNOWN_FOLDER = "the timer's folder"
 
 
 def _node_home(context: typer.Context) -> Home:
@@ -155,20 +155,14 @@ class _Command:
         if folder:
             check_folder(folder, self._home.folder)
             destination = replace(destination, name=str(folder))
-        level = self._level()
-        refusal = Feature.BACKUP_SCHEDULES.refusal("this schedule", level)
-        if refusal:
-            is_nightly = options == PlanOptions(at=options.at, keep=options.keep)
-            if not (self._machine and folder and is_nightly) or destination.secret or must_exist:
-                raise CommandError(refusal, Exit.USAGE)
-            keep = options.plan(destination.name, node).keep["last"]
-            self._set_timer(self._machine, folder, keep, options.at)
-            return
-
-        destination = storable(destination, level)
         secrets = secrets_of(destination)
         present = present_schedule(self._url(), node)
-        old = _plan_to_change(present, destination.name if must_exist else None)
+        old = self._plan_in_force(present, node)
+        if must_exist and (old is None or old.destination != destination.name):
+            advice = "omit --update, or see: gitquorum schedule-backup --show"
+            raise CommandError(
+                f"no backup to {destination.name} is scheduled; {advice}", Exit.NOT_FOUND
+            )
         if old is None:
             plan = options.plan(destination.name, node)
         else:
@@ -177,8 +171,8 @@ class _Command:
                 msgspec.structs.replace(old, destination=destination.name), given
             )
 
-        deleted = deleted_by(destination, old, plan, datetime.now(UTC))
-        if not self._shown_change(present.report, plan, destination, deleted):
+        deleted = deleted_by(destination, present.plan, plan, datetime.now(UTC))
+        if not self._shown_change(old, plan, destination, deleted):
             return
         backups = 0
         # A mistake must not replace a working schedule.
@@ -201,10 +195,10 @@ class _Command:
                 self._reopen_scheduled_folder(plan)
             raise
         if folder and self._machine:
-            timer.remove_timer(self._machine)
+            service.remove_timer()
         schedule = await_results(self._url, schedule, self._output)
         self._output.result(
-            _result(schedule) | {"at": _clock(plan.at_minute) if old else options.at},
+            _result(schedule) | {"at": clock(plan.at_minute) if old else options.at},
             f"{plan.destination} has a backup, and gets one {when(plan.every_h, schedule['at'])}",
         )
 
@@ -217,30 +211,35 @@ class _Command:
             return destination_of(path, store)
         return updated_destination(path, store, stored)
 
+    def _plan_in_force(self, present: PresentSchedule, node: str) -> Plan | None:
+        """Returns ``None`` if the new schedule starts from the defaults.
+        The cluster's record of a timer lacks its settings, so they come from its units."""
+        if present.report and not present.report["timer"]:
+            return present.plan
+        timer = self._timer() if node else None
+        if timer is None:
+            return None
+        at = timer.at or PlanOptions.at
+        options = PlanOptions(at=at, keep=timer.keep, keep_all=not timer.keep)
+        return options.plan(timer.folder or UNKNOWN_FOLDER, node)
+
+    def _timer(self) -> Timer | None:
+        return service.backup_timer() if self._machine else None
+
     def _shown_change(
-        self, old: ScheduledBackup | None, plan: Plan, destination: Destination, deleted: list[int]
+        self, old: Plan | None, plan: Plan, destination: Destination, deleted: list[int]
     ) -> bool:
-        at = _clock(plan.utc_minute(int(time.time() * 1000)))
-        steps = self._steps(plan, at, destination)
-        if old and not old["timer"]:
-            if old["destination"] != plan.destination:
-                steps.append(f"make no more backups to {old['destination']}")
-            steps += dropped_settings(old, plan, at)
-        elif plan.node:
-            steps += self._dropped_with_timer(plan.destination, plan.keep)
+        steps = self._steps(plan, destination)
+        if plan.node and self._timer():
+            steps.append("remove the systemd timer that has made the backups so far")
+        if old:
+            if old.destination != plan.destination:
+                steps.append(f"make no more backups to {old.destination}")
+            steps += dropped_settings(old, plan)
         return self._shown_first([*steps, *deletions(deleted)], deletes=bool(deleted))
 
-    def _dropped_with_timer(self, folder: str, keep: Mapping[str, int]) -> Iterator[str]:
-        timed = timer.timer_folder(self._machine) if self._machine else None
-        if timed is None:
-            return
-        if timed and timed != folder:
-            yield f"make no more backups to {timed}"
-        if last := timer.timer_keep():
-            yield from dropped_retention({"last": last}, keep)
-
-    def _steps(self, plan: Plan, at: str, destination: Destination) -> list[str]:
-        times = when(plan.every_h, at)
+    def _steps(self, plan: Plan, destination: Destination) -> list[str]:
+        times = when(plan.every_h, utc_time(plan))
         runner = plan.node or "any healthy node"
         steps = [
             f"let {runner} back up the cluster to {plan.destination}, now and {times}",
@@ -283,35 +282,6 @@ class _Command:
             elif kept["destination"] != refused.destination:
                 open_to_service(self._machine, Path(kept["destination"]), self._output)
 
-    def _set_timer(self, machine: MachineNode, folder: Path, keep: int, at: str) -> None:
-        destination = Destination(str(folder))
-        deleted = timer.deleted_by_timer(folder, keep)
-        steps = [
-            f"give {folder} to the user {service.USER}",
-            (
-                f"back up the cluster there, now and every day at {at}, "
-                f"and remove all but the last {keep} backups"
-            ),
-            _keys_step(destination),
-            *self._dropped_with_timer(str(folder), {"last": keep}),
-            *deletions(deleted),
-        ]
-        if not self._shown_first(steps, deletes=bool(deleted)):
-            return
-        with service.alone():
-            hand_over(destination, folder, machine.folder)
-            timer.install_timer(machine, folder, keep, at)
-        with self._output.waiting(
-            "making the first backup; if this command is interrupted, the backup continues …"
-        ):
-            service.run_backup()
-        if warning := disk_warning(machine, folder):
-            self._output.warning(f"{folder}: {warning}")
-        self._output.result(
-            {"folder": str(folder), "keep": keep, "at": at},
-            f"{folder} has a backup, and gets one every day at {at}",
-        )
-
     def show(self) -> None:
         schedules = schedules_at(self._url())
         if not schedules or self._output.as_json:
@@ -325,8 +295,12 @@ class _Command:
         if schedule is None:
             raise CommandError("no backup is scheduled", Exit.NOT_FOUND)
         if schedule["timer"]:
-            advice = f"run on {schedule['node_id']}: systemctl start {BACKUP}"
-            raise CommandError(f"a systemd timer makes this backup, so {advice}", Exit.USAGE)
+            command = f"gitquorum schedule-backup {quoted(schedule['destination'])}"
+            raise CommandError(
+                "a systemd timer makes this backup; to replace it with a schedule, "
+                f"run on {schedule['node_id']}: {command}",
+                Exit.USAGE,
+            )
         if schedule["backup"]["state"] == "held":
             raise CommandError(schedule["backup"]["detail"])
         if self._dry_run:
@@ -338,9 +312,9 @@ class _Command:
 
     def remove(self, path: str | None) -> None:
         own = self._own_node().id
-        timed = timer.timer_folder(self._machine) if self._machine else None
-        if timed is not None and (path is None or os.path.realpath(path) == timed):
-            node, name = own, timed or "this machine's folder"
+        timer = self._timer()
+        if timer and (path is None or os.path.realpath(path) == timer.folder):
+            node, name = own, timer.folder or UNKNOWN_FOLDER
         elif schedule := self._chosen(path):
             node, name = schedule["node_id"], schedule["destination"]
         else:
@@ -349,10 +323,9 @@ class _Command:
         if not self._shown_first([f"make no more backups to {name}"]):
             return
         if self._machine and node == own:
-            timer.remove_timer(self._machine)
+            service.remove_timer()
             service.set_backup_access(None)
-        if Feature.BACKUP_SCHEDULES.allowed_at(self._level()):
-            remove_schedule(self._url(), node)
+        remove_schedule(self._url(), node)
         self._output.result({"folder": None}, f"no backup to {name} is scheduled any more")
 
     def _chosen(self, path: str | None) -> ScheduledBackup | None:
@@ -385,32 +358,9 @@ class _Command:
         nodes = self._home.load().nodes
         return next((each for each in nodes if each.folder == self._home.folder), nodes[0])
 
-    def _level(self) -> int:
-        health = get(self._url(), "/health").require("cannot read the cluster's level", Health)
-        if "level" not in health:
-            raise CommandError("the node does not accept this key; see: gitquorum doctor")
-        return health["level"]
-
     def _url(self) -> str:
         urls = (self._own_node().url, *(each.url for each in self._home.load().nodes))
         return first_alive(dict.fromkeys(urls), local=self._home.exists)
-
-
-def _plan_to_change(present: PresentSchedule, required: str | None) -> Plan | None:
-    """Returns ``None`` if the new schedule starts from the defaults.
-    ``required`` is the destination that the present schedule must have."""
-    report = present.report
-    if required and (report is None or report["destination"] != required):
-        advice = "omit --update, or see: gitquorum schedule-backup --show"
-        raise CommandError(f"no backup to {required} is scheduled; {advice}", Exit.NOT_FOUND)
-    if report and report["timer"]:
-        if required:
-            advice = "omit --update, and give all options"
-            raise CommandError(f"a systemd timer makes this backup, so {advice}", Exit.USAGE)
-        return None
-    if report and present.plan is None:
-        raise CommandError("this node is too old to change the schedule: upgrade it", Exit.USAGE)
-    return present.plan
 
 
 def _check_still_encrypted(old: Plan, destination: Destination, store: StoreOptions) -> None:
@@ -423,11 +373,6 @@ def _check_still_encrypted(old: Plan, destination: Destination, store: StoreOpti
             "name a secret with --secret-file, or decline with --no-encryption",
             Exit.USAGE,
         )
-
-
-def _clock(minute_of_day: int) -> str:
-    hour, minute = divmod(minute_of_day, 60)
-    return f"{hour:02}:{minute:02}"
 
 
 def _keys_step(destination: Destination) -> str:

@@ -165,7 +165,7 @@ def _starts_over(home: MachineNode, plan: Plan) -> bool:
 def _given_up(place: Path) -> list[str]:
     repositories = former.repositories_in(place)
     steps = [f"stop this machine's node, and move its {repositories} to {place}/data/{FORMER}"]
-    if service.has_timer():
+    if service.backup_timer():
         steps.append("end the nightly backup, because a new cluster needs a new folder")
     return steps
 

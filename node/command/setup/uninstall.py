@@ -10,7 +10,6 @@ from node.client.errors import CommandError, Exit
 from node.command.options import Apply
 from node.command.output import Output
 from node.command.own_folder import use_folder
-from node.common.platform.operator_files import SCHEDULE
 from node.deploy.machine_node import MachineNode, as_owner_of, system_path
 from node.deploy.machines import PROGRAM
 from node.deploy.setup import former, service
@@ -44,7 +43,7 @@ def uninstall(
             peers = former.standings(home, trust_list=True)[1]
             stored = former.repositories_in(home.folder)
         steps = [
-            "stop the node and its nightly backup, and remove their units",
+            "stop the node, and remove its systemd units",
             f"remove the program in {program}",
         ]
         if home.folder.exists():
@@ -69,8 +68,6 @@ def uninstall(
         ]
         if yes:
             service.remove()
-            with as_owner_of(home.folder):
-                (home.folder / SCHEDULE).unlink(missing_ok=True)
             if purge:
                 remove_node_folder(home.folder)
         output.result({"done": yes, "purged": yes and purge, "steps": steps}, "\n".join(lines))

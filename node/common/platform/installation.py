@@ -14,7 +14,6 @@ from urllib.parse import urlsplit
 from node.common.text.hosts import is_loopback_host
 
 SERVICE = "gitquorum"
-BACKUP = f"{SERVICE}-backup"
 NODE_FOLDER = "/srv/gitquorum"
 """The path of a node's folder on its machine."""
 

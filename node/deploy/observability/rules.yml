@@ -84,11 +84,8 @@ groups:
 
       # Every node reports the cluster's backups. One that is cut off knows less, so all must agree.
       # The alert keeps each node's labels, which routes and silences may match.
-      # A node of 0.6.0 reports only the age of its own nightly backup.
       - alert: BackupOverdue
-        expr: |
-          (gitquorum_backup_overdue and on (cluster) min by (cluster) (gitquorum_backup_overdue) == 1)
-          or (gitquorum_backup_age_seconds unless gitquorum_backup_overdue) > 26 * 3600
+        expr: gitquorum_backup_overdue and on (cluster) min by (cluster) (gitquorum_backup_overdue) == 1
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -16,10 +16,11 @@ from pathlib import Path
 import psutil
 
 from node.client.errors import CommandError, Exit
-from node.common.platform.installation import BACKUP, SERVICE, systemd
+from node.common.platform.installation import NODE_FOLDER, SERVICE, systemd
 from node.common.platform.locks import holding
-from node.deploy.machine_node import ROOT_VARIABLE, system_path
+from node.deploy.machine_node import ROOT_VARIABLE, as_owner_of, system_path
 from node.deploy.machines import NEEDRESTART, NO_RESTART, PROGRAM, UNIT, UNIT_FILE, UNITS
+from node.migrations.backup_timer import TIMER_RECORD, TIMER_UNIT, Timer, installed_timer
 from node.storage.files import fsync, write_private_text
 
 USER = "gitquorum"
@@ -160,25 +161,20 @@ def remove() -> None:
     ask("systemctl", "daemon-reload")
 
 
-def has_timer() -> bool:
-    return (system_path(UNITS) / f"{BACKUP}.timer").exists()
-
-
-def install_timer(service: str, timer: str) -> None:
-    for kind, text in (("service", service), ("timer", timer)):
-        write_private_text(system_path(UNITS) / f"{BACKUP}.{kind}", text, 0o644)
-    fsync(system_path(UNITS))
-    _run("systemctl", "daemon-reload")
-    _run("systemctl", "enable", "--now", f"{BACKUP}.timer")
+def backup_timer() -> Timer | None:
+    return installed_timer(system_path(UNITS))
 
 
 def remove_timer() -> None:
-    if has_timer():
-        _run("systemctl", "disable", "--now", f"{BACKUP}.timer")
-        ask("systemctl", "stop", BACKUP)
+    if backup_timer():
+        _run("systemctl", "disable", "--now", f"{TIMER_UNIT}.timer")
+        ask("systemctl", "stop", TIMER_UNIT)
         for kind in ("service", "timer"):
-            (system_path(UNITS) / f"{BACKUP}.{kind}").unlink(missing_ok=True)
+            (system_path(UNITS) / f"{TIMER_UNIT}.{kind}").unlink(missing_ok=True)
         _run("systemctl", "daemon-reload")
+    folder = system_path(NODE_FOLDER)
+    with as_owner_of(folder):
+        (folder / TIMER_RECORD).unlink(missing_ok=True)
 
 
 def set_backup_access(settings: str | None) -> None:
@@ -204,28 +200,6 @@ def main_pid() -> int:
     """Returns 0 if the service is not running."""
     pid = ask("systemctl", "show", "--property=MainPID", "--value", SERVICE)
     return int(pid) if pid.isdecimal() else 0
-
-
-def run_backup() -> None:
-    """Waits for as long as the backup takes. Its own requests have time limits."""
-    ask("systemctl", "reset-failed", BACKUP)
-    try:
-        _run("systemctl", "start", BACKUP, timeout_s=None)
-    except CommandError as error:
-        said = ask(
-            "journalctl",
-            "--unit",
-            BACKUP,
-            "--identifier",
-            SERVICE,
-            "--lines",
-            "1",
-            "--output",
-            "cat",
-        )
-        raise CommandError(
-            f"the backup is scheduled, but has failed: {said or error}. See: journalctl -u {BACKUP}"
-        ) from error
 
 
 def restarts() -> int:
@@ -256,7 +230,7 @@ def ask(*command: str) -> str:
         return ""
 
 
-def _run(*command: str, timeout_s: float | None = PROGRAM_TIMEOUT_S) -> str:
+def _run(*command: str) -> str:
     environment = os.environ | {"PATH": os.pathsep.join((*os.get_exec_path(), *_ADMINISTRATION))}
     try:
         done = subprocess.run(
@@ -267,7 +241,7 @@ def _run(*command: str, timeout_s: float | None = PROGRAM_TIMEOUT_S) -> str:
             errors="replace",
             env=environment,
             cwd="/",
-            timeout=timeout_s,
+            timeout=PROGRAM_TIMEOUT_S,
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired) as error:

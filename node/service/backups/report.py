@@ -77,6 +77,8 @@ def _detail(schedule: Schedule, task: Task, state: State, age: float) -> str:
         return held_back("the restored schedule does not run")
     if state == "off":
         return "no verification is scheduled"
+    if schedule.timer:
+        return "a systemd timer makes these backups, and the cluster does not learn its results"
     results = schedule.results(task)
     completed = results.completed
     parts = [_completion(completed, age) if completed else f"no {task} has been completed"]

@@ -8,7 +8,6 @@ node with the claim stops, another one records the interruption, and the run is 
 import asyncio
 from collections.abc import Hashable
 from contextlib import suppress
-from itertools import count
 
 import structlog
 from msgspec.structs import replace
@@ -25,7 +24,6 @@ from node.catalog.backup_schedules import (
     folder_key,
     is_backup_due,
 )
-from node.common.platform.operator_files import BackupSchedule
 from node.common.tasks import cancel_all
 from node.crypto.keys import KeyRefused
 from node.ports.backups import BackupJob, BackupResult, BackupRunner
@@ -36,8 +34,6 @@ from node.service.backups.schedules import BackupSchedules
 from node.service.cluster.readiness import NodeReadiness
 
 ROUND_S = 2.0
-TIMER_ROUNDS = 5
-"""The number of rounds between two looks at the record of a systemd timer."""
 TURN_S = 10.0
 """Each node lets a due run wait this much longer than the node before it."""
 ABSENT_S = 30.0
@@ -70,21 +66,19 @@ class BackupScheduler:
     async def run(self) -> None:
         """Runs until cancelled."""
         await self._runner.remove_leftovers()
-        for number in count():
-            await asyncio.sleep(ROUND_S if number else 0)
-            if number % TIMER_ROUNDS == 0:
-                await self._read_timer()
-            is_serving = self._readiness.accepts_clients("read") and not self._readiness.stopping
-            if not (self._schedules.allowed and is_serving):
-                continue
-            try:
-                if not self._folder_checked:
-                    await self._check_folder()
-                await self._report_timer()
-                for key in self._schedules.current:
-                    await self._attend(key)
-            except NodeError as error:
-                log.debug("backup schedules are tried again in the next round", error=str(error))
+        while True:
+            if self._readiness.accepts_clients("read") and not self._readiness.stopping:
+                await self._round()
+            await asyncio.sleep(ROUND_S)
+
+    async def _round(self) -> None:
+        try:
+            if not self._folder_checked:
+                await self._check_folder()
+            for key in self._schedules.current:
+                await self._attend(key)
+        except NodeError as error:
+            log.debug("backup schedules are tried again in the next round", error=str(error))
 
     async def _attend(self, key: str, *, may_verify: bool = True) -> None:
         schedule = self._schedules.current.get(key)
@@ -242,8 +236,6 @@ class BackupScheduler:
     async def _end(self, key: str, claim: ScheduledRun, run: ScheduledRun) -> None:
         await self._schedules.change(SYSTEM, key, lambda found: found and ended(found, claim, run))
 
-    # ------------------------------------------------------------ this machine's folder
-
     async def _check_folder(self) -> None:
         """Forgets the backups in a folder that is gone, as on a machine that replaces another."""
         key = folder_key(self._me)
@@ -251,29 +243,6 @@ class BackupScheduler:
         if own and not own.timer and not await self._runner.has_backups(own.plan.destination):
             await self._schedules.change(SYSTEM, key, lambda found: _emptied(found, own.plan))
         self._folder_checked = True
-
-    async def _read_timer(self) -> None:
-        record = await self._runner.timer()
-        self._schedules.own_timer = _of_timer(record, self._me) if record else None
-
-    async def _report_timer(self) -> None:
-        """Tells the cluster what the timer of ``schedule-backup`` below level 6 has achieved."""
-        key = folder_key(self._me)
-
-        def reported(found: Schedule | None) -> Schedule | None:
-            if found and not found.timer:
-                return found
-            return self._schedules.own_timer or (found and _emptied(found, found.plan))
-
-        known = self._schedules.current.get(key)
-        if reported(known) == known:
-            return
-        # ``--off`` removes the timer and then the record. A timer that was read before the record
-        # changed must not bring it back.
-        await self._read_timer()
-        await self._schedules.change(
-            SYSTEM, key, lambda found: reported(found) if found == known else found
-        )
 
 
 def _after_fallback(result: BackupResult, failure: BackupResult) -> BackupResult:
@@ -286,17 +255,6 @@ def _after_fallback(result: BackupResult, failure: BackupResult) -> BackupResult
 def _emptied(schedule: Schedule | None, plan: Plan) -> Schedule | None:
     if schedule is None or schedule.plan != plan or schedule.backup.completed is None:
         return schedule
-    error = "the machine no longer has the folder or its timer"
+    error = "the machine no longer has the folder"
     lost = replace(schedule.backup.completed, number=0, warning="", error=error)
     return replace(schedule, backup=Results(failed=lost, failures=1), verification=Results())
-
-
-def _of_timer(timer: BackupSchedule, node: NodeId) -> Schedule:
-    good_ms = 1000 * timer.good_at_s
-    completed = (
-        ScheduledRun("backup", node, 1, good_ms, good_ms, warning=timer.warning)
-        if good_ms
-        else None
-    )
-    plan = Plan(timer.folder or "an unknown folder", node)
-    return Schedule(plan, 1000 * timer.scheduled_at_s, timer=True, backup=Results(completed))

@@ -49,16 +49,10 @@ class BackupSchedules:
         self._cluster = cluster
         self._catalog = cluster.catalog
         self._writer = writer
-        self.own_timer: Schedule | None = None
-        """This machine's systemd timer. Below level 6, no other node knows of it."""
 
     @property
     def current(self) -> dict[str, Schedule]:
         return schedules_in(self._catalog.lists)
-
-    @property
-    def allowed(self) -> bool:
-        return self._levels.current.allows(Feature.BACKUP_SCHEDULES)
 
     def is_held(self, schedule: Schedule) -> bool:
         return schedule.restored and awaits_takeover(self._catalog.lists)
@@ -66,10 +60,7 @@ class BackupSchedules:
     def reports(self) -> list[ScheduledBackup]:
         """A node that is cut off knows fewer runs, so it never reports too recent a backup."""
         now_ms = self._env.clock.wall_ms()
-        schedules = self.current
-        if self.own_timer and not self.allowed:
-            schedules[self.own_timer.plan.key] = self.own_timer
-        return [report(each, now_ms, held=self.is_held(each)) for each in schedules.values()]
+        return [report(each, now_ms, held=self.is_held(each)) for each in self.current.values()]
 
     async def bucket_location(self) -> BucketLocation | None:
         """Decoding drops the fields that the type lacks, and with them every secret."""
@@ -117,9 +108,13 @@ class BackupSchedules:
             raise KeyRefused("this cluster's hook.key cannot decrypt the schedule's secrets")
 
         first, *fallbacks = boxes.values()
-        restored = Schedule(plan, self._env.clock.wall_ms(), secrets=first, restored=True)
-        if self._levels.current.allows(Feature.RESTORED_ACCESS):
-            restored = replace(restored, fallbacks=tuple(fallbacks[:FALLBACKS_MAX]))
+        restored = Schedule(
+            plan,
+            self._env.clock.wall_ms(),
+            secrets=first,
+            fallbacks=tuple(fallbacks[:FALLBACKS_MAX]),
+            restored=True,
+        )
         await self.change(
             actor, plan.key, lambda own: own if own and not self.is_held(own) else restored
         )
@@ -158,9 +153,6 @@ class BackupSchedules:
         return await asyncio.to_thread(read_hook_keys, self._env.config.hook_key)
 
     def check(self, plan: Plan) -> None:
-        level = self._levels.current.active
-        if refusal := Feature.BACKUP_SCHEDULES.refusal("a backup schedule", level):
-            raise RecordRefused(refusal)
         if plan.node and plan.node not in self._cluster.nodes.members:
             raise RecordRefused(f"{plan.node} is not a member of this cluster")
         if not plan.destination.startswith("/" if plan.node else "s3://"):

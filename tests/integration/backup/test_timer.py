@@ -2,9 +2,8 @@
 
 import pytest
 
-from node.command.backup import machine
 from node.command.backup.backup import backup
-from node.command.schedule.timer import deleted_by_timer
+from node.migrations import backup_timer
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
 
@@ -16,15 +15,14 @@ SHELL = "0::/user.slice/user-0.slice/session-4.scope\n"
 
 def test_a_timer_removes_only_its_own_backups(tmp_path, monkeypatch):
     folder = tmp_path / "backups"
-    monkeypatch.setattr(machine, "CGROUPS", tmp_path / "cgroup")
+    monkeypatch.setattr(backup_timer, "CGROUPS", tmp_path / "cgroup")
 
     def removed_by(cgroup, keep):
-        machine.CGROUPS.write_text(cgroup)
+        backup_timer.CGROUPS.write_text(cgroup)
         return backup(node.url, folder, keep, Recorder())["removed"]
 
     with operated(tmp_path / "node") as node:
         assert removed_by(SHELL, None) == []
         assert removed_by(TIMER, 1) == []
-        assert deleted_by_timer(folder, 1) == [2]
         assert removed_by(TIMER, 1) == [2]
         assert removed_by(SHELL, 1) == [1, 3]

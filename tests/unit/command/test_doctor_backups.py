@@ -72,10 +72,21 @@ def test_a_node_without_a_majority_is_not_believed():
     assert findings(health(BUCKET), stale)[0].state == "ok"
 
 
-@pytest.mark.parametrize(("age_s", "state"), [(60, "note"), (27 * 3600, "problem")])
-def test_the_age_that_an_older_release_reports_never_counts_as_a_backup(age_s, state):
-    (found,) = findings({"backup_age_s": age_s}, {"backup_age_s": None})
-    assert found.state == state
+def test_a_stored_timer_is_a_problem_even_if_its_last_known_backup_is_recent():
+    timer = replace(FOLDER, timer=True)
+    (found,) = findings(health(timer), health(timer))
+    assert found.state == "problem"
+    assert [(each.node, each.command) for each in found.elsewhere] == [
+        ("node-1", "gitquorum schedule-backup /backup/git")
+    ]
+
+
+@pytest.mark.parametrize("stored", [(), (replace(FOLDER, timer=True),), (BUCKET,)])
+def test_the_timer_of_this_machine_is_reported_once(stored):
+    statuses = {node: {"health": health(*stored)} for node in NODES}
+    found = scheduled_backups(statuses, {"node-1": "/backup/git"})
+    (problem,) = [each for each in found if each.state != "ok"]
+    assert "systemd timer on node-1" in problem.detail
 
 
 def test_the_lack_of_a_schedule_is_noted_even_if_a_node_is_down():

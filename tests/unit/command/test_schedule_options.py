@@ -112,10 +112,9 @@ def test_only_the_operator_shortens_the_reach_and_is_told_so(counts, keep, said)
     assert new.keep == keep
     assert reach(new.keep, 1) == said
 
-    report = {"keep": old.keep, "every_hours": 24, "at": "00:00", "verify_every_days": 0}
     warning = f"shorten the reach of the backups from 30 days to {said}"
     is_shorter = said in ("30 hours", "7 days")
-    assert (warning in dropped_settings(report, new, "00:00")) == is_shorter
+    assert (warning in dropped_settings(old, new)) == is_shorter
 
 
 STORED = {"endpoint": "https://s3.example.org", "region": "eu-1", "virtual_host": True, "ca": "PEM"}

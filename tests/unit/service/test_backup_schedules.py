@@ -11,7 +11,6 @@ from unittest.mock import patch
 import pytest
 
 from node.access.basis import BasisChanged
-from node.access.records import RecordRefused
 from node.catalog import restoration
 from node.catalog.backup_schedules import (
     BUCKET_KEY,
@@ -23,14 +22,13 @@ from node.catalog.backup_schedules import (
     Schedule,
     ScheduledRun,
     basis_of_plan,
+    decode,
     due,
     folder_key,
 )
-from node.common.platform.operator_files import BackupSchedule
 from node.crypto.hook_keys import encrypt_secret, new_hook_key, write_hook_keys
 from node.crypto.keys import KeyRefused
 from node.ports.backups import BackupResult
-from node.protocol.levels import UNAWARE
 from node.service.backups.report import report
 from node.service.backups.scheduler import ABSENT_S
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
@@ -49,7 +47,6 @@ class Runner:
         self.verifies_s = 3
         self.error = ""
         self.damage = ""
-        self.record = None
         self.has_folder = True
         self.cancelled = 0
         self._node = node
@@ -71,9 +68,6 @@ class Runner:
 
     async def remove_leftovers(self):
         pass
-
-    async def timer(self):
-        return self.record
 
     async def has_backups(self, folder):
         return self.has_folder
@@ -362,51 +356,18 @@ async def test_only_a_refusal_makes_a_restored_schedule_use_its_saved_key(tmp_pa
 
 
 @simulated
-async def test_a_timer_is_reported_by_every_node_but_run_by_none():
+async def test_a_stored_timer_is_run_by_no_node_and_becomes_overdue():
+    stored = b'{"plan":{"destination":"/backup/git","node":"%s"},"since_ms":1000,"timer":true}'
     async with Scheduled() as cluster:
-        now_s = cluster[A].clock.wall_ms() // 1000
-        cluster[A].backups.record = BackupSchedule("/backup/git", now_s)
-        await cluster.reaches("pending")
-        cluster[A].backups.record = BackupSchedule("/backup/git", now_s, now_s)
-        await cluster.reaches("ok")
-        cluster[A].backups.record = None  # a new machine has replaced the old one
-        await cluster.reaches("failed")
-        assert list(cluster[B].service.backups.current) == [folder_key(A)]
+        timer = decode(stored % A.encode())
+        await cluster[A].service.backups.change("operator", folder_key(A), lambda _: timer)
+        await cluster.reaches("overdue")
+        await asyncio.sleep(60)
         assert not cluster.jobs
+        assert "systemd timer" in cluster.shown(B)["detail"]
 
-
-@simulated
-async def test_a_timer_that_was_switched_off_does_not_return():
-    async with Scheduled() as cluster:
-        now_s = cluster[A].clock.wall_ms() // 1000
-        cluster[A].backups.record = BackupSchedule("/backup/git", now_s, now_s)
+        await cluster.schedule(FOLDER)
         await cluster.reaches("ok")
-        cluster[A].backups.record = None
-        await cluster[A].service.backups.remove("operator", folder_key(A))
-        await asyncio.sleep(30)
-        assert not cluster[B].service.backups.current
-
-
-@simulated
-async def test_every_node_shows_the_warning_of_a_timers_backup():
-    async with Scheduled() as cluster:
-        now_s = cluster[A].clock.wall_ms() // 1000
-        cluster[A].backups.record = BackupSchedule("/backup/git", now_s, now_s, "the same disk")
-        await cluster.reaches("warning")
-        assert cluster.shown(B)["detail"].endswith("the same disk")
-
-
-@simulated
-async def test_below_its_level_nothing_is_stored_and_only_the_timers_node_reports_it():
-    cluster = Scheduled()
-    cluster[C].journal.levels.current = UNAWARE
-    async with cluster:
-        cluster[A].backups.record = BackupSchedule("/backup/git", 1, 1)
-        await cluster.reaches("overdue", A)
-        with pytest.raises(RecordRefused, match="needs cluster level 6"):
-            await cluster.schedule(BUCKET)
-        await asyncio.sleep(20)
-        assert not cluster[A].service.backups.current
 
 
 def completed(at_ms, plan=BUCKET):

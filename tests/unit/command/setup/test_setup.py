@@ -16,16 +16,14 @@ from node.backup import CredentialSource, Destination, writing
 from node.backup.secrets import secrets_of
 from node.client.errors import CommandError, Exit
 from node.command import own_folder
-from node.command.backup.machine import record_good_backup, save_schedule, shared_by
+from node.command.backup.machine import shared_by
 from node.command.local import authority
 from node.command.output import Output
 from node.command.schedule.folder import hand_over
 from node.command.setup import setup
-from node.common.platform.operator_files import BackupSchedule, read_schedule
 from node.config import Config
 from node.crypto import tls
 from node.crypto.invitations import InvitationText
-from node.deploy.local.home import Home
 from node.deploy.machine_node import as_owner_of
 from node.deploy.machines import init_machines
 from node.deploy.setup import checks, service, waiting
@@ -278,16 +276,6 @@ def test_a_schedule_refuses_credentials_that_expire_or_are_unreadable(tmp_path, 
     source = CredentialSource(file=file, profile="default")
     with pytest.raises(CommandError, match=said):
         secrets_of(Destination("s3://company/git", credentials=source))
-
-
-def test_a_timers_backup_on_the_disk_of_the_data_is_recorded_with_a_warning(machine) -> None:
-    assert found(machine).code == Exit.OK
-    Config.from_file(Home(machine.folder).config).data_dir.mkdir(parents=True, exist_ok=True)
-    backup = machine.root.resolve() / "backup"
-    backup.mkdir()
-    save_schedule(machine.folder, BackupSchedule(str(backup), 1))
-    record_good_backup(Home(machine.folder), backup)
-    assert "same file system" in read_schedule(machine.folder).warning
 
 
 @pytest.mark.skipif(not IS_ROOT, reason="only root can give files away")
