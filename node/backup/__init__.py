@@ -26,7 +26,7 @@ from node.backup.prune.retention import Keep
 from node.backup.restore.restore import restoring
 from node.backup.save.backup import BackupRun, check_destination, make_backup
 from node.backup.save.outcome import BackupOutcome
-from node.backup.secrets import destination_with, secrets_of, storable
+from node.backup.secrets import destination_with, secrets_of
 from node.backup.source import Source
 from node.backup.stores.encryption import new_secret, secret_in
 from node.backup.verify import DamagedFile, ListedBackup, gaps_of, verify_backups
@@ -64,7 +64,6 @@ __all__ = [
     "saved_keys",
     "secret_in",
     "secrets_of",
-    "storable",
     "verify_backups",
     "writing",
 ]

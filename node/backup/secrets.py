@@ -2,14 +2,12 @@
 that runs the backup."""
 
 import asyncio
-from dataclasses import replace
 
 import msgspec
 
 from node.backup.destination import Destination
 from node.client.errors import CommandError, Exit
 from node.ports.errors import BucketFailed
-from node.protocol.features import Feature
 from node.storage.s3.credential_source import CredentialSource
 
 
@@ -43,17 +41,6 @@ def secrets_of(destination: Destination) -> str:
         ca=destination.ca,
     )
     return msgspec.json.encode(secrets).decode()
-
-
-def storable(destination: Destination, level: int) -> Destination:
-    """Returns what every node at this level understands. Raises ``CommandError`` rather than drop
-    an option that the operator has given."""
-    refusal = Feature.BUCKET_ACCESS.refusal("a schedule with --s3-role or --s3-virtual-host", level)
-    if not refusal:
-        return destination
-    if destination.credentials.role_region or destination.virtual_host:
-        raise CommandError(refusal, Exit.USAGE)
-    return replace(destination, ca="")
 
 
 def _permanent_keys(source: CredentialSource) -> tuple[str, str]:

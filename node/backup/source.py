@@ -28,7 +28,6 @@ from node.client.rest import (
     get,
     refuse,
 )
-from node.protocol.levels import LOWEST
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
 from node.protocol.model.change import Change, ChangeKind, PackRef
 from node.protocol.model.ids import NodeId, Position, RepoId
@@ -79,12 +78,11 @@ class Source:
         """Asks the node for its cluster level.
         Nothing that the node has served so far needs a higher level."""
         body = self._get("", "cannot read the cluster level", Response.read)
-        return int(msgspec.json.decode(body).get("level", LOWEST))
+        return int(msgspec.json.decode(body)["level"])
 
     @cached_property
     def cluster_id(self) -> str:
-        """Identifies the founding of the cluster. A rollback keeps it.
-        It is empty if the node is older than 0.3.0."""
+        """Identifies the founding of the cluster. A rollback keeps it."""
         return get(self.url, "/health").body_as(Health).get("cluster_id", "")
 
     def repositories(self) -> Iterator[RepoId]:

@@ -48,7 +48,7 @@ def back_up(where, version, at=""):
                 made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot")
             )
             try:
-                return folder.add(Backup(at or f"v{version}", SIGNERS, {NAME: saved}, {}, ()), 6)
+                return folder.add(Backup(at or f"v{version}", SIGNERS, {NAME: saved}, {}, ()))
             except Overtaken:
                 continue
     raise AssertionError("the run is always overtaken")

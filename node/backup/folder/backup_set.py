@@ -46,9 +46,8 @@ from node.backup.folder.records import Records, reading_errors
 from node.backup.stores.directory import FOLDERS, DirectoryStore
 from node.backup.stores.encryption import Encrypted, Plain
 from node.backup.stores.store import ENCRYPTED_MARKER, MARKER, MARKERS, Store
-from node.catalog.repositories import is_long_list
 from node.client.disk_map import DiskMap
-from node.client.errors import CommandError, Exit
+from node.client.errors import CommandError
 from node.ports.errors import BucketUnavailable
 from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
@@ -65,6 +64,8 @@ SECRET_CHECK = "secret-check"
 OWN_NAMES = (*MARKERS, *FOLDERS, KEYS, SECRET_CHECK + Encrypted.suffix, gitignore.NAME)
 """All that a backup folder may contain at its top level."""
 FORMAT_MAX = 7
+INLINE_MAX = 5000
+"""A backup with more repositories lists them in tables, and not in its manifest."""
 READS_AT_ONCE = 8
 
 _MANIFEST = re.compile(r"backups/([0-9]{6}|[1-9][0-9]{6,})\.json")
@@ -259,17 +260,13 @@ class Summary:
 class _Sealed(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     sha256: str
     backup: msgspec.Raw
-    format: int = LOWEST
+    format: int = 1
 
 
 def format_at(level: int) -> int:
-    """Returns the format of the backups of a cluster at this level. Levels 5 and 7 added none.
-    Formats 6 and 7 have the layout of 5. Each stops a program that would misread pull requests."""
-    if Feature.KEPT_COMMITS.allowed_at(level):
-        return FORMAT_MAX
-    if Feature.PULL_REQUESTS.allowed_at(level):
-        return 6
-    return 5 if Feature.BACKUP_STORES.allowed_at(level) else min(level, 4)
+    """Returns the format of the backups of a cluster at this level.
+    The two have the same layout, but 7 stops a program that would misread pull requests."""
+    return FORMAT_MAX if Feature.KEPT_COMMITS.allowed_at(level) else 6
 
 
 def marker_of(destination: Destination) -> str:
@@ -481,7 +478,7 @@ class BackupSet:
         number = self._next_number or max(self.slots(), default=0) + 1
         self._next_number = None
         backup = replace(backup, counted=_counted(backup))
-        if is_long_list(level, len(backup.repositories)) or not self.plain_path:
+        if len(backup.repositories) > INLINE_MAX or not self.plain_path:
             tables = self._put_table(backup.repositories), self._put_table(backup.names)
             backup = replace(backup, repositories={}, names={}, tables=tables)
         else:
@@ -512,13 +509,8 @@ class BackupSet:
                     return
         raise Overtaken
 
-    def check_writable(self, level: int) -> None:
-        """Raises ``CommandError`` if a cluster at this level cannot safely back up here."""
-        if not self.plain_path:
-            what = "an encrypted backup" if self.destination.path else "a backup in a bucket"
-            refusal = Feature.BACKUP_STORES.refusal(what, level)
-            if refusal:
-                raise CommandError(refusal, Exit.USAGE)
+    def check_writable(self) -> None:
+        """Raises ``CommandError`` if backups here could overwrite each other."""
         if self.store.is_shared:
             with suppress(FileExistsError):
                 with self.store.creating(marker_of(self.destination), 0):

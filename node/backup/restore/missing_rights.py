@@ -81,7 +81,7 @@ class MissingRights:
         return tag_of(created["record"]) in self._restored_in(created["version"])
 
     def _began_as_saved(self, name: str) -> bool:
-        """A restore below ``Feature.RESTORE_RUNS`` marks nothing, so the content must decide.
+        """A restore without a run has marked nothing, so the content must decide.
         An owner's rules may have followed in a later write."""
         first: Any = self._created[name]["after"] or {}
         saved = self._saved.get(name)

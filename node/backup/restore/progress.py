@@ -1,5 +1,5 @@
 """Reads and writes a new cluster's record of the backup that is being restored to it
-(``catalog/restoration.py``). Below ``Feature.RESTORE_RUNS``, the record has no ``run``."""
+(``catalog/restoration.py``). If a release before 0.9.0 began the restore, it has no ``run``."""
 
 from contextlib import suppress
 
@@ -13,7 +13,6 @@ from node.client.errors import CommandError
 from node.client.progress import Reporter
 from node.client.rest import NodeSilent
 from node.client.restoration import record_restoration, restoration_at
-from node.protocol.features import Feature
 
 
 def number_to_finish(source: Source, folder: BackupSet) -> int | None:
@@ -61,7 +60,6 @@ def record_start(
     number: int,
     backup: Backup,
     rights: Rights,
-    reporter: Reporter,
     *,
     chosen: bool,
 ) -> RestorationState | None:
@@ -80,15 +78,11 @@ def record_start(
 
     run = None
     # What a restore without a run has written is not marked, so it never gets one.
-    if has_run or (is_first and Feature.RESTORE_RUNS.allowed_at(source.level())):
+    if has_run or is_first:
         run = Run(chosen=chosen, follows_another=is_switch)
-    earlier = earlier_origins(source, folder, backup)
+    earlier = earlier_origins(folder, backup)
     restoration = Restoration(backup.cluster_id, number, backup.at, earlier=earlier, run=run)
-    if not record_restoration(source.url, restoration):
-        reporter.warning(
-            "this cluster is too old to record the restore; if it shares lfs_store with "
-            "the original cluster, never run: gitquorum lfs prune --yes"
-        )
+    record_restoration(source.url, restoration)
     return restoration_at(source.url)
 
 

@@ -19,8 +19,7 @@ from node.client.records import Patch, change
 from node.protocol.features import Feature
 
 IN_PROGRESS = "Restore in progress"
-"""The description that users see meanwhile.
-Without ``Feature.UNFINISHED_RUNS``, it is also the marker."""
+"""The description that users see meanwhile."""
 
 
 def unfinished_restore(
@@ -36,17 +35,11 @@ def unfinished_restore(
 
 
 def drop_unsupported_markers(source: Source, saved: Mapping[str, ShownRecord]) -> None:
-    """Removes the fields ``unfinished`` and ``imported`` from saved records if the cluster's level
-    is too low. The rules and the description stay."""
-    marked = [record for record in saved.values() if "unfinished" in record or "imported" in record]
-    if not marked:
-        return
-    level = source.level()
-    for record in marked:
-        if not Feature.UNFINISHED_RUNS.allowed_at(level):
-            record.pop("unfinished", None)
-        if not Feature.IMPORTED_SETTINGS.allowed_at(level):
-            record.pop("imported", None)
+    """Removes the field ``imported`` from saved records if the cluster's level is too low."""
+    marked = [record for record in saved.values() if "imported" in record]
+    if marked and not Feature.IMPORTED_SETTINGS.allowed_at(source.level()):
+        for record in marked:
+            del record["imported"]
 
 
 def other_run(record: ShownRecord, digest: str) -> ShownRun | None:
@@ -60,7 +53,8 @@ def _run(digest: str) -> ShownRun:
 
 
 def _is_interim(record: ShownRecord, digest: str) -> bool:
-    """The description names no source, so it counts for the restore that created the repository."""
+    """A restore that an earlier release began may have left only the description. That names no
+    source, so it counts for the restore that created the repository."""
     if "unfinished" in record:
         return record["unfinished"] == _run(digest)
     return record.get("about") == IN_PROGRESS
@@ -79,8 +73,6 @@ class Protections:
     ) -> None:
         self._source = source
         self._present = dict(present)
-        self._begun: set[str] = set()
-        """The repositories whose interim record this run has written, and not yet replaced."""
         names = {*ROLES, *trusted}
         self._final = as_stored(
             {name: _restrictions(record, names) for name, record in saved.items() if "/" in name}
@@ -104,7 +96,6 @@ class Protections:
         is."""
         if created:
             self._present.pop(name, None)
-            self._begun.discard(name)
         is_due = rest.refs or rest.temporary or name not in self._present
         if self._is_unfinished(name, digest) or not (is_due and self._final.get(name)):
             return
@@ -113,11 +104,9 @@ class Protections:
         marked = interim | present
         if "protect" in interim:
             marked["protect"] = interim["protect"] | present.get("protect", {})
-        if Feature.UNFINISHED_RUNS.allowed_at(self._source.level()):
-            marked["unfinished"] = _run(digest)
+        marked["unfinished"] = _run(digest)
         self._write(name, difference(present, marked))
         self._present[name] = marked
-        self._begun.add(name)
 
     def inherits(self, name: str) -> bool:
         """Whether the repository's owner has rules.
@@ -137,10 +126,9 @@ class Protections:
             patch["unfinished"] = None
         self._write(name, patch)
         self._present[name] = self._final[name]
-        self._begun.discard(name)
 
     def _is_unfinished(self, name: str, digest: str) -> bool:
-        return name in self._begun or _is_interim(self.record(name), digest)
+        return _is_interim(self.record(name), digest)
 
     def _interim(self, name: str) -> ShownRecord:
         rules = {

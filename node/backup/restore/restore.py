@@ -168,7 +168,6 @@ class RestoreRun:
                 order.number,
                 backup,
                 rights,
-                self._reporter,
                 chosen=not self._any_backup,
             )
             self._covers_recorded = progress.is_recorded(

@@ -17,7 +17,6 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from node.answers.nodes import Health
 from node.backup.folder.backup_set import Backup, BackupSet, Damaged
 from node.backup.folder.objects import cluster_record
 from node.backup.prune.retention import Keep
@@ -25,11 +24,8 @@ from node.backup.secrets import secrets_of
 from node.catalog.backup_schedules import BUCKET_KEY, FALLBACKS_MAX, Plan, Schedule, decode
 from node.client.errors import CommandError
 from node.client.progress import Reporter
-from node.client.rest import get
 from node.client.schedules import present_schedule, set_restored_schedule
 from node.ports.errors import BucketFailed
-from node.protocol.features import Feature
-from node.protocol.levels import LOWEST
 
 
 def restore_schedule(url: str, folder: BackupSet, backup: Backup, reporter: Reporter) -> list[str]:
@@ -45,10 +41,7 @@ def restore_schedule(url: str, folder: BackupSet, backup: Backup, reporter: Repo
     box, *fallbacks = dict.fromkeys(box for each in alike for box in each.all_secrets)
 
     given = ""
-    level = get(url, "/health").body_as(Health).get("level", LOWEST)
-    if not Feature.RESTORED_ACCESS.allowed_at(level):
-        fallbacks = []
-    elif may_delete and plan.destination == folder.destination.name:
+    if may_delete and plan.destination == folder.destination.name:
         with suppress(CommandError):  # temporary credentials are of no use to a schedule
             given = secrets_of(folder.destination)
     try:

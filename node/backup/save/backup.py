@@ -146,7 +146,7 @@ def check_destination(url: str, where: Destination, reporter: Reporter) -> int:
     Raises ``CommandError`` unless this cluster may add more."""
     with closing(Source(url)) as source, writing(where) as folder:
         succession_in(folder, source, reporter)
-        folder.check_writable(source.level())
+        folder.check_writable()
         return len(folder.numbers())
 
 
@@ -160,7 +160,7 @@ def _add(
         succession = succession_in(folder, source, reporter)
         latest = succession.latest
         if not attempt:
-            folder.check_writable(source.level())
+            folder.check_writable()
         keys_file = save_keys(folder, keys) if keys else _inherited_keys(folder, latest)
         run = BackupRun(source, folder, latest.repositories if latest else {}, reporter, copied)
         try:

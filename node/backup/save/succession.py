@@ -34,7 +34,6 @@ from node.catalog.restoration import RESTORED, Origin, Restoration, held_back
 from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
 from node.client.restoration import restoration_at
-from node.protocol.features import Feature
 
 PREDECESSORS_MAX = 100
 
@@ -53,10 +52,8 @@ class Succession:
     """Those that the newest backup lists, even if its tables are damaged."""
 
 
-def earlier_origins(source: Source, folder: BackupSet, backup: Backup) -> tuple[Origin, ...]:
+def earlier_origins(folder: BackupSet, backup: Backup) -> tuple[Origin, ...]:
     """Returns the origins of the saved cluster, for the record of the one that is restored."""
-    if not Feature.EARLIER_ORIGINS.allowed_at(source.level()):
-        return ()
     record = cluster_record(folder, backup, RESTORED)
     return () if record is None else msgspec.json.decode(record, type=Restoration).origins
 

@@ -253,7 +253,7 @@ def _save(
                 f"{into} has backups, which may hold newer data: specify a new or an empty folder",
                 Exit.USAGE,
             )
-        folder.check_writable(source.level())
+        folder.check_writable()
         run = BackupRun(source, folder, {}, output)
         made = run.save_cluster()
         folder.add(made, source.level())

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from node.backup.secrets import secrets_of, storable
+from node.backup.secrets import secrets_of
 from node.catalog.backup_schedules import Plan
 from node.client.errors import Exit
 from node.command.backup.destination import destination_of
@@ -18,7 +18,6 @@ from node.command.options import StoreOptions
 from node.command.schedule.job import perform
 from node.deploy.local.home import Home
 from node.ports.backups import BackupJob
-from node.protocol.levels import HIGHEST
 from tests.support.backup_bucket import URL, backup_bucket
 from tests.support.exits import refused
 from tests.support.fakes.s3 import APPENDER, bucket
@@ -94,9 +93,9 @@ def trial(tmp_path):
     return lambda secrets: perform(BackupJob("trial", Plan(URL), secrets, ()), Home(tmp_path)).error
 
 
-def stored(level=HIGHEST, **options):
+def stored(**options):
     destination = destination_of(URL, StoreOptions(no_encryption=True, **options))
-    return secrets_of(storable(destination, level))
+    return secrets_of(destination)
 
 
 def test_a_trial_needs_the_right_to_write_but_not_to_delete(server, trial):
@@ -108,17 +107,17 @@ def test_a_trial_needs_the_right_to_write_but_not_to_delete(server, trial):
     assert "AccessDenied to s3:PutObject" in trial(stored())
 
 
-def test_a_schedule_carries_a_private_ca_from_level_7(server, trial, tmp_path):
+def test_a_schedule_carries_a_private_ca(server, trial, tmp_path):
     certificate, key = certify(tmp_path, timedelta(days=1), "localhost")
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain(certificate, key)
     with bucket(tls) as private:
         os.environ["AWS_ENDPOINT_URL_S3"] = f"https://localhost:{private.server_port}"
         os.environ["SSL_CERT_FILE"] = str(certificate)
-        secrets = {level: stored(level) for level in (6, 7)}
+        secrets = stored()
         del os.environ["SSL_CERT_FILE"]
-        assert trial(secrets[7]) == ""
-        assert "for a private CA" in trial(secrets[6])
+        assert trial(secrets) == ""
+        assert "for a private CA" in trial(stored())
 
 
 def test_amazon_is_addressed_by_path_as_in_earlier_releases(server, monkeypatch):
@@ -126,12 +125,6 @@ def test_amazon_is_addressed_by_path_as_in_earlier_releases(server, monkeypatch)
     destination = destination_of(URL, StoreOptions(no_encryption=True))
     assert not destination.endpoint
     assert not destination.virtual_host
-
-
-@pytest.mark.parametrize("option", ["s3_role", "s3_virtual_host"])
-def test_an_option_that_older_nodes_would_ignore_needs_level_7(server, option):
-    with refused(Exit.USAGE, "needs cluster level 7"):
-        stored(6, **{option: True})
 
 
 @pytest.mark.parametrize(("source", "requests"), [("machine", 3), ("container", 1), ("pod", 1)])

@@ -245,12 +245,7 @@ def test_an_archived_object_is_named(server):
 def test_a_bucket_that_ignores_conditional_writes_is_refused(server):
     server.conditional = False
     with refused(Exit.FAILED, "ignores conditional writes"), writing(destination(server)) as folder:
-        folder.check_writable(6)
-
-
-def test_a_cluster_that_may_still_go_back_to_an_earlier_release_is_refused(server):
-    with refused(Exit.USAGE, "needs cluster level 6"), writing(destination(server)) as folder:
-        folder.check_writable(5)
+        folder.check_writable()
 
 
 def test_the_loss_of_the_secret_check_locks_nobody_out_and_admits_no_other_secret(server):

@@ -5,9 +5,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from node.access.records import RecordRefused, RepositoryRecord, check_level
-from node.access.unfinished import UnfinishedRun
-from node.backup.source import Source
 from node.client.errors import CommandError
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
@@ -70,29 +67,26 @@ def interrupt_restore(node, folder, step):
             restore(node.url, folder, Recorder(), only=[WEB])
 
 
-@pytest.mark.parametrize("level", [5, 6])
+@pytest.mark.parametrize("is_marked", [True, False])
 @pytest.mark.parametrize("step", ["rebuild.Sender", "rebuild.upload_all"])
 def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(
-    node, monkeypatch, step, level
+    node, step, is_marked
 ):
+    """Releases before 0.7.0 left only the description."""
     node.do("DELETE", f"/repos/{WEB}")
-    with monkeypatch.context() as patch:
-        patch.setattr(Source, "level", lambda _: level)
-        interrupt_restore(node, node.backup, step)
-    assert ("unfinished" in records(node)[WEB]) == (level == 6)
+    interrupt_restore(node, node.backup, step)
+    assert "unfinished" in records(node)[WEB]
+    if not is_marked:
+        node.do("PATCH", "/access", {WEB: {"unfinished": None}})
     assert "protected: push needs admin" in push_as_bob(node)
     restore(node.url, node.backup, Recorder())
     assert records(node)[WEB] == KEPT
 
 
 @pytest.mark.parametrize(
-    ("step", "level"),
-    [("protection.Protections.begin", 6), ("rebuild.upload_all", 6), ("rebuild.Sender", 5)],
+    "step", ["protection.Protections.begin", "rebuild.upload_all", "rebuild.Sender"]
 )
-def test_the_rerun_restores_the_rules_after_an_admin_has_edited_the_description(
-    node, monkeypatch, step, level
-):
-    monkeypatch.setattr(Source, "level", lambda _: level)
+def test_the_rerun_restores_the_rules_after_an_admin_has_edited_the_description(node, step):
     node.do("DELETE", f"/repos/{WEB}")
     interrupt_restore(node, node.backup, step)
     node.do("PATCH", "/access", {WEB: {"about": "Back soon"}})
@@ -139,12 +133,6 @@ def test_a_restore_fails_if_one_from_another_folder_has_not_written_the_settings
     assert "another run of 'gitquorum restore'" in "\n".join(said.said)
     restore(node.url, node.backup, Recorder(), only=[WEB])
     assert records(node)[WEB] == KEPT
-
-
-def test_an_unfinished_restore_is_not_recorded_below_level_6():
-    record = RepositoryRecord(unfinished=UnfinishedRun("restore", "0" * 64))
-    with pytest.raises(RecordRefused, match="needs cluster level 6"):
-        check_level(record, 5)
 
 
 def test_a_restored_rule_grants_nothing_to_a_different_user_with_the_same_name(node, tmp_path):

@@ -7,8 +7,6 @@ import re
 import pytest
 from structlog.testing import capture_logs
 
-from node.protocol.features import Feature
-from node.protocol.levels import HIGHEST
 from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
@@ -98,13 +96,6 @@ async def test_requests_survive_a_rename_the_trash_and_a_restore(
         assert json.loads((saved / "backups/000001.json").read_text())["format"] == 7
 
     async with site(tmp_path / "new") as here, terminal(here, capsys) as shell:
-        with monkeypatch.context() as earlier:
-            earlier.setattr(Feature.PULL_REQUESTS, "level", HIGHEST + 1)
-            refusal = (await shell.run(f"restore {saved} --only {WEB}", code=1)).err
-        assert "restoring pull requests" in refusal
-        assert "upgrade finalize" in refusal
-        await shell.run(f"repo show {WEB}", code=3)
-
         await shell.run(f"restore {saved} --trust-names")
         assert await said(shell) == texts
         check_kept_evidence(rows, await proof(shell), "restore")

@@ -6,7 +6,6 @@ import json
 import pytest
 
 from node.catalog.restoration import Restoration
-from node.protocol.features import Feature
 from node.protocol.model.names import RESTORED_REFS_OPTION
 from tests.integration.backup.rollbacks import operator
 from tests.support.in_process.runtime import OPERATOR
@@ -125,21 +124,14 @@ async def test_a_repository_that_returns_to_its_own_cluster_is_announced_without
             assert await git.wait() == code
 
 
-@pytest.mark.parametrize("is_old", [False, True])
-async def test_a_plain_restore_holds_a_new_cluster_back_or_warns_that_it_cannot(
-    tmp_path, capsys, monkeypatch, is_old
-):
+async def test_a_plain_restore_holds_a_new_cluster_back(tmp_path, capsys):
     backups = tmp_path / "backups"
     async with site(tmp_path / "old") as old, terminal(old, capsys) as shell:
         await old.create("root/web")
         await shell.run(f"backup {backups}")
-    if is_old:
-        monkeypatch.setattr(Feature.TAKEOVERS, "level", 1000)
-        monkeypatch.setattr(Feature.RESTORE_RUNS, "level", 1000)
     async with site(tmp_path / "new") as new, terminal(new, capsys) as shell:
         printed = await shell.run(f"restore {backups} --json")
-    assert json.loads(printed.out)["awaits_takeover"] is not is_old
-    assert ("too old" in printed.err) is is_old
+    assert json.loads(printed.out)["awaits_takeover"]
 
 
 async def test_a_hook_returns_to_its_repository_after_a_rollback_across_a_rename(tmp_path, capsys):

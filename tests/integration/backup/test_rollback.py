@@ -28,7 +28,7 @@ def as_made_by_0_4_0(path):
             file.unlink()
         for each in backups:
             saved = {key: replace(value, creation=None) for key, value in each.repositories.items()}
-            folder.add(replace(each, repositories=saved, cluster_id="", only_copies=None), 3)
+            folder.add(replace(each, repositories=saved, cluster_id="", only_copies=None))
 
 
 async def test_lost_pushes_are_reported_protected_and_restored(tmp_path, capsys):

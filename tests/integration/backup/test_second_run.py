@@ -6,6 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
+from node.backup.restore import progress
 from node.backup.restore.rebuild import Rebuild
 from node.backup.restore.rights import Rights
 from node.client.errors import CommandError
@@ -13,7 +14,6 @@ from node.client.records import records
 from node.client.restoration import record_takeover, restoration_at
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
-from node.protocol.features import Feature
 from tests.integration.backup.outages import outage_in
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
@@ -56,10 +56,14 @@ def node(tmp_path):
         yield node
 
 
-@pytest.fixture(params=["recorded", "below level 8"])
+def no_run(**_):
+    """Releases before 0.9.0 recorded a restore without its run."""
+
+
+@pytest.fixture(params=["recorded", "without a run"])
 def is_recorded(request, monkeypatch):
     if request.param != "recorded":
-        monkeypatch.setattr(Feature.RESTORE_RUNS, "level", 1000)
+        monkeypatch.setattr(progress, "Run", no_run)
     return request.param == "recorded"
 
 
@@ -160,9 +164,9 @@ def test_an_account_that_only_looks_like_the_saved_one_is_not_taken_for_it(node,
         restore(node.url, first, Recorder())
 
 
-def test_a_restore_that_began_below_level_8_is_finished_above_it(node, folders):
+def test_a_restore_that_began_without_a_run_is_finished(node, folders):
     first, _ = folders
-    with patch.object(Feature.RESTORE_RUNS, "level", 1000):
+    with patch.object(progress, "Run", no_run):
         restore_without_web(node, first)
     assert restore(node.url, first, Recorder())["restored"] == [WEB]
     assert "run" not in restoration_at(node.url)

@@ -26,6 +26,7 @@ from tests.support.in_process.terminal import Terminal
 from tests.support.waiting import until
 
 LIMITS = {
+    "node.backup.folder.backup_set.INLINE_MAX": 3,
     "node.catalog.repositories.IN_MEMORY_MAX": 3,
     "node.service.read.directory.NAMES": 2,
     "node.service.repositories.snapshots.COPIES_PAGE": 3,

@@ -152,19 +152,17 @@ def test_the_parent_of_the_folder_need_not_be_readable(
 def test_the_backup_format_follows_the_cluster_level(tmp_path, monkeypatch):
     backup = Backup("now", SIGNERS, {}, {}, ())
     with writing(tmp_path) as folder:
-        for level in (1, 2, 5, 6):
+        for level in (8, 9):
             folder.add(backup, level)
         with monkeypatch.context() as newer:
             newer.setattr("node.backup.folder.backup_set.FORMAT_MAX", 99)
             folder.add(backup, 99)
         files = sorted(tmp_path.glob("backups/*"))
         assert [msgspec.json.decode(file.read_bytes()).get("format") for file in files] == [
-            None,
-            2,
-            4,
-            5,
+            6,
+            7,
             99,
         ]
-        assert folder.backup(1) == folder.backup(2) == folder.backup(3) == backup
+        assert folder.backup(1) == folder.backup(2) == backup
         with pytest.raises(Damaged, match=r"format 99.*newer"):
-            folder.backup(5)
+            folder.backup(3)

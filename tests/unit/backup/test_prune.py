@@ -28,7 +28,7 @@ def without_syncs(monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda _: None)
 
 
-def fill(path, *changes, level=3):
+def fill(path, *changes, level=8):
     """Adds a backup for each mapping of fields.
     Their times run backwards, as after a wrong clock."""
     with writing(path) as folder:

@@ -112,15 +112,16 @@ def test_verifying_a_snapshot_does_not_load_the_repository_list_into_memory(monk
             value_in(lines, ACCESS_REPOSITORY.key, SIGNERS)
 
 
-def test_a_large_backup_uses_separate_table_files_in_format_3(tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr("node.catalog.repositories.IN_MEMORY_MAX", 0)
+def test_a_large_backup_uses_separate_table_files(tmp_path, monkeypatch, capsys):
     made = snapshot()
     with writing(tmp_path) as folder:
         saved = Saved(
             made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot")
         )
-        for level, name in ((2, "acme/Web"), (3, "acme/old"), (3, "acme/new"), (3, "acme/new")):
-            folder.add(Backup("now", SIGNERS, {NAME: saved}, {}, (), {NAME: name}), level)
+        folder.add(Backup("now", SIGNERS, {NAME: saved}, {}, (), {NAME: "acme/Web"}))
+        monkeypatch.setattr("node.backup.folder.backup_set.INLINE_MAX", 0)
+        for name in ("acme/old", "acme/new", "acme/new"):
+            folder.add(Backup("now", SIGNERS, {NAME: saved}, {}, (), {NAME: name}))
         assert json.loads((tmp_path / backup_file(1)).read_bytes())["backup"]["names"] == {
             NAME: "acme/Web"
         }
