@@ -86,7 +86,7 @@ def _of_records(service: Service, me: _Member) -> list[Check]:
     mirrors = service.mirrors.overview(CHECKED_MAX)
     found += of_mirrors([shown_mirror(each) for each in mirrors if each.state != "unknown"])
     for outpost in shown_outposts(service.outposts.page("", CHECKED_MAX)):
-        found += of_outpost(outpost, outpost["state"], [me])
+        found += of_outpost(outpost, outpost["state"])
     return found
 
 

@@ -24,6 +24,8 @@ CHANGE = {
         "may": "admin",
         "cluster_admin": True,
         "ends": "2027-12-17",
+        "expires_at": None,
+        "refs": [],
     }
 )
 class WhoAmI(TypedDict):
@@ -37,18 +39,8 @@ class WhoAmI(TypedDict):
     may: Annotated[str, "The most that the token allows: read, write or admin."]
     cluster_admin: bool
     ends: Annotated[Day | None, "The last day on which the token works."]
-    expires_at: NotRequired[
-        Annotated[
-            Time | None, Default(None), "The expiry time, if the lifetime was given in minutes."
-        ]
-    ]
-    refs: NotRequired[
-        Annotated[
-            list[str],
-            Default([]),
-            "The only refs that the token may write. Empty if it may write any.",
-        ]
-    ]
+    expires_at: Annotated[Time | None, "The expiry time, if the lifetime was given in minutes."]
+    refs: Annotated[list[str], "The only refs that the token may write. Empty if it may write any."]
 
 
 @example({"records": {"acme": {"kind": "group", "members": {"bob": "write"}}}, "next": None})
@@ -164,6 +156,8 @@ class AccessChanged(TypedDict):
         "name": "alice/project/ci",
         "may": "read",
         "ends": "2027-03-17",
+        "expires_at": None,
+        "refs": [],
     }
 )
 class TokenMade(TypedDict):
@@ -173,18 +167,8 @@ class TokenMade(TypedDict):
     name: str
     may: str
     ends: Day | None
-    expires_at: NotRequired[
-        Annotated[
-            Time | None, Default(None), "The expiry time, if the lifetime was given in minutes."
-        ]
-    ]
-    refs: NotRequired[
-        Annotated[
-            list[str],
-            Default([]),
-            "The only refs that the token may write. Empty if it may write any.",
-        ]
-    ]
+    expires_at: Annotated[Time | None, "The expiry time, if the lifetime was given in minutes."]
+    refs: Annotated[list[str], "The only refs that the token may write. Empty if it may write any."]
 
 
 @example({"who": "bob", "may": "write", "because": "granted"})
@@ -284,20 +268,16 @@ class ProtectionRule(TypedDict):
     ]
     strict: Annotated[bool, "Whether that commit must contain the ref's current commit."]
     bypass: Annotated[list[str], "Who is exempt from statuses and strict."]
-    reporters: NotRequired[
-        Annotated[
-            list[str], "Whose statuses count. token:NAME is a token or CI job of the repository."
-        ]
+    reporters: Annotated[
+        list[str], "Whose statuses count. token:NAME is a token or CI job of the repository."
     ]
-    approvals: NotRequired[
-        Annotated[
-            int | None,
-            "How many approvals a pull request needs. Unless it is null, the branches move only "
-            "by a merge, and statuses and strict apply to the request's head.",
-        ]
+    approvals: Annotated[
+        int | None,
+        "How many approvals a pull request needs. Unless it is null, the branches move only "
+        "by a merge, and statuses and strict apply to the request's head.",
     ]
-    approvers: NotRequired[Annotated[list[str], "Whose approvals count."]]
-    skip_review: NotRequired[Annotated[list[str], "Who is exempt from approvals."]]
+    approvers: Annotated[list[str], "Whose approvals count."]
+    skip_review: Annotated[list[str], "Who is exempt from approvals."]
 
 
 @example({"repo_id": "alice/project", "rules": [_RULE]})

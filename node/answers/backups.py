@@ -72,5 +72,5 @@ class BucketLocation(TypedDict, total=False):
 
 class ScheduledBackups(TypedDict):
     schedules: list[ScheduledBackup]
-    plans: NotRequired[Annotated[list[dict[str, Any]], "As they are stored. Since 0.8.0."]]
-    bucket: NotRequired[Annotated[BucketLocation, "If this node can decrypt it. Since 0.9.0."]]
+    plans: NotRequired[Annotated[list[dict[str, Any]], "As they are stored."]]
+    bucket: NotRequired[Annotated[BucketLocation, "If this node can decrypt it."]]

@@ -1,8 +1,8 @@
 """Committed changes with their certificates, and transactions."""
 
-from typing import Annotated, Literal, NotRequired, TypedDict
+from typing import Annotated, Literal, TypedDict
 
-from node.answers.common import DIGEST, EXAMPLES, SHA1, TIME, TXN, Code, Default, Time, example
+from node.answers.common import DIGEST, EXAMPLES, SHA1, TIME, TXN, Code, Time, example
 from node.answers.outcomes import TIMED_VOTE, TimedVote
 
 
@@ -38,12 +38,8 @@ class Submission(TypedDict):
     head: str | None
     updates: Annotated[list[Update], "The first 1,000 ref updates."]
     update_count: int
-    import_source: NotRequired[
-        Annotated[
-            str | None,
-            Default(None),
-            "For a creation by repo import: a digest of the source's address.",
-        ]
+    import_source: Annotated[
+        str | None, "For a creation by repo import: a digest of the source's address."
     ]
 
 
@@ -142,7 +138,7 @@ class Entry(TypedDict):
     certificate: Annotated[
         CertificateState | None, "Null if this node inferred the commit from a later one."
     ]
-    handover: NotRequired[Annotated[HandoverState | None, Default(None)]]
+    handover: HandoverState | None
 
 
 @example({"repo_id": "alice/project", "version": 42, "changes": [], "next": None})
@@ -161,13 +157,14 @@ class Rejection(TypedDict):
 
     ref: str
     reason: str
-    code: NotRequired[Code]
+    code: Code
 
 
 @example(
     {
         "transaction_id": TXN,
         "repo_id": "alice/project",
+        "name": "alice/project",
         "kind": "update",
         "node_id": "node-1",
         "actor": "anonymous",
@@ -198,11 +195,7 @@ class TransactionState(TypedDict):
 
     transaction_id: str
     repo_id: str
-    name: NotRequired[
-        Annotated[
-            str | None, Default(None), "The repository's present name. repo_id is its permanent ID."
-        ]
-    ]
+    name: Annotated[str | None, "The repository's present name. repo_id is its permanent ID."]
     kind: Annotated[
         str,
         "Empty, like node_id and actor, if there is no record and the answer comes from the base.",
@@ -218,7 +211,7 @@ class TransactionState(TypedDict):
         ),
     ]
     reason: str
-    code: NotRequired[Code]
+    code: Code
     version: int | None
     digest: str | None
     ballot: str

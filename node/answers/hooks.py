@@ -1,8 +1,8 @@
 """Webhooks."""
 
-from typing import Annotated, NotRequired, TypedDict
+from typing import Annotated, TypedDict
 
-from node.answers.common import TIME, Code, Default, Time, example
+from node.answers.common import TIME, Code, Time, example
 
 _HOOK = {"name": "ci", "target": "https://ci.example.org", "repos": ["alice/*"]}
 _HOOK_SHOWN = {
@@ -12,6 +12,15 @@ _HOOK_SHOWN = {
     "waiting": 2,
     "waited_s": 41.5,
     "problem": "the receiver answered 502",
+    "code": "",
+    "trashed": [],
+    "refs": [],
+    "events": ["push"],
+    "owned": True,
+    "stopped": False,
+    "format": "gitquorum",
+    "chosen_secret": False,
+    "active": True,
 }
 
 
@@ -34,64 +43,32 @@ class HookShown(TypedDict):
     name: str
     target: Annotated[str, "Scheme, host and port of its URL."]
     repos: list[str]
-    trashed: NotRequired[
-        Annotated[
-            list[str],
-            Default([]),
-            "Its repositories in the trash. It resumes if they are undeleted.",
-        ]
+    trashed: Annotated[
+        list[str], "Its repositories in the trash. It resumes if they are undeleted."
     ]
-    refs: NotRequired[
-        Annotated[list[str], Default([]), "The only refs that are reported. Empty if all are."]
+    refs: Annotated[list[str], "The only refs that are reported. Empty if all are."]
+    events: Annotated[list[str], "The events that are sent."]
+    owned: Annotated[bool, "Whether it belongs to its repositories and owners, not to its creator."]
+    stopped: Annotated[bool, "Whether it omits repositories because an account has lost access."]
+    format: Annotated[str, "The payload format: gitquorum, github or slack."]
+    chosen_secret: Annotated[
+        bool, "Whether the creator chose the secret. A rotation keeps such a secret."
     ]
-    events: NotRequired[Annotated[list[str], Default(["push"]), "The events that are sent."]]
-    owned: NotRequired[
-        Annotated[
-            bool,
-            Default(False),
-            "Whether it belongs to its repositories and owners, not to its creator.",
-        ]
-    ]
-    stopped: NotRequired[
-        Annotated[
-            bool,
-            Default(False),
-            "Whether it omits repositories because an account has lost access.",
-        ]
-    ]
-    format: NotRequired[
-        Annotated[str, Default("gitquorum"), "The payload format: gitquorum, github or slack."]
-    ]
-    chosen_secret: NotRequired[
-        Annotated[
-            bool,
-            Default(False),
-            "Whether the creator chose the secret. A rotation keeps such a secret.",
-        ]
-    ]
-    active: NotRequired[
-        Annotated[
-            bool, Default(True), "Whether events are sent. GitHub's API can deactivate a hook."
-        ]
-    ]
+    active: Annotated[bool, "Whether events are sent. GitHub's API can deactivate a hook."]
     by: Annotated[str, "The account that created or adopted it, or operator."]
     since: Time
     waiting: Annotated[int, "The number of repositories with a pending event, counted up to 100."]
     waited_s: Annotated[float, "How long this node has known of the oldest pending event."]
     problem: Annotated[str, "Why events are not being delivered. Empty if they are."]
-    code: NotRequired[Code]
+    code: Code
 
 
-@example({"hooks": [_HOOK_SHOWN]})
+@example({"hooks": [_HOOK_SHOWN], "next": None})
 class HookList(TypedDict):
     """A page of hooks."""
 
     hooks: list[HookShown]
-    next: NotRequired[
-        Annotated[
-            str | None, Default(None), "The cursor of the next page, or null on the last one."
-        ]
-    ]
+    next: Annotated[str | None, "The cursor of the next page, or null on the last one."]
 
 
 @example({"name": "ci", "ok": True, "status": 204, "detail": "the receiver answered 204"})

@@ -3,7 +3,7 @@
 from typing import Annotated, NotRequired, TypedDict
 
 from node.answers.access import SettingChange
-from node.answers.common import TIME, TXN, Default, Notes, Time, example
+from node.answers.common import TIME, TXN, Notes, Time, example
 
 _TRASHED = {
     "id": "alice/project",
@@ -14,7 +14,15 @@ _TRASHED = {
 }
 
 
-@example({"repo_id": "acme/shop", "id": "alice/project", "changed": True, "transaction_id": TXN})
+@example(
+    {
+        "repo_id": "acme/shop",
+        "id": "alice/project",
+        "changed": True,
+        "transaction_id": TXN,
+        "changes": [],
+    }
+)
 class Named(TypedDict):
     """A repository was renamed, undeleted or erased."""
 
@@ -23,9 +31,7 @@ class Named(TypedDict):
     changed: bool
     transaction_id: str
     notes: NotRequired[Notes]
-    changes: NotRequired[
-        Annotated[list[SettingChange], Default([]), "What a new owner has changed in the rights."]
-    ]
+    changes: Annotated[list[SettingChange], "What a new owner has changed in the rights."]
 
 
 @example(_TRASHED)

@@ -1,6 +1,6 @@
 """A node's reports on its own state."""
 
-from typing import Annotated, Literal, NotRequired, TypedDict
+from typing import Annotated, Literal, TypedDict
 
 from node import __version__
 from node.answers.backups import ScheduledBackup
@@ -34,12 +34,8 @@ class Broker(TypedDict):
     name: Annotated[str, "rabbitmq or direct"]
     state: Annotated[Literal["up", "down"], "down: not connected, frozen, or blocked by an alarm."]
     detail: str
-    fallback: NotRequired[
-        Annotated[
-            list[str],
-            Default([]),
-            "Peers that get messages over HTTP, because one end has lost the broker.",
-        ]
+    fallback: Annotated[
+        list[str], "Peers that get messages over HTTP, because one end has lost the broker."
     ]
 
 
@@ -113,9 +109,9 @@ class Pulse(TypedDict, total=False):
         "backups": [EXAMPLES["ScheduledBackup"]],
         "rescued": 0,
         "version": __version__,
-        "level": 2,
-        "prepared_level": 2,
-        "supported_level": 2,
+        "level": 9,
+        "prepared_level": 9,
+        "supported_level": 9,
         "hook_key": "5b8e01c7d2a4f963",
         "hook_targets": ["https://ci.example.org"],
         "open_to_network": False,

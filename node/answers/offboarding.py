@@ -72,14 +72,10 @@ class DeparturePage(TypedDict):
     name: str
     kind: Annotated[str, "user, group, removed, or unreadable."]
     effects: list[Effect]
-    changes: NotRequired[
-        Annotated[
-            list[SettingChange],
-            (
-                "What POST has changed. For GET, what it would change, "
-                "and on the first page the disabling or removal."
-            ),
-        ]
+    changes: Annotated[
+        list[SettingChange],
+        "What POST has changed. For GET, what it would change, "
+        "and on the first page the disabling or removal.",
     ]
     next: Annotated[str | None, "Cursor of the next page."]
 

@@ -1,6 +1,6 @@
 """Outposts and their conflicts."""
 
-from typing import Annotated, Literal, NotRequired, TypedDict
+from typing import Annotated, Literal, TypedDict
 
 from node.answers.common import SHA1, Code, example
 
@@ -47,11 +47,9 @@ class OutpostInfo(TypedDict):
     unsent_seconds: Annotated[float, "The age of the oldest of those pushes."]
     conflicts: Annotated[int, "The number of its conflict refs."]
     problem: Annotated[str, "Why the last attempt to reconcile it with home failed, or empty."]
-    code: NotRequired[Code]
-    problem_seconds: NotRequired[Annotated[float, "For how long every attempt has failed."]]
-    pack_bytes_needed: NotRequired[
-        Annotated[int, "The pack_bytes_max needed for a ref that is too large to send, or else 0."]
-    ]
+    code: Code
+    problem_seconds: Annotated[float, "For how long every attempt has failed."]
+    pack_bytes_needed: Annotated[int, "Always 0, because large refs are sent in pieces."]
 
 
 @example({"outposts": [_OUTPOST], "next": "YWxpY2UvcHJvamVjdA"})
@@ -76,10 +74,8 @@ class Conflict(TypedDict):
     held: Annotated[
         bool, "Whether the outpost's policy is manual, so that it must be merged at home."
     ]
-    ref_exists: NotRequired[
-        Annotated[
-            bool, "Whether that ref exists. If not, there is nothing to merge the value with."
-        ]
+    ref_exists: Annotated[
+        bool, "Whether that ref exists. If not, there is nothing to merge the value with."
     ]
 
 

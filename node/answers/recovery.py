@@ -42,24 +42,18 @@ class Recovered(TypedDict):
         list[str], "Up to 20 refs of a push that is left out, but may have been acknowledged."
     ]
     missing_files: Annotated[int, "Large files that this node lacks."]
-    old_state: NotRequired[
-        Annotated[
-            Literal["live", "trash", "outpost", "erasing", "erased", "abandoned", "recovering"],
-            "The state of the old ID before this request. If abandoned, nothing was left to do.",
-        ]
+    old_state: Annotated[
+        Literal["live", "trash", "outpost", "erasing", "erased", "abandoned", "recovering"],
+        "The state of the old ID before this request. If abandoned, nothing was left to do.",
     ]
-    reference: NotRequired[Annotated[str, "The name that messages use for the repository."]]
-    kept_in: NotRequired[
-        Annotated[
-            str, "The name of the repository that has the kept refs. Empty if nothing is kept."
-        ]
+    reference: Annotated[str, "The name that messages use for the repository."]
+    kept_in: Annotated[
+        str, "The name of the repository that has the kept refs. Empty if nothing is kept."
     ]
-    old_copies: NotRequired[
-        Annotated[list[str], "The reachable nodes that keep the files of the old ID on disk."]
+    old_copies: Annotated[
+        list[str], "The reachable nodes that keep the files of the old ID on disk."
     ]
-    unusable_copies: NotRequired[
-        Annotated[list[str], "The nodes with a newer copy that is set aside."]
-    ]
+    unusable_copies: Annotated[list[str], "The nodes with a newer copy that is set aside."]
 
 
 class RejoinPlan(TypedDict):

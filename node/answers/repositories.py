@@ -65,31 +65,21 @@ class Repository(TypedDict):
     digest: Annotated[
         str, "The chained hash of all changes. Replicas with equal digests are identical."
     ]
-    path: NotRequired[
-        Annotated[
-            str,
-            Default(""),
-            "The bare repository on this node's disk. Empty except for cluster admins.",
-        ]
+    path: Annotated[
+        str, "The bare repository on this node's disk. Empty except for cluster admins."
     ]
     size: Annotated[int, "Bytes on this node's disk, without large files."]
-    large_files: NotRequired[Annotated[int, "The number of Git LFS files."]]
-    large_files_size: NotRequired[Annotated[int, "The total size of the Git LFS files, in bytes."]]
-    about: NotRequired[Annotated[str, "Its description, or empty."]]
-    unfinished: NotRequired[
-        Annotated[
-            str,
-            Default(""),
-            "The restore or import command that has not finished writing it, or empty.",
-        ]
+    large_files: Annotated[int, "The number of Git LFS files."]
+    large_files_size: Annotated[int, "The total size of the Git LFS files, in bytes."]
+    about: Annotated[str, "Its description, or empty."]
+    unfinished: Annotated[
+        str, "The restore or import command that has not finished writing it, or empty."
     ]
-    object_format: NotRequired[
-        Annotated[str, ObjectFormat, "The hash function that names its objects."]
+    object_format: Annotated[str, ObjectFormat, "The hash function that names its objects."]
+    object_format_fixed: Annotated[
+        bool, "False if the first push is still to decide the object format."
     ]
-    object_format_fixed: NotRequired[
-        Annotated[bool, "False if the first push is still to decide the object format."]
-    ]
-    limits: NotRequired[PushLimits]
+    limits: PushLimits
     withheld: NotRequired[
         Annotated[
             dict[str, str],
@@ -189,17 +179,12 @@ class SweepState(TypedDict):
     ]
     packs: int
     size: Annotated[int, "Bytes of the packs that the repository has now, with their indexes."]
-    done_bytes: NotRequired[
-        Annotated[
-            int,
-            "While a sweep runs: bytes of the pieces and pushes that were stored since it began.",
-        ]
+    done_bytes: Annotated[
+        int, "While a sweep runs: bytes of the pieces and pushes that were stored since it began."
     ]
-    large_files: NotRequired[Annotated[int, "How many large files the repository has now."]]
-    sweep_days: NotRequired[Annotated[float, "For how many days unreachable objects are kept."]]
-    can_start: NotRequired[
-        Annotated[bool, "False if this node expects to refuse a sweep by this caller."]
-    ]
+    large_files: Annotated[int, "How many large files the repository has now."]
+    sweep_days: Annotated[float, "For how many days unreachable objects are kept."]
+    can_start: Annotated[bool, "False if this node expects to refuse a sweep by this caller."]
     can_keep_orphans: Annotated[bool, "Always true."]
     large_files_deleted: NotRequired[
         Annotated[

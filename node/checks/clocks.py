@@ -37,8 +37,6 @@ def clocks_agree(statuses: Reports) -> list[Check]:
 def details_withheld(node: str, health: Health) -> Check | None:
     """Explains a reduced health report if the clocks can have caused it, by making the node refuse
     a valid credential."""
-    if "time" not in health:  # nodes before 0.5.0
-        return None
     skipped = "it showed no details, so most checks were skipped"
     if bounds := health["time"]:
         earliest = datetime.fromisoformat(bounds["earliest"])

@@ -1,11 +1,10 @@
 """Judges the state of one outpost."""
 
-from collections.abc import Sequence
 from functools import partial
 from shlex import quote
 
 from node.answers.outposts import OutpostInfo
-from node.checks.check import Check, CheckedNode
+from node.checks.check import Check
 from node.common.text.wording import counted
 from node.protocol.model.reasons import Reason, received
 
@@ -16,27 +15,23 @@ If it keeps failing for this long, it is not expected to recover."""
 _check = partial(Check, "outposts")
 
 
-def of_outpost(outpost: OutpostInfo, state: str, nodes: Sequence[CheckedNode]) -> list[Check]:
-    """Returns the findings for one outpost.
-    Any of the ``nodes`` may be the outpost's reconciler."""
+def of_outpost(outpost: OutpostInfo, state: str) -> list[Check]:
     name = f"{outpost['repo_id']}@{outpost['region']}"
     problem = outpost["problem"]
     unsent = (
         f"; {counted(outpost['unsent_refs'], 'ref')} not home" if outpost["unsent_refs"] else ""
     )
     found = _conflicts(outpost, name)
-    if needed := outpost.get("pack_bytes_needed"):
-        found.append(_too_large(f"{name}: {problem}{unsent}", outpost["region"], needed, nodes))
-    elif not outpost["reachable"]:
+    if not outpost["reachable"]:
         found.append(_unreachable(outpost, name, state))
-    elif received(outpost.get("code"), problem) is Reason.HOME_UNREACHABLE:
+    elif received(outpost["code"], problem) is Reason.HOME_UNREACHABLE:
         waits = "" if state == "active" else f", so it stays in the state {state}"
         fix = "restore the link between the regions, or start the nodes of the home region"
         found.append(
             _check("problem" if waits else "note", f"{name} cannot reach home{waits}{unsent}", fix)
         )
     elif problem:
-        failing_s = outpost.get("problem_seconds", 0)
+        failing_s = outpost["problem_seconds"]
         detail = f"{name} has not been reconciled for {failing_s:.0f} s: {problem}{unsent}"
         fix = (
             f"remove that cause on the nodes of {outpost['region']}; "
@@ -53,22 +48,6 @@ def of_outpost(outpost: OutpostInfo, state: str, nodes: Sequence[CheckedNode]) -
             )
         )
     return found
-
-
-def _too_large(detail: str, region: str, needed_bytes: int, nodes: Sequence[CheckedNode]) -> Check:
-    """Advises raising ``pack_bytes_max`` on all the region's nodes, as any may be the reconciler.
-    Only 0.3.0 needs this."""
-    fix = (
-        f"set pack_bytes_max = {needed_bytes} on the nodes of {region}, and restart them; "
-        "it can be lowered again afterwards"
-    )
-    if any(node.address for node in nodes):
-        return _check("problem", detail, fix)
-    start = f"GITQUORUM_PACK_BYTES_MAX={needed_bytes} gitquorum start"
-    commands = (
-        command for node in nodes for command in (f"gitquorum kill {node.id}", f"{start} {node.id}")
-    )
-    return _check("problem", detail, fix, tuple(commands))
 
 
 def _unreachable(outpost: OutpostInfo, name: str, state: str) -> Check:

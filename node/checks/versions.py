@@ -5,7 +5,6 @@ from typing import NamedTuple
 
 from node.answers.nodes import Health
 from node.checks.check import Check, Reports
-from node.protocol.levels import LOWEST
 
 
 def cluster_level(statuses: Reports) -> list[Check]:
@@ -26,11 +25,7 @@ class Summary(NamedTuple):
 def summarize(reports: Iterable[Health | None]) -> Summary | None:
     """Summarizes the nodes' ``/health`` reports.
     Returns ``None`` if no report has a version (only admins see versions)."""
-    nodes = [
-        Health(level=LOWEST, supported_level=LOWEST) | report
-        for report in reports
-        if report and report.get("version")
-    ]
+    nodes = [report for report in reports if report and report.get("version")]
     if not nodes:
         return None
     level = max(node["level"] for node in nodes)
@@ -41,7 +36,7 @@ def summarize(reports: Iterable[Health | None]) -> Summary | None:
     else:
         running = f"version {min(versions)}"
     detail = f"{running}, cluster level {level}"
-    needed = max(node.get("prepared_level", LOWEST) for node in nodes)
+    needed = max(node["prepared_level"] for node in nodes)
     outdated = ", ".join(node["node_id"] for node in nodes if node["supported_level"] < needed)
     if outdated:
         return Summary(

@@ -16,8 +16,8 @@ def of_webhooks(hooks: Iterable[HookShown]) -> list[Check]:
 
 def covered(hook: HookShown | MirrorShown) -> str:
     """Describes a hook's repositories, and the refs to which it is limited."""
-    names = [*hook["repos"], *(f"{name} (in the trash)" for name in hook.get("trashed", ()))]
-    return " ".join(names) + (f", only {' '.join(hook['refs'])}" if hook.get("refs") else "")
+    names = [*hook["repos"], *(f"{name} (in the trash)" for name in hook["trashed"])]
+    return " ".join(names) + (f", only {' '.join(hook['refs'])}" if hook["refs"] else "")
 
 
 def _secrets_readable(hooks: list[HookShown]) -> list[Check]:
@@ -26,7 +26,7 @@ def _secrets_readable(hooks: list[HookShown]) -> list[Check]:
     unreadable = [
         each
         for each in hooks
-        if received(each.get("code"), each["problem"]) is Reason.SECRET_UNREADABLE
+        if received(each["code"], each["problem"]) is Reason.SECRET_UNREADABLE
     ]
     names = [f"{each['name']} ({covered(each)})" for each in unreadable]
     if names:
@@ -48,7 +48,7 @@ def _is_personal(hook: HookShown) -> bool:
 
 
 def _creators_present(hooks: list[HookShown]) -> list[Check]:
-    names = [each["name"] for each in hooks if each.get("stopped") and not _is_personal(each)]
+    names = [each["name"] for each in hooks if each["stopped"] and not _is_personal(each)]
     if not names:
         return []
     fix = f"for each, run one of: gitquorum hook adopt {names[0]}; gitquorum hook remove {names[0]}"

@@ -8,7 +8,6 @@ import typer
 
 from node.access.removals import Removal
 from node.answers.access import AccessChanged
-from node.client.errors import CommandError, Exit
 from node.client.rest import Body, NodeAnswer
 from node.command.options import Confirm
 from node.command.output import Output
@@ -58,10 +57,7 @@ def show_dry_run(result: Mapping[str, object], statement: Iterable[str], output:
 def preview_in(
     answer: NodeAnswer, failed: str, shape: type[Body], *, required: bool
 ) -> Body | None:
-    """Returns a node's preview for a repository that exists. Nodes up to 0.6.0 have none. Unless it
-    is ``required``, only a lack of rights is an error."""
-    if required and answer.status == 404:
-        raise CommandError("this node is too old for --dry-run: upgrade it", Exit.USAGE)
+    """Returns a node's preview. Unless it is ``required``, only a lack of rights is an error."""
     if required or answer.ok or answer.status in (401, 403):
         return answer.require(failed, shape)
     return None

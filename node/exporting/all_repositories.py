@@ -181,7 +181,7 @@ def _save(
     url: str, name: str, folder: MirrorFolder, reporter: Reporter, *, is_admin: bool
 ) -> Saved:
     stored = get(url, path_of(repository_name(name))).require("it cannot be read", Repository)
-    if command := stored.get("unfinished"):
+    if command := stored["unfinished"]:
         raise CommandError(f"it is incomplete, because '{command}' has not finished writing it")
     repository = repository_name(stored["repo_id"])
     described = _describe(url, repository)
@@ -202,12 +202,10 @@ def _save(
     downloads = Downloads(url, repository, headers, copy, reporter)
     downloads.save(committed_files(copy))
     releases = list_releases(url, repository)
-    if releases is None:
-        raise CommandError("this node does not serve releases; upgrade the cluster")
     kept = save_releases(releases, target, downloads)
     pulls = save_pulls(url, repository, target, reporter)
 
-    stored_count = stored.get("large_files", 0)
+    stored_count = stored["large_files"]
     if is_admin and stored_count:
         downloads.save(downloads.unasked(stored_files(url, repository)))
     elif described["permissions"]["admin"] and stored_count > downloads.uploaded_count:

@@ -64,7 +64,7 @@ def follow(copy: LocalRepository, url: str, repository: Repository) -> None:
         copy.run("config", "remote.origin.url", clone_url(url, repository["repo_id"]))
     # Compare with the description saved by the last run, so that edits made only in the mirror are
     # preserved.
-    about = repository.get("about", "")
+    about = repository["about"]
     if about != copy.run("config", "--default=", "gitquorum.about"):
         (copy.path / "description").write_text(f"{about}\n", encoding="utf-8")
         copy.run("config", "--", "gitquorum.about", about)

@@ -51,19 +51,14 @@ class Release(TypedDict):
     assets: list[Asset]
 
 
-def list_releases(
-    url: str, repository: RepositoryName, *, local: bool = False
-) -> list[Release] | None:
-    """Returns the releases that the caller may see, or ``None`` if the node serves no releases.
-    Raises ``CommandError`` and ``NodeSilent``."""
+def list_releases(url: str, repository: RepositoryName, *, local: bool = False) -> list[Release]:
+    """Returns the releases that the caller may see. Raises ``CommandError`` and ``NodeSilent``."""
     failed = f"the releases of {repository} cannot be listed"
     path = f"/api/v3{path_of(repository)}/releases"
     found: dict[int, Release] = {}
     query = f"per_page={PAGE}"
     while query:
         answer = get(url, f"{path}?{query}", SILENCE_S, local=local)
-        if answer.status == 404 and get(url, path_of(repository), local=local).ok:
-            return None
         page = cast("list[Release]", answer.require(failed))
         found |= {each["id"]: each for each in page}
         # Use only the query: behind a proxy, the path would repeat the prefix in ``url``.

@@ -57,12 +57,9 @@ def export_repository(
     downloads = Downloads(url, repository, headers, copy, reporter)
     downloads.save(committed_files(copy))
     releases = list_releases(url, repository, local=local)
-    if releases is None:
-        reporter.warning("this node does not serve releases, so the mirror leaves them out")
-        releases = []
     kept = save_releases(releases, target, downloads)
     pulls = save_pulls(url, repository, target, reporter, local=local)
-    if stored.get("large_files", 0) > downloads.uploaded_count:
+    if stored["large_files"] > downloads.uploaded_count:
         reporter.progress(
             f"{repository} also stores large files that its commits do not point to; "
             "only repo export --all saves those"

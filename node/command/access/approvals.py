@@ -6,12 +6,9 @@ import typer
 
 from node.access.records import APPROVALS_MAX, EVERY_WRITER, REVIEW_FIELDS
 from node.answers.access import ProtectionRule
-from node.answers.nodes import Health
 from node.answers.records import ShownRule
 from node.client.errors import CommandError, Exit
 from node.client.records import Patch
-from node.client.rest import get
-from node.protocol.features import Feature
 
 Approvals = Annotated[
     int | None,
@@ -77,14 +74,6 @@ def review_patch(
     if skip_review or no_skip_review:
         patch["skip_review"] = list(dict.fromkeys(skip_review or ())) or None
     return patch
-
-
-def check_level(url: str, what: str) -> None:
-    """Refuses ``what`` below the level of pull requests, because a node of an earlier release would
-    only report an unknown field. Nodes show their level only to cluster admins."""
-    level = get(url, "/health").body_as(Health).get("level")
-    if level and (refusal := Feature.PULL_REQUESTS.refusal(what, level)):
-        raise CommandError(refusal, Exit.USAGE)
 
 
 def required_approvals(rule: ShownRule | ProtectionRule) -> str:

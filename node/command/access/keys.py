@@ -12,7 +12,7 @@ import typer
 
 from node.access.credentials.ssh_keys import fingerprint_of_line, public_key
 from node.access.protection.protect import full_pattern
-from node.answers.nodes import Pulse, TimeBounds
+from node.answers.nodes import Pulse
 from node.answers.records import ShownKey, ShownRecord
 from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change, change_record, record
@@ -204,10 +204,8 @@ def _last_day(url: str, days: int) -> str:
     answer = get(url, "/health")
     if answer.status != 200:
         raise refuse(answer, "no key was added")
-    pulse = answer.body_as(Pulse)
-    own = pulse["timestamp"]
-    time = pulse.get("time", TimeBounds(earliest=own, latest=own))
-    if time:  # nodes before 0.5.0 report only their own clock
+    time = answer.body_as(Pulse)["time"]
+    if time:
         earliest, latest = (
             datetime.fromisoformat(bound).date() for bound in (time["earliest"], time["latest"])
         )

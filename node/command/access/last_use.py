@@ -7,7 +7,7 @@ from typing import TypedDict
 from node.access.credentials.last_use import LastUse
 from node.answers.access import LastUsePage
 from node.answers.common import Day
-from node.client.errors import CommandError, Exit
+from node.client.errors import CommandError
 from node.client.rest import NodeSilent, get_pages
 from node.command.output import Output
 from node.protocol.queries import CREDENTIALS_MAX
@@ -30,8 +30,7 @@ def last_uses(url: str, holder: str, names: Collection[str], output: Output) -> 
                     last_used=each["last_used"], unused_after=each["unused_after"]
                 )
     except (CommandError, NodeSilent) as error:
-        if getattr(error, "code", None) is not Exit.NOT_FOUND:  # nodes before 0.5.0 record no uses
-            output.warning(str(error))
+        output.warning(str(error))
     return found
 
 

@@ -65,6 +65,4 @@ def _accept(url: str, archive: LostArchive) -> list[LostArchive]:
 
 def _ask(url: str, method: str, path: str, failure: str) -> list[LostArchive]:
     answer = request(url, method, path, timeout_s=TIMEOUT_S)
-    if answer.status == 404:
-        raise CommandError(f"{failure}: {url} runs a release before 0.9.0")
     return answer.require(failure, LostArchives)["archives"]

@@ -14,7 +14,7 @@ from node.answers.access import SettingChange, WhoAmI
 from node.answers.offboarding import DeparturePage, Effect
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress
-from node.client.records import Patch, applied, check_kind, made_by, owned_by, owner_name
+from node.client.records import Patch, applied, owned_by, owner_name
 from node.client.rest import NodeSilent, get, linearizable_reads
 from node.client.writes import settled, write
 from node.command.options import Confirm, Consent, From, NodeUrl
@@ -151,9 +151,7 @@ def _remove(leaving: "_Departure", consent: Consent) -> None:
     listing = f"gitquorum {kind} list"
     absent = CommandError(f"there is no {noun} {name}; see: {listing}", Exit.NOT_FOUND)
     pages = list(leaving.pages())
-    if not pages:
-        check_kind(url, name, kind)
-    found = pages[0]["kind"] if pages else kind
+    found = pages[0]["kind"]
     if found in ("user", "group") and found != kind:
         raise CommandError(
             f"{name} is a {found}, not a {kind}; see: gitquorum {found} list", Exit.NOT_FOUND
@@ -204,29 +202,13 @@ class _Departure:
         self._planned: dict[str, SettingChange] = {}
         self._made: dict[str, SettingChange] = {}
         """The changes of records that the preview has listed, and those that were written."""
-        self._is_old_node = False
 
     def pages(self) -> Iterator[DeparturePage]:
-        """Yields nothing if the node is older than 0.5.0, and the command line has no option that
-        needs a newer one."""
         path = f"{self._path}?action={self._action}&hand_over={self.choices.successor}&limit={PAGE}"
+        if self.choices.revoke:
+            path += "&revoke=true"
         failed = f"cannot list what depends on {self.name}"
-        revoking = "&revoke=true" if self.choices.revoke else ""
-        first = get(self.url, path + revoking)
-        # 0.5.0 refuses this parameter.
-        if revoking and first.problem.get("type") == "/problems/invalid-request":
-            first = get(self.url, path)
-            revoking = ""
-        path += revoking
-        if first.status == 404 and not str(first.problem.get("type")).endswith("owner-absent"):
-            if self.choices != Choices():
-                raise CommandError(
-                    "this node is too old for --dry-run, --revoke and --hand-over: upgrade it",
-                    Exit.USAGE,
-                )
-            self._is_old_node = True
-            return
-        page = first.require(failed, DeparturePage)
+        page = get(self.url, path).require(failed, DeparturePage)
         yield page
         while page["next"] is not None:
             answer = get(self.url, f"{path}&cursor={quote(page['next'])}")
@@ -250,16 +232,11 @@ class _Departure:
         if self.choices.successor:
             kept = (each for each in effects if not (self.choices.revoke and each["revocable"]))
             lines += _exposures("After the handover:", kept)
-        if pages and not effects:
+        if not effects:
             lines.append(f"nothing depends on {self.name}")
-        planned = _by_text(each for page in pages for each in page.get("changes", ()))
+        planned = _by_text(each for page in pages for each in page["changes"])
         self._planned |= planned
         lines += self._listed("Would change:", planned)
-        if self.choices.successor and any("changes" not in page for page in pages):
-            self._output.warning(
-                f"this node is too old to list what {self.choices.successor} gains, "
-                "which may include grants"
-            )
         if lines and self._output.as_json and not self.choices.dry_run:
             self._output.progress("\n".join(lines))
         elif lines and not self._output.as_json:
@@ -351,7 +328,7 @@ class _Departure:
                 DeparturePage,
             )
             self._effects |= {effect["text"]: effect for effect in page["effects"]}
-            self._made |= _by_text(page.get("changes", ()))
+            self._made |= _by_text(page["changes"])
             count += len(page["effects"])
             progress.report(f"revoked or handed over {count:,} so far")
             if page["next"] is None:
@@ -371,9 +348,6 @@ class _Departure:
             and effect["record"] != self.name
             and effect["done"] != "revoked"
         ]
-        if self._is_old_node and self.kind == "user":
-            known, said = made_by(self.url, self.name)
-            lines += said
         for done, words in (
             ("revoked", "revoked"),
             ("handed over", f"handed over to {self.choices.successor}"),

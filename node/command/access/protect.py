@@ -31,7 +31,6 @@ from node.command.access.approvals import (
     NoApprovals,
     NoSkipReview,
     SkipReview,
-    check_level,
     required_approvals,
     review_patch,
 )
@@ -182,8 +181,6 @@ def protect(
             Exit.USAGE,
         )
     if pattern is not None:
-        if approvals is not None:
-            check_level(url, "requiring pull requests")
         refs = full_pattern(pattern)
         _change(url, name, key, refs, None if off else rule, output, confirm, consent, add=add)
     elif rule or off:
@@ -419,7 +416,7 @@ def _own(key: str, found: ShownRecord) -> dict[str, ShownRule]:
 
 def _inherited(url: str, name: str) -> list[ProtectionRule]:
     answer = get(url, f"{path_of(repository_name(name))}/protection")
-    if answer.status == 404:  # a node of an earlier release has neither this route nor such rules
+    if answer.status == 404:  # the repository does not exist
         return []
     return [rule for rule in answer.require(name, ProtectionRules)["rules"] if rule["owner"]]
 

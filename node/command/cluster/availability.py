@@ -105,7 +105,6 @@ class Availability:
         A voter that has only missed a heartbeat counts as working."""
         found: list[Stored] = []
         if self.working:
-            # Releases before 0.4.0 do not list stranded repositories.
             with suppress(CommandError, NodeSilent):
                 all_work = (
                     self.members and self.members.keys() <= {*self.working} and not self.restoring

@@ -377,7 +377,6 @@ def _progress_line(listed: ListedNodes) -> str:
 def _obstacle(url: str, listed: ListedNodes) -> str:
     """Returns the reason why the moves are blocked, or an empty string if a large repository may
     still be in transit. A draining node does not count as an obstacle, even if it is down."""
-    # Releases before 0.4.0 do not list stranded repositories.
     with suppress(CommandError, NodeSilent):
         all_work = all(each["reachable"] and not each["problem"] for each in listed["nodes"])
         lost = in_order(islice(stranded_pages(url), HEALTHY_PAGES_MAX if all_work else None))
@@ -482,11 +481,6 @@ def call(
         code = Exit.UNKNOWN if error.sent and method != "GET" else Exit.UNAVAILABLE
         raise CommandError(f"{error}; it is safe to run this command again", code) from error
 
-    if answer.problem.get("type", "").endswith("/no-such-path"):
-        raise CommandError(
-            f"{what}: {url} runs a version that is too old; upgrade the cluster first "
-            "(see: gitquorum manual run/upgrading)"
-        )
     if answer.problem.get("type", "").endswith("/address-not-recorded"):
         raise CommandError(answer.reason, Exit.UNKNOWN)
     if received(answer.problem.get("code"), answer.reason) is Reason.PARTLY_CHECKED:

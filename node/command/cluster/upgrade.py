@@ -85,10 +85,8 @@ def finalize(urls: Annotated[Sequence[str], From(_urls)], output: Output, confir
 
 
 def _survey(urls: Sequence[str]) -> tuple[str, UpgradeStatus]:
-    """Fetches the upgrade state, preferably from an up-to-date node.
-    Older nodes may not know the route or the new level."""
+    """Fetches the upgrade state, preferably from an upgraded node, which knows the new level."""
     failures = []
-    code = Exit.UNAVAILABLE
     older = []
     for url in urls:
         try:
@@ -101,23 +99,18 @@ def _survey(urls: Sequence[str]) -> tuple[str, UpgradeStatus]:
             return url, _corrected(state)
         if answer.ok:
             older.append((url, _corrected(state)))
-        elif answer.status == 404:
-            failures.append(
-                f"{url} runs a version that supports only level {LOWEST}: upgrade it first"
-            )
-            code = Exit.FAILED
         elif answer.status == 503:
             failures.append(f"{url}: {answer.reason}")
         else:
             raise refuse(answer, "cannot read the cluster level")
     if older:
         return older[0]
-    raise CommandError("; ".join(failures), code)
+    raise CommandError("; ".join(failures), Exit.UNAVAILABLE)
 
 
 def _corrected(state: UpgradeStatus) -> UpgradeStatus:
-    """Corrects the upgrade state from an old node, which reports "finalized" even if other nodes
-    support a higher level."""
+    """Corrects the state from a node that is not upgraded yet. It reports "finalized" even if other
+    nodes support a higher level."""
     level = max(member["supported_level"] or LOWEST for member in state["members"])
     if state["state"] != "finalized" or level <= state["supported_level"]:
         return state

@@ -16,7 +16,6 @@ from node.client.errors import CommandError, Exit
 from node.client.repositories import parsed_name
 from node.client.rest import get, request
 from node.client.writes import settled, write
-from node.command.access.approvals import check_level
 from node.command.hooks.patterns import warn_of_unmatched
 from node.command.options import At, Confirm, NodeUrl, url_of
 from node.command.output import Output, table
@@ -93,15 +92,11 @@ def add(
         "name": checked_name(name),
         "url": receiver,
         "repos": [pattern.lower() for pattern in repos],
+        "format": format_,
+        "events": _checked_events(events or [PUSH]),
     }
-    if format_ != "gitquorum":  # omit the default, because older nodes refuse the ``format`` field
-        wish["format"] = format_
     if refs:
         wish["refs"] = list(map(full_pattern, refs))
-    chosen = _checked_events(events or [PUSH])
-    if chosen != [PUSH]:
-        check_level(url, "a webhook for pull requests")
-        wish["events"] = chosen
     try:
         made = settled(
             write(url, "POST", "/hooks", wish, check_with=LIST_COMMAND),
@@ -182,15 +177,14 @@ def remove(
 
 
 def listed(url: str, repository: str = "") -> Iterator[HookShown]:
-    """Yields the hooks that the caller may see.
-    Nodes of earlier releases return all of them at once, without ``next``."""
+    """Yields the hooks that the caller may see."""
     query: dict[str, str] | None = {"repository": repository} if repository else {}
     while query is not None:
         page = get(url, f"/hooks?{urlencode(query)}".removesuffix("?")).require(
             "hooks cannot be listed", HookList
         )
         yield from page["hooks"]
-        cursor = page.get("next")
+        cursor = page["next"]
         query = {"cursor": cursor} if cursor else None
 
 
@@ -212,8 +206,8 @@ def _checked_events(options: Sequence[str]) -> list[str]:
 
 def _target(hook: HookShown) -> str:
     """Adds the format and the events, unless they are the defaults."""
-    format_ = hook.get("format", "gitquorum")
-    events = hook.get("events", [PUSH])
+    format_ = hook["format"]
+    events = hook["events"]
     choices = [] if format_ == "gitquorum" else [format_]
     if events != [PUSH]:
         choices.append(", ".join(events))
@@ -228,4 +222,4 @@ def _state(hook: HookShown) -> str:
         return ": ".join(filter(None, (waiting, hook["problem"])))
     if not hook["repos"]:
         return "paused"
-    return "ok" if hook.get("active", True) else "inactive"
+    return "ok" if hook["active"] else "inactive"

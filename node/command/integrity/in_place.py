@@ -24,18 +24,8 @@ def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: 
     shown = f"--id {name}" if by_id else name
 
     def step() -> Recovered:
-        answer = request(url, "POST", "/-/recover", body=body, timeout_s=REQUEST_S).require(
-            f"cannot recover {shown}", Recovered
-        )
-        # Release 0.3.0 lacks these fields.
-        return {
-            "reference": name,
-            "old_state": "live",
-            "kept_in": name,
-            "old_copies": [],
-            "unusable_copies": [],
-            **answer,
-        }
+        answer = request(url, "POST", "/-/recover", body=body, timeout_s=REQUEST_S)
+        return answer.require(f"cannot recover {shown}", Recovered)
 
     report = step()
     give_up_at = time.monotonic() + COPY_S

@@ -170,17 +170,12 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> Scrubbed:
         "reports": reports,
         "repositories": state["repositories"],
         "skipped": state["skipped"],
-        "interruption": _interruption(before.body_as(ScrubProgress), state, whole=path == "/scrub"),
+        "interruption": _interruption(before.body_as(ScrubProgress), state),
     }
 
 
-def _interruption(before: ScrubProgress, after: ScrubProgress, *, whole: bool) -> str:
-    if after.get("interrupted") != before.get("interrupted"):
-        return after["interruption"]
-    # Nodes up to 0.8.0 report no error, but set this time only when a whole pass succeeds.
-    if whole and after.get("interrupted") is None and after["ended_at_ms"] < after["begun_at_ms"]:
-        return "see the node's log"
-    return ""
+def _interruption(before: ScrubProgress, after: ScrubProgress) -> str:
+    return after["interruption"] if after["interrupted"] != before["interrupted"] else ""
 
 
 def _compare(

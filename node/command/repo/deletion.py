@@ -92,7 +92,7 @@ def _statement(
         yield f"  {branches}, {counted(preview['tags'], 'tag')}, any other refs, and all commits"
     else:
         yield "  all refs and commits"
-    if count := found.get("large_files"):
+    if count := found["large_files"]:
         yield (
             f"  {counted(count, 'large file')} ({decimal_size(found['large_files_size'])}), "
             f"{KINDS_OF_FILES}"

@@ -168,7 +168,7 @@ def _commands(conflict: Conflict) -> list[str]:
     if not ref.startswith("refs/heads/"):
         return [join((*git, "fetch", "origin", kept)), join((*git, "push", "origin", f":{kept}"))]
     # Pulling a deleted branch would fail, and the push would recreate it from HEAD.
-    if not conflict.get("ref_exists", True):
+    if not conflict["ref_exists"]:
         create = (*git, "push", "--atomic", "origin", f"{conflict['oid']}:{ref}", f":{kept}")
         return [join((*git, "fetch", "origin", kept)), join(create)]
     pull = (*git, "pull", "--no-rebase", "--no-edit", "origin", ref, kept)

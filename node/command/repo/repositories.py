@@ -139,7 +139,7 @@ def show(url: NodeUrl, name: RepoName, output: Output, client_url: ClientUrl = "
 
     lacks: dict[str, object] = {}
     answer = get(url, path_of(repository) + "/missing-files?limit=1")
-    if answer.ok:  # nodes up to 0.3.0 lack this route
+    if answer.ok:
         missing = answer.body_as(MissingFilePage)
         count = missing["count"]
         complete = missing["complete"]
@@ -195,19 +195,19 @@ def _summary(url: str, client_url: str, found: Repository) -> dict[str, object]:
     if answer.ok:
         settings = answer.body_as(_Settings)
         visibility = settings["visibility"] + (", archived" if settings["archived"] else "")
-    files = found.get("large_files", 0)
-    unfinished = found.get("unfinished")
+    files = found["large_files"]
+    unfinished = found["unfinished"]
     summary = {
         "repository": name,
-        "description": found.get("about"),
+        "description": found["about"],
         "incomplete": unfinished and f"'{unfinished}' has not finished writing it",
         "visibility": visibility,
         "default branch": found["head"].removeprefix("refs/heads/"),
         "size": decimal_size(found["size"]),
         "large files": files and f"{files:,} ({decimal_size(found.get('large_files_size', 0))})",
-        "object format": found.get("object_format_fixed") and found.get("object_format"),
+        "object format": found["object_format_fixed"] and found["object_format"],
         "clone URL": clone_url(client_url, name),
-        "path": found.get("path"),
+        "path": found["path"],
     }
     return {label: value for label, value in summary.items() if value}
 

@@ -86,8 +86,6 @@ def _read(url: str, name: str, query: Mapping[str, str], output: Output) -> Revi
     def page(**more: str) -> ReviewRows:
         asked = urlencode({**query, **more}, errors="replace")
         answer = get(url, f"{path}/reviews?{asked}", PAGE_TIMEOUT_S)
-        if answer.status == 404 and get(url, path).ok:
-            raise CommandError("this node has no pull requests yet; upgrade the cluster")
         return answer.require(f"cannot read the reviews of {name}", ReviewRows)
 
     progress = Progress(output)

@@ -26,7 +26,6 @@ from node.command.repo.remaining_copies import RemainingCopy, remaining_copies
 from node.common.text.printable import printable
 from node.common.text.sizes import decimal_size
 from node.common.text.wording import counted
-from node.protocol.features import Feature
 
 POLL_S = 0.5
 POLL_S_MAX = 15.0
@@ -109,25 +108,12 @@ def sweep(
     commits = _checked(commits or [])
     now = now or bool(commits)
     before = get(url, path).require(failed, SweepState)
-    is_old_node = "large_files" not in before  # up to 0.6.0, every sweep deletes orphans
-    if is_old_node and delete_orphans is not None:
-        raise CommandError(
-            "this node is too old for --delete-orphans and --keep-orphans: upgrade it", Exit.USAGE
-        )
-    if delete_orphans is False and not (dry_run or before.get("can_keep_orphans")):
-        raise CommandError(
-            f"{failed}: keeping orphans needs cluster level {Feature.KEPT_ORPHANS.level}: "
-            "a cluster admin can run 'gitquorum upgrade finalize'",
-            Exit.USAGE,
-        )
-    # Up to 0.9.0, ``now`` deletes orphans unless the request says otherwise.
-    states_choice = delete_orphans is not None or before.get("can_keep_orphans", False)
-    orphans = is_old_node or bool(delete_orphans)
+    orphans = bool(delete_orphans)
 
     preview = None
     # The preview is refused for the same reasons as the sweep, and says which one applies.
-    is_required = dry_run or bool(commits) or before.get("can_start") is False
-    if is_required or before.get("large_files"):
+    is_required = dry_run or bool(commits) or not before["can_start"]
+    if is_required or before["large_files"]:
         with output.waiting(f"searching {name} for what the sweep deletes …"):
             named = {"commits": ",".join(commits)} if commits else {}
             query = urlencode({"now": str(now).lower(), **named})
@@ -147,7 +133,7 @@ def sweep(
     if now or delete_orphans:
         consent(f"Remove all of that from {name}, permanently?")
 
-    asked = {"now": now, "delete_orphans": orphans} if states_choice else {"now": now}
+    asked = {"now": now, "delete_orphans": orphans}
     body = {**asked, "commits": commits} if commits else asked
     check_with = f"gitquorum audit --repo {name} as an operator, or just repeat the sweep"
     marked = settled(
@@ -233,7 +219,7 @@ def _statement(
         if orphans:
             yield from _files(preview["orphans"], _ORPHANED)
         yield from _kept_files(state, preview, now=now, orphans=orphans)
-    elif state.get("large_files") != 0:
+    elif state["large_files"]:
         yield f"  any large files {_UNREACHABLE}"
         if orphans:
             yield f"  any large files {_ORPHANED}"
@@ -242,9 +228,7 @@ def _statement(
 
 
 def _kept_for(state: SweepState) -> str:
-    days = state.get("sweep_days")
-    if days is None:  # nodes up to 0.7.0 do not report the setting
-        return "sweep_days"
+    days = state["sweep_days"]
     return "1 day" if days == 1 else f"{days:g} days"
 
 
@@ -262,10 +246,8 @@ def _kept_files(
     files = f"{counted(found['count'], 'large file')} ({decimal_size(found['size'])}) {_ORPHANED}"
     if orphans:
         yield "To keep the orphans, leave out --delete-orphans."
-    elif state.get("can_keep_orphans"):
-        yield f"It keeps {files}. See --delete-orphans."
     else:
-        yield f"Until the upgrade is finalized, an older node may also delete {files}."
+        yield f"It keeps {files}. See --delete-orphans."
 
 
 def _pulls(numbers: list[int]) -> Iterator[str]:
@@ -312,7 +294,7 @@ def _ended(
             if answer.ok:
                 if not state["running"]:
                     return state
-                done_bytes = state.get("done_bytes", 0)
+                done_bytes = state["done_bytes"]
                 if done_bytes >= shown_bytes + LARGE_BYTES:
                     shown_bytes = done_bytes
                     progress(shown_bytes)

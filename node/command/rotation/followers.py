@@ -113,7 +113,7 @@ def _hooks(url: str, key: bytes) -> list[dict[str, str]]:
             "secret": _secret(each, key),
         }
         for each in listed(url)
-        if each["format"] != "slack" and not each.get("chosen_secret")
+        if each["format"] != "slack" and not each["chosen_secret"]
     ]
 
 

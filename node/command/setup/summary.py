@@ -41,7 +41,6 @@ def summarize(
         for each in nodes
         if each["state"] == "active" and each["reachable"] and each["node_id"] != node.id
     ]
-    # Login fetches the CA from the first, and a peer's release may be too old for that.
     urls = [node.url, *peers]
     admin = record.arguments.get("--admin") or _first_admin(node.url)
     fingerprint = _fingerprint(node)

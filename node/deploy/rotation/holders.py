@@ -164,8 +164,6 @@ class _Caller:
             )
         except NodeSilent as error:
             raise KeyRefused(str(error)) from error
-        if answer.status in (404, 405):
-            raise KeyRefused(f"{address.url} runs a version that is too old; upgrade that node")
         if not answer.ok:
             raise KeyRefused(answer.reason)
         try:

@@ -4,7 +4,7 @@ Each node knows only the uses that it has served, so all are asked."""
 from node.answers.expiries import ExpiringCredential, ExpiringCredentials
 from node.checks.check import Check, listed
 from node.checks.expiries import CHECK, of_expiring
-from node.client.errors import CommandError, Exit
+from node.client.errors import CommandError
 from node.client.rest import NodeSilent, at_once, get
 from node.deploy.local.home import ClusterNode
 from node.diagnose.doctor.statuses import NODES_AT_ONCE, Statuses
@@ -30,7 +30,5 @@ def expiring_credentials(statuses: Statuses, *, every: bool) -> list[Check]:
 def _expiring_at(node: ClusterNode) -> list[ExpiringCredential] | None:
     try:
         return get(node.url, "/-/expiring").require("", ExpiringCredentials).get("credentials")
-    except NodeSilent:
+    except (NodeSilent, CommandError):
         return None
-    except CommandError as error:
-        return [] if error.code is Exit.NOT_FOUND else None  # nodes before 0.8.0 lack the route

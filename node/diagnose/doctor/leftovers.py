@@ -19,7 +19,7 @@ EFFECTS_SHOWN = 3
 
 def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
     url = next((node.url for node, state in statuses.items() if state["ready"]), "")
-    # Other checks report a node that does not answer, and older nodes lack the route.
+    # Other checks report a node that does not answer.
     with suppress(NodeSilent, CommandError):
         pages = []
         if url:
@@ -88,7 +88,7 @@ def unfinished_renames(statuses: Statuses) -> list[Check]:
     if not url:
         return []
     found = list[Check]()
-    # Other checks report a silent node, and older releases lack this route.
+    # Other checks report a node that does not answer.
     with suppress(NodeSilent, CommandError):
         for page in get_pages(url, "/-/renames?limit=1000", "renames cannot be listed", RenamePage):
             for each in page["renames"]:

@@ -39,7 +39,7 @@ def never_uploaded(statuses: Statuses) -> list[Check]:
     ask = partial(_missing_in, url, time.monotonic() + SEARCH_S)
     answers = at_once(ask, [each["repo_id"] for each in listed])
     lacking = [each for each in answers if not isinstance(each, bool) and each["count"]]
-    lacking.sort(key=lambda each: not each.get("undeliverable"))
+    lacking.sort(key=lambda each: not each["undeliverable"])
     checks = [_never_uploaded(each) for each in lacking[:REPOSITORIES_SHOWN]]
     if hidden := len(lacking[REPOSITORIES_SHOWN:]):
         detail = f"{counted(hidden, 'more repository lacks', 'more repositories lack')} large files"
@@ -57,8 +57,7 @@ def never_uploaded(statuses: Statuses) -> list[Check]:
 
 
 def _missing_in(url: str, deadline_at: float, name: str) -> MissingFilePage | bool:
-    """Without a page, returns whether there is nothing to search: the repository was deleted, or
-    the node runs 0.3.0."""
+    """Without a page, returns whether the repository was deleted."""
     with suppress(NodeSilent):
         if time.monotonic() < deadline_at:
             answer = get(url, f"{path_of(repository_name(name))}/missing-files?limit=1", REQUEST_S)
@@ -71,7 +70,7 @@ def _never_uploaded(found: MissingFilePage) -> Check:
     They also keep appearing if a repository stores its large files on another server, even after an
     operator has accepted the loss."""
     name = repository_name(found["repo_id"])
-    if lost := found.get("undeliverable"):  # nodes up to 0.8.0 do not look
+    if lost := found["undeliverable"]:
         detail = f"{name} has lost {counted(lost, 'large file')}"
         return Check(
             "large files", "problem", detail, UPLOAD_ADVICE, (f"gitquorum lfs missing {name}",)

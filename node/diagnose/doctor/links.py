@@ -174,7 +174,7 @@ class LinkTests:
         if unknown:
             paths = "; ".join(path for _, path in by_common_node(unknown))
             detail = f"unknown: {counted(len(unknown), 'link')} could not be tested, {paths}"
-            fix = "both ends must be members, and run 0.7.0 or later; if they do, run doctor again"
+            fix = "both ends must be members; if they are, run doctor again"
             yield Check("links", "note", detail, fix)
 
 

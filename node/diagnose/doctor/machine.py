@@ -82,7 +82,7 @@ def installed_unit(folder: Path) -> list[Check]:
     """Checks the installed systemd unit. Reports nothing if the unit is absent, unreadable, or for
     a different node folder.
 
-    The 0.3.0 manual advised linking to a unit file in the service's folder, which is unsafe."""
+    A link to a unit file in the service's folder is unsafe."""
     unit = Path(machines.UNITS, machines.UNIT_FILE)
     try:
         parts = [unit, *sorted(unit.with_name(f"{unit.name}.d").glob("*.conf"))]
@@ -125,7 +125,7 @@ def installed_unit(folder: Path) -> list[Check]:
 
 
 def _stays_up(unit: Path, settings: Mapping[str, str]) -> list[Check]:
-    """Checks for the two protections that the units of 0.5.0 and earlier lack."""
+    """Checks for two protections that old units lack."""
     checks = []
     if settings.get("OOMPolicy") != "continue":
         detail = (

@@ -39,7 +39,7 @@ def outposts_reconciled(statuses: Statuses) -> list[Check]:
         nodes = in_region or list(seen)
         outpost = max((seen[node] for node in nodes), key=_weight)
         state = max((view["state"] for view in seen.values()), key=_STATES.index)
-        found += of_outpost(outpost, state, nodes)
+        found += of_outpost(outpost, state)
     if views and not found:
         return [
             Check("outposts", "ok", f"{counted(len(views), 'outpost')}, with nothing to report")

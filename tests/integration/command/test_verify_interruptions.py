@@ -3,9 +3,6 @@
 import json
 from functools import partial
 
-import pytest
-
-from node.command.integrity.verify import _interruption
 from node.ports.errors import PermissionDenied
 from tests.support.in_process import site as sites
 from tests.support.in_process.runtime import A
@@ -28,11 +25,3 @@ async def test_verify_names_the_error_and_succeeds_once_it_is_gone(tmp_path, mon
             assert not json.loads(said.out)["clean"]
             assert "the scrub of node-1 ended in an error: permission denied: acme" in said.err
             await shell.run("verify")
-
-
-@pytest.mark.parametrize(
-    ("ended_at_ms", "whole", "failed"), [(0, True, True), (7, True, False), (0, False, False)]
-)
-def test_an_older_node_has_failed_if_its_whole_pass_has_no_end(ended_at_ms, whole, failed):
-    after = {"begun_at_ms": 5, "ended_at_ms": ended_at_ms}
-    assert bool(_interruption({}, after, whole=whole)) == failed

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 from node.access.credentials import operators
-from node.checks.outposts import of_outpost
 from node.client.rest import acting_with
 from node.command.cluster.status import node_status
 from node.deploy.local.home import ClusterNode
@@ -130,14 +129,3 @@ def operator_secret(w):
     return operators.secret(
         "gitquorum", A, w.cluster[A].clock.wall_ms() // 1000, w.cluster.signers[A].sign
     )
-
-
-def test_doctor_suggests_raising_the_pack_limit_if_a_region_runs_an_older_release():
-    shown = dict.fromkeys(("unsent_refs", "conflicts"), 0) | {
-        "repo_id": WEB,
-        "region": "eu",
-        "problem": "too large",
-    }
-    (found,) = of_outpost(shown | {"pack_bytes_needed": 5000}, "active", [])
-    assert found.state == "problem"
-    assert "set pack_bytes_max = 5000 on the nodes of eu" in found.fix

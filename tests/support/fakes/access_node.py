@@ -55,6 +55,8 @@ class AccessNode(Server):
                     return 200, {"changed": self._edit(wish)}, {}
                 case "POST", "/tokens":
                     return self._token(wish)
+                case "GET", path if path.startswith("/-/departures/"):
+                    return 200, self._departure(path.rpartition("/")[2]), {}
                 case "GET", "/repos":
                     prefix = "".join(
                         f"{owner}/"
@@ -94,6 +96,11 @@ class AccessNode(Server):
             "account": held.holder if held else "",
             "cluster_admin": bool(secret),
         }
+
+    def _departure(self, name: str) -> dict[str, Any]:
+        """Nothing depends on anybody here."""
+        kind = self.record(name)["kind"]
+        return {"name": name, "kind": kind, "effects": [], "changes": [], "next": None}
 
     def _page(self, query: Mapping[str, list[str]]) -> dict[str, Any]:
         """Returns at most two records per page, to force every client to paginate."""

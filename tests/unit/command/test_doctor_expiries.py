@@ -32,7 +32,7 @@ def test_each_token_is_noted_once_and_the_admins_last_one_comes_first(monkeypatc
     assert len(details(monkeypatch, *answers, every=True)) == 21
 
 
-def test_a_node_that_fails_is_named_but_one_of_an_older_release_is_not(monkeypatch):
-    assert details(monkeypatch, NodeAnswer(404, {}), NodeAnswer(500, {})) == [
+def test_a_node_that_fails_is_named(monkeypatch):
+    assert details(monkeypatch, listing(), NodeAnswer(500, {})) == [
         "node-2 could not tell which tokens and keys expire soon"
     ]

@@ -98,7 +98,7 @@ def test_a_bad_name_is_refused_before_any_request(server: Server, name: str) -> 
 
 def test_delete_prompts_first_and_declining_changes_nothing(server: Server) -> None:
     server.answer("GET /repos/alice/project/deletion-preview", 404, {})
-    server.answer("GET /repos/alice/project", 200, {"version": 7})
+    server.answer("GET /repos/alice/project", 200, {"version": 7, "large_files": 0})
     questions: list[str] = []
 
     def no(question: str) -> None:
@@ -112,16 +112,16 @@ def test_delete_prompts_first_and_declining_changes_nothing(server: Server) -> N
     assert {method for method, *_ in server.asked} == {"GET"}
 
 
-def test_a_dry_run_deletes_nothing_on_a_node_without_previews(server):
-    server.answer("GET /repos/alice/project", 200, {"version": 7})
+def test_a_dry_run_deletes_nothing_if_the_preview_fails(server):
+    server.answer("GET /repos/alice/project", 200, {"version": 7, "large_files": 0})
     server.answer("GET /repos/alice/project/deletion-preview", 404, {})
-    with refused(Exit.USAGE, "too old"):
+    with refused(Exit.NOT_FOUND, "was not deleted"):
         deletion.delete(server.url, "alice/project", Recorder(), lambda _: True, dry_run=True)
 
 
 def test_delete_proceeds_after_confirmation(server: Server) -> None:
     server.answer("GET /repos/alice/project/deletion-preview", 404, {})
-    server.answer("GET /repos/alice/project", 200, {"version": 7})
+    server.answer("GET /repos/alice/project", 200, {"version": 7, "large_files": 0})
     server.answer("DELETE /repos/alice/project", 200, {"deleted": True, **COMMITTED})
     result = deletion.delete(server.url, "alice/project", Recorder(as_json=True), lambda _: True)
     assert result["deleted"]

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from node.answers.common import EXAMPLES
 from node.client.rest import NodeAnswer
 from node.command.output import Output
 from node.command.repo import sweep
@@ -15,9 +16,8 @@ def test_the_command_polls_infrequently_during_a_long_sweep(
     pauses: list[float] = []
 
     def get(url: str, path: str) -> NodeAnswer:
-        return NodeAnswer(
-            200, {"repo_id": "git/git", "running": sum(pauses) < 600, "size": 324_500_000}
-        )
+        state = {"running": sum(pauses) < 600, "size": 324_500_000, "large_files": 0}
+        return NodeAnswer(200, EXAMPLES["SweepState"] | state | {"repo_id": "git/git"})
 
     monkeypatch.setattr(
         sweep, "time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pauses.append)

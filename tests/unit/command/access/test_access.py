@@ -134,14 +134,11 @@ def without_terminal(question: str) -> None:
     raise ConsentNeeded(question)
 
 
-def test_disabling_a_user_lists_tokens_that_the_user_may_know(
-    node: AccessNode, capsys: Capture
-) -> None:
+def test_a_user_can_be_disabled_and_enabled(node: AccessNode, capsys: Capture) -> None:
     offboarding.disable(node.url, "bob", Output(), Choices(), agree, agree)
     assert node.record("bob")["disabled"]
     said = capsys.readouterr().out
-    assert all(words in said.splitlines()[0] for words in ("bob is locked out", "10 s"))
-    assert "gitquorum token revoke ci --repo alice/project" in said
+    assert all(words in said.splitlines()[-1] for words in ("bob is locked out", "10 s"))
     users.enable(node.url, "bob", Output())
     assert "disabled" not in node.record("bob")
 
@@ -157,8 +154,6 @@ def test_a_revocation_lists_the_credentials_that_the_user_created(
         "gitquorum repo job alice/project mine --off",
     ]
     assert [line.strip() for line in printed(capsys)[-2:]] == commands
-    offboarding.remove_user(node.url, "bob", Output(), Choices(), lambda _: True)
-    assert [line.strip() for line in printed(capsys) if line.startswith("  gitquorum")] == commands
 
 
 def test_revoking_all_includes_logins_and_jobs(node: AccessNode, capsys: Capture) -> None:
@@ -242,19 +237,6 @@ def test_a_group_has_members_with_roles(node: AccessNode, capsys: Capture) -> No
         groups.set_member(node.url, "team", "nobody", "read", Recorder())
     with refused(Exit.FAILED, "team exists already"):
         groups.add(node.url, "team", Recorder())
-
-
-def test_only_an_existing_user_or_group_can_be_removed(node: AccessNode) -> None:
-    before = node.state.records
-    for remove, name, said in (
-        (offboarding.remove_group, "bob", "bob is a user, not a group"),
-        (offboarding.remove_user, "acme", "acme is a group, not a user"),
-        (offboarding.remove_group, "amce", "there is no group amce"),
-        (offboarding.remove_user, "bbo", "there is no account bbo"),
-    ):
-        with refused(Exit.NOT_FOUND, said):
-            remove(node.url, name, Recorder(), Choices(), lambda _: True)
-    assert node.state.records == before
 
 
 # ---------------------------------------------------------------- tokens
