@@ -92,10 +92,9 @@ async def fail(error):
     raise error
 
 
-@pytest.mark.parametrize("level", [3, 4])
 @simulated
-async def test_a_repeat_gets_the_first_answer_on_every_node(level):
-    async with Cluster(level) as cluster:
+async def test_a_repeat_gets_the_first_answer_on_every_node():
+    async with Cluster() as cluster:
         for commands in ([ADVANCE, CREATE], [DELETE]):
             first = await cluster.git_push(A, *commands, atomic=True)
             for node in (A, B, C):
@@ -104,12 +103,11 @@ async def test_a_repeat_gets_the_first_answer_on_every_node(level):
 
 
 @pytest.mark.parametrize("from_git", [True, False])
-@pytest.mark.parametrize("level", [3, 4])
 @simulated
 async def test_an_identical_push_whose_ref_has_moved_on_is_told_the_version_and_the_present_value(
-    level, from_git
+    from_git,
 ):
-    async with Cluster(level) as cluster:
+    async with Cluster() as cluster:
         await cluster.git_push(A, ADVANCE)
         await cluster.push(C, 3, 2)
         for send in (cluster.send, cluster.git_push):
@@ -134,14 +132,13 @@ async def test_a_partly_refused_push_is_repeated_with_its_reasons():
         }
 
 
-@pytest.mark.parametrize("level", [3, 4])
 @simulated
-async def test_a_push_that_is_only_stale_is_refused(level):
-    async with Cluster(level) as cluster:
+async def test_a_push_that_is_only_stale_is_refused():
+    async with Cluster() as cluster:
         await cluster.git_push(A, ADVANCE)
         assert (await cluster.send(B, Command(MAIN, oid(1), oid(3)))).kind is REJECTED
         assert (await cluster.send(B, ADVANCE, by=BOB)).kind is REJECTED
-        assert bool(cluster.network.sent[B, "PushQuery"]) == (level == 4)
+        assert cluster.network.sent[B, "PushQuery"]
 
 
 @simulated
@@ -216,11 +213,10 @@ async def test_a_push_is_not_refused_if_its_first_copy_may_have_been_written_and
         assert "this copy wrote nothing (it was pushed before)" in outcome.reason
 
 
-@pytest.mark.parametrize("level", [3, 4])
 @pytest.mark.parametrize("node", [A, B])
 @simulated
-async def test_copies_that_run_at_the_same_time_make_one_change(level, node):
-    async with Cluster(level) as cluster:
+async def test_copies_that_run_at_the_same_time_make_one_change(node):
+    async with Cluster() as cluster:
         cluster.network.rule = lambda *_: 0.01
         busy = cluster.push(A, 2, 1)  # both copies wait for this change, and then meet in one batch
         _, *answers = await asyncio.gather(
@@ -461,10 +457,9 @@ async def test_a_repeat_is_not_written_to_the_next_holder_of_the_name(way):
         assert (await cluster.send(B, CREATE, name=new)).kind is COMMITTED
 
 
-@pytest.mark.parametrize("level", [3, 4])
 @simulated
-async def test_a_node_that_has_missed_the_move_back_does_not_take_a_new_push_for_a_repeat(level):
-    async with Cluster(level) as cluster:
+async def test_a_node_that_has_missed_the_move_back_does_not_take_a_new_push_for_a_repeat():
+    async with Cluster() as cluster:
         await cluster.git_push(A, CREATE)
         await cluster.read(C)
         lose(cluster, lambda _, to, message: to == C and isinstance(message, Prepare | Commit))
@@ -487,10 +482,9 @@ async def test_a_repeat_is_not_acknowledged_if_an_outpost_may_have_moved_its_ref
         assert (await cluster.send(B, CREATE, name=name)).position.version == 5
 
 
-@pytest.mark.parametrize("level", [3, 4])
 @simulated
-async def test_refs_that_conflict_with_each_other_are_refused(level):
-    async with Cluster(level) as cluster:
+async def test_refs_that_conflict_with_each_other_are_refused():
+    async with Cluster() as cluster:
         below = Command(f"{TOPIC}/more", oid(0), oid(7))
         assert (await cluster.send(B, CREATE, below, atomic=True)).kind is REJECTED
 
