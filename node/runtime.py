@@ -134,7 +134,7 @@ from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.open_pulls import OpenPulls
 from node.service.pulls.published_records import PublishedRecords
 from node.service.pulls.reviewed_merges import ReviewedMerges
-from node.service.pulls.service import pull_service
+from node.service.pulls.service import CommitsAdapter, pull_service, without_workers
 from node.service.pulls.store import PullStore
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
@@ -208,6 +208,7 @@ class Adapters:
     show_voucher: ShowVoucher | None = None
     sockets: Sockets | None = None
     backups: BackupRunner | None = None
+    commits: CommitsAdapter = without_workers
 
 
 class Runtime:
@@ -249,6 +250,7 @@ class Runtime:
             admin=admin,
             housekeeping=housekeeping,
             backup_runner=adapters.backups,
+            commits=adapters.commits,
         )
         self.serving = _peer_service(
             base=base,
@@ -968,7 +970,12 @@ class WriteServices:
     """The services that take clients' pushes, merges and locks, and report their outcomes."""
 
     def __init__(
-        self, base: Base, replication: Replication, git: GitServices, access: Access
+        self,
+        base: Base,
+        replication: Replication,
+        git: GitServices,
+        access: Access,
+        commits: CommitsAdapter,
     ) -> None:
         env, storage, cluster, _ = base.parts
         self.locks = LockService(env, git.reads, git.writes, access, git.contents)
@@ -997,6 +1004,7 @@ class WriteServices:
             locks=git.locked_files,
             access=access,
             quotas=git.quotas,
+            commits_for=partial(commits, git.contents, git.published),
         )
         self.outcomes = Outcomes(
             env=env,
@@ -1166,12 +1174,13 @@ def _client_service(
     admin: Administration,
     housekeeping: Housekeeping,
     backup_runner: BackupRunner | None,
+    commits: CommitsAdapter,
 ) -> Service:
     """Lists everything that the API calls."""
     env, storage, _, _ = base.parts
     access = placement.access
     reading = ReadServices(base, replication, repairs, git)
-    writing = WriteServices(base, replication, git, access)
+    writing = WriteServices(base, replication, git, access, commits)
     repositories = RepositoryServices(
         base, replication, git, admin, housekeeping, writing.pulls.keeper, access
     )

@@ -99,6 +99,7 @@ from node.telemetry.scrapes import Scrapes, Source
 from node.telemetry.text import Reading
 from node.workers.backups import BackupProcesses
 from node.workers.pool import Workers
+from node.workers.pulls.commits import commits_for_writes
 
 log = structlog.get_logger()
 
@@ -222,6 +223,7 @@ async def _live(
     mirrors = MirrorEdges(
         HttpTargets(config.mirror_targets), store.outgoing, DiskDataStamp(config.data_dir)
     )
+    for_rest = rest_workers(store.git_environment, Capacity.of(config))
     adapters = Adapters(
         clock=clock,
         entropy=SystemEntropy(),
@@ -244,6 +246,7 @@ async def _live(
         identity=identity,
         sockets=SystemSockets(),
         backups=BackupProcesses(config.private_key.parent, config.data_dir),
+        commits=partial(commits_for_writes, for_rest),
         show_voucher=network.http_peers.show_voucher,
         probe=partial(_probe, config, keys.signer, epochs),
     )
@@ -251,7 +254,7 @@ async def _live(
     runtime = Runtime(config, adapters, grace_s=GRACE_HEARTBEATS * config.heartbeat_s)
     hosts = await asyncio.to_thread(_hosts)
     runtime.cluster.peers.pod_addresses.announce(own_addresses(config.urls[config.me], hosts))
-    front = _FrontEnd(config, runtime, network, store)
+    front = _FrontEnd(config, runtime, network, store, for_rest)
 
     async def follow() -> SqliteJournal:
         await runtime.journal_abandoned.wait()
@@ -341,7 +344,12 @@ class _FrontEnd:
     """The HTTP and SSH ports, and the worker processes behind them."""
 
     def __init__(
-        self, config: Config, runtime: Runtime, network: _Network, store: DiskObjects
+        self,
+        config: Config,
+        runtime: Runtime,
+        network: _Network,
+        store: DiskObjects,
+        for_rest: Workers,
     ) -> None:
         self.cut = asyncio.Event()
         """Set to disconnect all clients at once."""
@@ -354,7 +362,7 @@ class _FrontEnd:
         self._capacity = capacity = Capacity.of(config)
         allow_threads(capacity.transfer_threads)
         self._workers = Workers(store.git_environment, capacity=capacity)
-        self._for_rest = rest_workers(store.git_environment, capacity)
+        self._for_rest = for_rest
         smart_http = SmartHttp(service, config)
         self._request_log = request_log = RequestLog(debug=config.log_level == "debug", link=link)
         limits = _connection_limits(config, service.status.ignored_settings)

@@ -63,18 +63,19 @@ async def _links(
     if not (default and topics):
         return []
     links = Links(str(service.access.state.lists.named(register)), root=site_url)
+    heads = {each.ref.removeprefix(_HEADS) for each in topics}
     opened = {}
     # The page for a new request leads to an open one, so its link is right in any case.
     with suppress(NodeError, TimeoutError):
         async with asyncio.timeout(WAIT_S):
-            opened = await service.pulls.advice.open_by_head(register)
+            opened = await service.pulls.advice.open_numbers(register, heads)
     lines = []
     for each in topics:
         branch = each.ref.removeprefix(_HEADS)
-        for pull in opened.get(branch, [])[:REQUESTS_MAX]:
+        for number in opened.get(branch, [])[:REQUESTS_MAX]:
             lines += [
-                f"See pull request #{pull.number} for {branch}:",
-                f"  {links.pull(pull.number)}",
+                f"See pull request #{number} for {branch}:",
+                f"  {links.pull(number)}",
             ]
         if branch not in opened and each.new != default.oid:
             lines += [f"Open a pull request for {branch}:", f"  {links.new_pull(branch)}"]

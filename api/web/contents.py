@@ -9,7 +9,6 @@ from starlette.responses import RedirectResponse, Response
 
 from api.disconnects import while_connected
 from api.site import base_url
-from api.web.guest_jobs import run_restricted
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.pulls import links as pull_links
 from api.web.revisions import (
@@ -23,11 +22,11 @@ from api.web.revisions import (
     tag_object,
 )
 from node.access.rules import Right
-from node.ports.errors import FetchFailed
 from node.workers.charsets import visible
 from node.workers.html.job import PageJob, PageResult
 from node.workers.jobs import Job, R
 from node.workers.links import fits
+from node.workers.repository_jobs import RepositoryJobs
 
 PAGES_MAX = 100_000
 QUERY_LENGTH_MAX = 200
@@ -170,24 +169,20 @@ async def run_job(
 ) -> R:
     """Runs a job for this repository in a worker process.
     Raises ``Busy``, ``ReadRefused``, ``FetchFailed``."""
-    contents = req.service.contents
-    register = req.register
-    folder = await contents.folder(register)
-    job = job_of(str(folder.path), folder.copy, rev.word, rev.oid, path)
-    client = req.client if req.signed_in else None
+
+    def located(folder: str, copy: tuple[int, ...]) -> Job[R]:
+        return job_of(folder, copy, rev.word, rev.oid, path)
+
     async with while_connected(req.request.receive):
-        result = await run_restricted(
-            req.service.published,
-            register,
-            req.by,
-            job,
-            lambda allowed: req.workers.run(allowed, client, req.spent, on_slow),
-        )
-    await contents.check(register)
-    if result.unreadable:
-        contents.doubt(register, result.unreadable)
-        raise FetchFailed(result.unreadable)
-    return result
+        return await jobs_of(req).run(req.register, located, on_slow)
+
+
+def jobs_of(req: PageRequest) -> RepositoryJobs:
+    service = req.service
+    client = req.client if req.signed_in else None
+    return RepositoryJobs(
+        req.workers, service.contents, service.published, req.by, client, req.spent
+    )
 
 
 def _search_text(req: PageRequest) -> str:

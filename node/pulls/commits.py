@@ -45,6 +45,8 @@ class Assessment(Struct, frozen=True):
     are the head's commits, unless ``CommitOptions`` ask for others."""
     gone: tuple[Diff, ...] = ()
     """The given diffs whose commits garbage collection has removed."""
+    can_fast_forward: bool = False
+    """Whether the method ``rebase`` moves the base to the head itself."""
 
 
 class CommitOptions(Struct, frozen=True):

@@ -11,7 +11,7 @@ outcome, and gives no reason that would reveal those.
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
-from typing import NamedTuple
+from typing import NamedTuple, get_args
 
 from node.access.protection.protect import Rule, lists_client
 from node.access.records import EVERY_WRITER
@@ -20,7 +20,7 @@ from node.access.state import AccessState
 from node.protocol.model.ids import Oid, RepoId
 from node.pulls import people
 from node.pulls.commits import Assessment, Diff
-from node.pulls.records import Pull, Review
+from node.pulls.records import Method, Pull, Review
 
 
 class Requirement(Enum):
@@ -66,8 +66,8 @@ class MergeFacts:
     """Whether all of the head's statuses are successes, including those that no rule requires."""
     makers: Mapping[str, people.Makers]
     """Who has made each of the repository's credentials that are among the pushers."""
-    is_squash: bool
-    """Whether only the result lands, and none of the request's commits."""
+    method: Method | None
+    """Without a method, the one that needs the least is judged."""
     lock: str = ""
     """Why a lock will stop this client's merge. The merge's own push finds that out too."""
 
@@ -82,6 +82,8 @@ class Judgment(NamedTuple):
     """Whether approvals are missing that this client may do without."""
     is_passing: bool = True
     """As in ``MergeFacts``. A status that no rule requires does not block the merge."""
+    must_fast_forward: bool = False
+    """Whether a rule wants its statuses on the very commit that lands."""
 
 
 def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
@@ -101,8 +103,15 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
 
     has = right_of(access, who, facts.repository)
     for_guest = is_guest(access, who.holder, facts.repository)
+    binding = [
+        rule for rule in facts.rules if not lists_client(access, who, has, rule.protection.bypass)
+    ]
+    must_fast_forward = any(
+        rule.protection.statuses and not rule.protection.needs_pull_request for rule in binding
+    )
+    method = facts.method or ("rebase" if must_fast_forward else "squash")
     approvals = [each for each in verdicts if each.verdict == "approved"]
-    ignored = {each.id: why for each in approvals if (why := _flaw(access, facts, each))}
+    ignored = {each.id: why for each in approvals if (why := _flaw(access, facts, each, method))}
     if for_guest:
         ignored = dict.fromkeys(ignored, "only people with a role in the repository can see why")
     approvers = tuple(
@@ -110,12 +119,9 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
     )
 
     is_exempt = False
+    is_behind = facts.base not in facts.assessment.forks
     for rule in facts.rules:
-        is_bypassed = lists_client(access, who, has, rule.protection.bypass)
-        is_behind = facts.base not in facts.assessment.forks
-        if rule.protection.approvals is None:
-            if rule.protection.statuses and is_behind and not is_bypassed:
-                unmet.append(Unmet(Requirement.BEHIND, only_fast_forward(pull)))
+        if not rule.protection.needs_pull_request:
             continue
         missing = _missing_approvals(access, facts, rule, approvers, for_guest=for_guest)
         if rule.protection.approvals and not missing:
@@ -126,28 +132,37 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
             else:
                 reason = missing if for_guest else "; ".join([missing, *ignored.values()])
                 unmet.append(Unmet(Requirement.APPROVALS, reason, missing))
-        if rule.protection.strict and is_behind and not is_bypassed:
+        if rule.protection.strict and is_behind and rule in binding:
             reason = f"The branch {pull.head} must contain the tip of {pull.base}: update it"
             unmet.append(Unmet(Requirement.BEHIND, reason))
+    if must_fast_forward and not (method == "rebase" and facts.assessment.can_fast_forward):
+        unmet.append(Unmet(Requirement.BEHIND, _only_fast_forward(pull)))
     if facts.lacking_statuses:
         which = "" if for_guest else f": {facts.lacking_statuses}"
         unmet.append(Unmet(Requirement.STATUSES, f"The head lacks required statuses{which}"))
     if facts.lock:
         unmet.append(Unmet(Requirement.LOCK, facts.lock))
-    return Judgment(list(dict.fromkeys(unmet)), approvers, ignored, is_exempt, facts.is_passing)
+    unmet = list(dict.fromkeys(unmet))
+    return Judgment(unmet, approvers, ignored, is_exempt, facts.is_passing, must_fast_forward)
+
+
+def allowed_methods(access: AccessState, who: Who, facts: MergeFacts) -> list[Method]:
+    """Returns the methods for which this client meets every requirement."""
+    methods: Sequence[Method] = get_args(Method)
+    return [each for each in methods if not judge(access, who, replace(facts, method=each)).unmet]
 
 
 def needs_squash(access: AccessState, who: Who, facts: MergeFacts) -> bool:
     """Whether the approvals suffice for a squash, but not for a method that lands the commits."""
 
-    def is_approved(*, is_squash: bool) -> bool:
-        judgment = judge(access, who, replace(facts, is_squash=is_squash))
+    def is_approved(method: Method) -> bool:
+        judgment = judge(access, who, replace(facts, method=method))
         return all(each.requirement is not Requirement.APPROVALS for each in judgment.unmet)
 
-    return is_approved(is_squash=True) and not is_approved(is_squash=False)
+    return is_approved("squash") and not is_approved("merge")
 
 
-def only_fast_forward(pull: Pull) -> str:
+def _only_fast_forward(pull: Pull) -> str:
     """Explains a rule without approvals, which wants its statuses on the branch's new commit."""
     return (
         f"A rule requires statuses on the very commit that {pull.base} moves to, so only a "
@@ -213,7 +228,7 @@ def why_never_counted(access: AccessState, facts: MergeFacts, name: str) -> str:
     return ""
 
 
-def _flaw(access: AccessState, facts: MergeFacts, approval: Review) -> str:
+def _flaw(access: AccessState, facts: MergeFacts, approval: Review, method: Method) -> str:
     """Returns why an approval does not count, or an empty string."""
     assert facts.assessment is not None
     pull = facts.pull
@@ -240,7 +255,7 @@ def _flaw(access: AccessState, facts: MergeFacts, approval: Review) -> str:
             f"{pull.base} has moved a file, so the merge changes a path that {name} has not seen; "
             f"{update}ask for a new review"
         )
-    if seen in facts.assessment.outgrown and not facts.is_squash:
+    if seen in facts.assessment.outgrown and method != "squash":
         return (
             f"the commits have files that were not there when {name} approved "
             f"{approval.head[:12]}; squash the request, or ask for a new review"

@@ -1,16 +1,14 @@
 """What the routes of pull requests share: the caller, the path's numbers, and a write's result."""
 
 from collections.abc import Awaitable, Callable
-from functools import partial
 from typing import TypeVar
 
 import msgspec
 
-from api.git.exchange import take_txn
 from api.github.pushes import as_problems, require_committed
 from api.github.request import ApiRequest
 from api.problems import problem
-from api.web.pull_commits import WorkerCommits
+from api.web.pulls.calls import caller_of
 from node.protocol.model.ids import Oid
 from node.protocol.model.names import check_oid
 from node.service.pulls.store import Stored
@@ -38,9 +36,8 @@ async def stored_pull(req: ApiRequest) -> Stored:
 
 async def written(req: ApiRequest, write: Callable[[Caller], Awaitable[Written[Value]]]) -> Value:
     """Makes a write, and raises unless it is committed."""
-    txn = partial(take_txn, req.request.scope)
     with as_problems():
-        done = await write(Caller(await req.target(), req.by, WorkerCommits(req), txn))
+        done = await write(caller_of(req, await req.target()))
     require_committed(req, done.outcome)
     req.found = done.register
     return done.value

@@ -11,7 +11,7 @@ from api.github.pulls import shapes
 from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, written
 from api.github.request import ApiRequest
 from api.problems import problem
-from api.web.pull_commits import WorkerCommits
+from api.web.pulls.calls import commits_of
 from node.github.values import Json
 from node.ports.errors import EditRefused
 from node.pulls.commits import Moved, Place
@@ -88,7 +88,7 @@ async def shown(req: ApiRequest, pull: Pull, comments: Sequence[Comment]) -> lis
         return [shape.conversation_comment(pull, each) for each in comments]
     moved: Sequence[Moved | None]
     try:
-        moved = await WorkerCommits(req).follow(req.register, pull.base_oid, pull.head_oid, anchors)
+        moved = await commits_of(req).follow(req.register, pull.base_oid, pull.head_oid, anchors)
     except EditRefused:  # the request's commits are gone
         moved = [None] * len(anchors)
     places = dict(zip(anchors, moved, strict=True))

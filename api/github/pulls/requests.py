@@ -10,10 +10,11 @@ from api.github.pulls import shapes
 from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, written
 from api.github.request import ApiRequest
 from api.problems import Problem, problem
-from api.web.pull_commits import WorkerCommits
+from api.web.pulls.calls import commits_of
 from api.web.revisions import Rev
 from node.pulls.decision import review_decision
 from node.pulls.records import Method, Pull
+from node.pulls.requirements import allowed_methods
 from node.service.pulls.merging import MergeOptions
 from node.service.pulls.reads import Selection
 from node.service.pulls.requests import Changes, Proposal
@@ -119,11 +120,13 @@ async def show(req: ApiRequest) -> Response:
         return req.answer(shapes.of(req).full(pull, pull.size) | {"review_decision": decision})
 
     reader = req.service.pulls.reader
-    commits = WorkerCommits(req)
+    commits = commits_of(req)
     size = await reader.size_of(req.register, pull, commits)
     judged = await reader.judged(req.register, pull, req.who, commits)
     shown = shapes.of(req).full(pull, size, judged.judgment)
-    return req.answer(shown | {"review_decision": review_decision(req.access_state, pull, judged)})
+    shown["review_decision"] = review_decision(req.access_state, pull, judged)
+    shown["merge_methods"] = allowed_methods(req.access_state, req.who, judged.facts)
+    return req.answer(shown)
 
 
 async def contents(operation: str, req: ApiRequest) -> Response:
@@ -168,7 +171,7 @@ async def update(req: ApiRequest) -> Response:
     changes = Changes(asked.title, asked.body, base, asked.draft, asked.state)
     requests = req.service.pulls.requests
     pull = (await written(req, lambda by: requests.edit(by, number_in(req), changes))).pull
-    size = await req.service.pulls.reader.size_of(req.register, pull, WorkerCommits(req))
+    size = await req.service.pulls.reader.size_of(req.register, pull, commits_of(req))
     return req.answer(shapes.of(req).full(pull, size))
 
 

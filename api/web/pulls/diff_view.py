@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 
 from api.web.contents import PAGES_MAX, run_job
 from api.web.page_request import PageRequest
-from api.web.pull_commits import WorkerCommits
+from api.web.pulls.calls import commits_of
 from api.web.pulls.viewed import Viewed
 from api.web.revisions import Rev
 from node.ports.errors import EditRefused
@@ -73,7 +73,7 @@ async def present_diff(req: PageRequest, pull: Pull) -> Diff | None:
     heads: list[Oid] = [pull.head_oid, *([pull.evidence.commit] if pull.evidence else [])]
     for head in heads:
         with suppress(EditRefused):
-            return Diff(await WorkerCommits(req).fork(req.register, pull.base_oid, head), head)
+            return Diff(await commits_of(req).fork(req.register, pull.base_oid, head), head)
     return None
 
 

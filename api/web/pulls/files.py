@@ -10,8 +10,8 @@ from markupsafe import Markup
 from api.web import static
 from api.web.forms import UNSENT, SubmittedForm
 from api.web.page_request import Page, PageRequest
-from api.web.pull_commits import WorkerCommits
 from api.web.pulls import diff_view
+from api.web.pulls.calls import commits_of
 from api.web.pulls.diff_view import DiffView, diff_in
 from api.web.pulls.drafts import Draft, begun_at, drafts_in
 from api.web.pulls.threads import Thread, threads_of
@@ -155,7 +155,7 @@ async def _omitted_forks(req: PageRequest, view: Viewed) -> str:
     if not req.service.pulls.reader.has_branches(req.register, pull):
         return ""
     try:
-        compared = await WorkerCommits(req).compare(req.register, pull.base_oid, pull.head_oid)
+        compared = await commits_of(req).compare(req.register, pull.base_oid, pull.head_oid)
     except (Busy, EditRefused):
         return _UNCHECKED_FORKS
     return _OTHER_FORKS if len(compared.forks) > 1 else ""

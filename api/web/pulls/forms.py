@@ -10,19 +10,17 @@ If a form is not written, ``unsent.py`` gives it back. ``drafts.js`` adds a copy
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from functools import partial
 from hashlib import sha256
 from typing import Any
 
 import msgspec
 from starlette.responses import Response
 
-from api.git.exchange import take_txn
 from api.problems import Problem, problem, shortened
 from api.server.middleware import noted
 from api.web.forms import MESSAGE_LENGTH_MAX, Fields, NotDone, SubmittedForm, check, refusals
 from api.web.page_request import Page, PageRequest, invalid_form
-from api.web.pull_commits import WorkerCommits
+from api.web.pulls.calls import caller_of
 from node.ports.errors import EditRefused, PackRefused, PreReceiveFailed
 from node.pulls.errors import AlreadyWritten, HeadMoved, NotMergeable, PullAbsent
 from node.pulls.people import login_of
@@ -53,9 +51,8 @@ class PullForm:
         Raises unless it is committed."""
         req = self.req
         self.writes += 1
-        txn = partial(take_txn, req.request.scope)
         try:
-            written = await write(Caller(req.name, req.by, WorkerCommits(req), txn, self._key()))
+            written = await write(caller_of(req, req.name, self._key()))
         except AlreadyWritten as earlier:
             return earlier.receipt
         check(req, written.outcome, "Send it again.")

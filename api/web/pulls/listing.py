@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from api.web.page_request import Page, PageRequest
-from api.web.pull_commits import WorkerCommits
+from api.web.pulls.calls import commits_of
 from api.web.pulls.viewed import Viewer
 from node.ports.errors import Busy, EditRefused
 from node.pulls.decision import review_decision
@@ -94,7 +94,7 @@ async def approval_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
     if req.spent.running_s >= JUDGING_S:
         return UNCHECKED
     try:
-        judged = await reader.judged(req.register, pull, req.who, WorkerCommits(req))
+        judged = await reader.judged(req.register, pull, req.who, commits_of(req))
     except Busy:
         return UNCHECKED
     facts, judgment = judged

@@ -12,11 +12,10 @@ from typing import NamedTuple, cast, get_args
 
 from starlette.responses import Response
 
-from api.git.exchange import take_txn
 from api.web.forms import NotDone, check, redirect
 from api.web.page_request import PageRequest
-from api.web.pull_commits import WorkerCommits
 from api.web.pulls import forms as pull_forms
+from api.web.pulls.calls import caller_of, commits_of
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewed, number_of
 from node.access.rules import client_of
@@ -28,7 +27,6 @@ from node.service.pulls import branches
 from node.service.pulls.merging import MergeOptions
 from node.service.pulls.reads import Judged
 from node.service.pulls.requests import Changes
-from node.service.pulls.writes import Caller
 
 
 class Reviewer(NamedTuple):
@@ -99,13 +97,12 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         )
 
     try:
-        judged = await reader.judged(req.register, pull, req.who, WorkerCommits(req))
+        judged = await reader.judged(req.register, pull, req.who, commits_of(req))
     except Busy:  # the conversation is still worth showing
         return Box(list(_reviewers(req, view, None)))
     facts, judgment = judged
     forks = facts.assessment.forks if facts.assessment else ()
     merges = bool(facts.assessment and facts.assessment.tree)
-    must_fast_forward = reader.must_fast_forward(req.register, req.who, facts.rules)
     has_conflict = bool(forks) and any(
         each.requirement is Requirement.CONFLICT for each in judgment.unmet
     )
@@ -118,7 +115,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         can_update=merges and facts.base not in forks and facts.head not in forks,
         has_several_forks=len(forks) > 1,
         has_moved_files=bool(facts.assessment and facts.assessment.displaced),
-        must_fast_forward=must_fast_forward,
+        must_fast_forward=judgment.must_fast_forward,
         must_squash=needs_squash(req.service.access.state, req.who, facts),
         commands=_conflict_commands(pull) if has_conflict else "",
     )
@@ -204,7 +201,7 @@ async def _stop_asking(req: PageRequest, form: PullForm) -> Response:
 
 async def _delete_branch(req: PageRequest, form: PullForm) -> Response:
     service = req.service
-    caller = Caller(req.name, req.by, WorkerCommits(req), partial(take_txn, req.request.scope))
+    caller = caller_of(req, req.name)
     outcome = await branches.delete(
         service.pulls.reader, service.access, service.pushes, caller, req.register, number_of(req)
     )

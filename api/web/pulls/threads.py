@@ -10,9 +10,9 @@ from starlette.responses import Response
 
 from api.web.forms import redirect
 from api.web.page_request import Page, PageRequest
-from api.web.pull_commits import WorkerCommits
 from api.web.pulls import forms as pull_forms
 from api.web.pulls import texts
+from api.web.pulls.calls import commits_of
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewed
 from node.ports.errors import EditRefused
@@ -113,7 +113,7 @@ async def _followed(
     req: PageRequest, view: Viewed, anchors: Sequence[Anchor], diff: Diff | None
 ) -> Sequence[Moved | None]:
     """Asks with the merge base, so the answer stays cached when the base branch moves."""
-    commits = WorkerCommits(req)
+    commits = commits_of(req)
     pull = view.pull
     with suppress(EditRefused):  # the request's commits are gone
         if diff is None:

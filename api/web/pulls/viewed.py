@@ -6,7 +6,7 @@ from functools import cache, partial
 from typing import Any, Literal
 
 from api.web.page_request import Page, PageRequest
-from api.web.pull_commits import WorkerCommits
+from api.web.pulls.calls import commits_of
 from node.access.rules import Right
 from node.ports.errors import Busy
 from node.pulls import people
@@ -64,7 +64,7 @@ async def viewed(req: PageRequest) -> Viewed:
     stored = await reader.get(req.register, number_of(req))
     size = stored.pull.size
     with suppress(Busy):  # the last known size must do
-        size = await reader.size_of(req.register, stored.pull, WorkerCommits(req))
+        size = await reader.size_of(req.register, stored.pull, commits_of(req))
     return Viewed(stored, size, Viewer(req))
 
 

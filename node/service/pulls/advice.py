@@ -1,7 +1,7 @@
 """What a push and the pages of branches and commits say about pull requests. Nothing here writes,
 and the caller checks rights."""
 
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 
 from node.access.protection.protect import Rule, covering, lists_client
 from node.access.rules import Who, right_of
@@ -27,6 +27,13 @@ class Advice:
         found: dict[str, list[Summary]] = {}
         for each in await self._reader.open_summaries(register):
             found.setdefault(each.head, []).append(each)
+        return found
+
+    async def open_numbers(self, register: Register, heads: Set[str]) -> dict[str, list[int]]:
+        """Returns the numbers of these branches' open pull requests, as cheaply as a push needs."""
+        found: dict[str, list[int]] = {}
+        for each in await self._reader.store.open_on(register, heads):
+            found.setdefault(each.head, []).append(each.number)
         return found
 
     def has_closed(self, register: Register) -> bool:

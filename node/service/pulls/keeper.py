@@ -11,6 +11,8 @@ module makes the writes that no person asks for:
                                     contain those that the admin has named, or copies of them
 """
 
+import asyncio
+import random
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from contextlib import aclosing
 from dataclasses import dataclass, field
@@ -31,19 +33,27 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
 from node.pulls.kept import latest_commits, named_commits
-from node.pulls.records import Pull, branch_ref
+from node.pulls.records import Pull
 from node.replica.parts import Environment, Storage
 from node.replica.replicas import Replicas
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.reads import tip_of
-from node.service.pulls.store import CLOSED_REFS, OPEN_REFS, PullStore, Record, Stored, tips_of
+from node.service.pulls.store import (
+    CLOSED_REFS,
+    OPEN_REFS,
+    PullStore,
+    Record,
+    Stored,
+    open_ref,
+    tips_of,
+)
+from node.service.pulls.turns import RefTurns, Turns
+from node.service.pulls.writes import BACKOFF
 from node.service.read.contents import RepositoryContents
 from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency, Reads
 
 RECORDS_PER_WRITE = 128
-ATTEMPTS_MAX = 8
-"""How often in a row a write may lose to another write of the same index."""
 _INDEXES = (*OPEN_REFS, *CLOSED_REFS)
 
 
@@ -101,6 +111,7 @@ class CommitKeeper:
         contents: RepositoryContents,
         metadata: MetadataStore,
         store: PullStore,
+        turns: RefTurns,
     ) -> None:
         self._env = env
         self._storage = storage
@@ -109,10 +120,11 @@ class CommitKeeper:
         self._contents = contents
         self._metadata = metadata
         self._store = store
+        self._turns = turns
 
     async def before_push(self, name: RepositoryName, updates: Sequence[RefUpdate]) -> None:
         """Records the last head of the open pull requests whose branches these updates delete."""
-        deleted = {update.ref for update in updates if update.deletes}
+        deleted = {update.ref.removeprefix("refs/heads/") for update in updates if update.deletes}
         if not deleted:
             return
         refs = (await self._replicas.get(name.key)).register.refs
@@ -121,11 +133,9 @@ class CommitKeeper:
 
         register = await self._reads.read(name, Consistency.LINEARIZABLE)
         outdated: dict[RefName, list[int]] = {}
-        for ref in OPEN_REFS:
-            for summary, _ in await self._store.entries(register, [ref]):
-                has_moved = tip_of(register, summary.head) not in (None, summary.head_oid)
-                if has_moved and branch_ref(summary.head) in deleted:
-                    outdated.setdefault(ref, []).append(summary.number)
+        for each in await self._store.open_on(register, deleted):
+            if tip_of(register, each.head) not in (None, each.head_oid):
+                outdated.setdefault(open_ref(each.number), []).append(each.number)
 
         def record(register: Register, stored: Stored) -> Record:
             pull = _at_tips(register, stored.pull)
@@ -250,18 +260,26 @@ class CommitKeeper:
         outdated: Mapping[RefName, Sequence[int]],
         record: Callable[[Register, Stored], Record],
     ) -> None:
-        for numbers in outdated.values():
+        for ref, numbers in outdated.items():
             for at in range(0, len(numbers), RECORDS_PER_WRITE):
-                await self._write(name, numbers[at : at + RECORDS_PER_WRITE], record)
+                with self._turns.writer(name.key) as turns:
+                    await self._write(
+                        name, turns, ref, numbers[at : at + RECORDS_PER_WRITE], record
+                    )
 
     async def _write(
         self,
         name: RepositoryName,
+        turns: Turns,
+        index: RefName,
         numbers: Sequence[int],
         record: Callable[[Register, Stored], Record],
     ) -> None:
         """The records keep their times of update, and no webhook hears of the write."""
-        for _ in range(ATTEMPTS_MAX):
+        gives_up_at = self._env.clock.now() + self._env.config.timing.limit_s
+        pause_s = 0.0
+        while True:
+            await turns.take_hidden([index])
             register = await self._reads.read(name, Consistency.LINEARIZABLE)
             entries = [await self._store.entry(register, number) for number in numbers]
             stored = await self._store.load(register, list(filter(None, entries)))
@@ -276,8 +294,11 @@ class CommitKeeper:
             if outcome.kind is OutcomeKind.COMMITTED:
                 prepared.remember()
                 return
-            if outcome.kind is not OutcomeKind.REJECTED:
+            if outcome.kind is not OutcomeKind.REJECTED or self._env.clock.now() > gives_up_at:
                 break
+            turns.release_hidden()
+            pause_s = BACKOFF.after(pause_s)
+            await asyncio.sleep(random.uniform(0, pause_s))
         raise Busy(f"the commits of pull requests could not be kept ({outcome.reason}): try again")
 
 

@@ -25,7 +25,7 @@ from node.pulls.commits import CommitOptions, Landing
 from node.pulls.edits import Edited, check_body, check_open, checked_title, custom, joined
 from node.pulls.errors import HeadMoved, NotMergeable
 from node.pulls.records import CountedStatus, Evidence, Method, Pull
-from node.pulls.requirements import Judgment, MergeFacts, approved_diffs, judge, only_fast_forward
+from node.pulls.requirements import Judgment, MergeFacts, approved_diffs, judge
 from node.service.access.authorizer import Access
 from node.service.metadata.commits import joined_packs
 from node.service.metadata.required import RequiredStatuses
@@ -93,6 +93,7 @@ class Merges:
             # An approver who was disabled through another node must not count.
             await self._access.require_fresh()
             stored = await self._writer.read(attempt, number)
+            await self._writer.take_branch(attempt, stored.pull.base_ref)
             pull = await self._reader.with_pushers(register, stored.pull)
             _check_base(pull, options.base)
             landing = None
@@ -100,19 +101,19 @@ class Merges:
                 _check_head(pull, options.head)
                 commit_options = self._commit_options(attempt, pull, options, title)
                 diffs = approved_diffs(self._access.state, pull)
-                landing = await caller.commits.land(
+                landing = await attempt.commits.land(
                     register, pull.base_oid, pull.head_oid, diffs, commit_options
                 )
             assessment = landing.assessment if landing else None
-            is_squash = options.method == "squash"
             facts = await self._reader.facts(
-                register, pull, attempt.who, assessment, is_squash=is_squash
+                register, pull, attempt.who, assessment, options.method
             )
             judgment = judge(self._access.state, attempt.who, facts)
             if judgment.unmet:
                 raise NotMergeable(". ".join(each.reason for each in judgment.unmet))
             assert landing is not None, "a request without its branches has an unmet requirement"
-            self._check_method(attempt, facts, landing)
+            if not landing.commit:
+                raise NotMergeable(landing.obstacle)
 
             def recheck(who: Who) -> None:
                 is_same = self._reader.rules(register, pull) == facts.rules
@@ -128,7 +129,7 @@ class Merges:
             move = _Move(pull.base_ref, pull.base_oid, landing, pull.head_ref, True, recheck)
             return await self._push(caller, attempt, stored, edited, move)
 
-        return await self._writer.run(caller, Right.WRITE, "merges", once)
+        return await self._writer.run(caller, Right.WRITE, once)
 
     def _with_present_names(self, facts: MergeFacts) -> Pull:
         """The record becomes a part of the evidence, which has the names at the merge."""
@@ -147,13 +148,6 @@ class Merges:
             message = pull.title if message is None else message
         title = title or f"{pull.title} (#{pull.number})"
         return CommitOptions(options.method, attempt.login, author, title, message)
-
-    def _check_method(self, attempt: Attempt, facts: MergeFacts, landing: Landing) -> None:
-        if not landing.commit:
-            raise NotMergeable(landing.obstacle)
-        needs_own = self._reader.must_fast_forward(attempt.register, attempt.who, facts.rules)
-        if needs_own and landing.commit != facts.head:
-            raise NotMergeable(only_fast_forward(facts.pull))
 
     async def _evidence(
         self,
@@ -190,6 +184,7 @@ class Merges:
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
             stored = await self._writer.read(attempt, number)
+            await self._writer.take_branch(attempt, stored.pull.head_ref)
             pull = await self._reader.with_pushers(register, stored.pull)
             check_open(pull, "its branch cannot be updated")
             _check_base(pull, base)
@@ -199,7 +194,7 @@ class Merges:
                 raise custom("expected head sha didn't match current head ref")
             title = f"Merge branch '{pull.base}' into {pull.head}"
             commit_options = CommitOptions("merge", attempt.login, attempt.login, title, None)
-            landing = await caller.commits.land(
+            landing = await attempt.commits.land(
                 register, pull.head_oid, pull.base_oid, (), commit_options
             )
             if pull.base_oid in landing.assessment.forks:
@@ -214,7 +209,7 @@ class Merges:
             move = _Move(pull.head_ref, pull.head_oid, landing, pull.base_ref, is_merge=False)
             return await self._push(caller, attempt, stored, edited, move)
 
-        return await self._writer.run(caller, Right.WRITE, "merges", once)
+        return await self._writer.run(caller, Right.WRITE, once)
 
     async def _push(
         self, caller: Caller, attempt: Attempt, stored: Stored, edited: Edited, move: _Move

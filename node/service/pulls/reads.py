@@ -18,13 +18,14 @@ from node.protocol.model.register import Register
 from node.pulls import people
 from node.pulls.commits import Assessment, Commits
 from node.pulls.edits import joined, with_base
-from node.pulls.records import NUMBER_MAX, Pull, Size, Summary, branch_ref
+from node.pulls.records import NUMBER_MAX, Method, Pull, Size, Summary, branch_ref
 from node.pulls.requirements import Judgment, MergeFacts, approved_diffs, judge, why_never_counted
 from node.service.access.authorizer import Access
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.statuses import of_commits
 from node.service.metadata.store import MetadataStore
 from node.service.metadata.summary import Summarizer
+from node.service.pulls.deleted_bases import DeletedBases
 from node.service.pulls.makers import CredentialMakers
 from node.service.pulls.pushers import Pushers, Pushes
 from node.service.pulls.store import (
@@ -39,8 +40,6 @@ from node.service.pulls.store import (
 )
 from node.service.write.locked_files import LockedFiles
 
-STACK_DEPTH_MAX = 16
-"""Through how many merged requests a deleted base is followed."""
 REF_PREFIX = "refs/pull/"
 NUMBERS_LISTED_MAX = 100
 """For how many requests one ``ls-refs`` may ask by number."""
@@ -86,6 +85,7 @@ class PullReader:
         access: Access,
     ) -> None:
         self.store = store
+        self._deleted_bases = DeletedBases(store)
         self._pushers = pushers
         self._makers = makers
         self._metadata = metadata
@@ -110,21 +110,8 @@ class PullReader:
         )
 
     async def base_of(self, register: Register, base: str) -> str:
-        """If a base was merged and then deleted, the branch that it was merged into takes its
-        place. So a stacked request outlives the one below it."""
-        if tip_of(register, base):
-            return base
-        closed = await self.store.entries(register, CLOSED_REFS)
-        merged = [entry.summary for entry in closed if entry.summary.state == "merged"]
-        merged_into = {each.head: each.base for each in sorted(merged, key=_number)}
-        lower = base
-        for _ in range(STACK_DEPTH_MAX):
-            lower = merged_into.get(lower, "")
-            if not lower:
-                break
-            if tip_of(register, lower):
-                return lower
-        return base
+        """Returns the branch that has taken a deleted base's place, or else ``base``."""
+        return (await self._deleted_bases.replacements(register, [base])).get(base, base)
 
     async def open_summaries(self, register: Register) -> list[Summary]:
         return [entry.summary for entry in await self._open(register)]
@@ -132,10 +119,13 @@ class PullReader:
     async def _open(self, register: Register) -> list[Entry]:
         entries = await self.store.entries(register, OPEN_REFS)
         stored_bases = {entry.summary.base for entry in entries}
-        bases = {base: await self.base_of(register, base) for base in stored_bases}
-        if all(base == present for base, present in bases.items()):
+        bases = await self._deleted_bases.replacements(register, stored_bases)
+        if not bases:
             return entries
-        return [Entry(replace(summary, base=bases[summary.base]), oid) for summary, oid in entries]
+        return [
+            Entry(replace(summary, base=bases.get(summary.base, summary.base)), oid)
+            for summary, oid in entries
+        ]
 
     async def has_any(self, register: Register) -> bool:
         counter = await self.store.counter(register)
@@ -239,8 +229,7 @@ class PullReader:
                 assessment = Assessment((), obstacle=f"The merge cannot be computed: {refused}")
         if pull.reviews:
             pull = await self.with_pushers(register, pull)
-        may_squash = not self.must_fast_forward(register, who, self.rules(register, pull))
-        facts = await self.facts(register, pull, who, assessment, is_squash=may_squash)
+        facts = await self.facts(register, pull, who, assessment)
         may_write = right_of(self._access.state, who, register.repository) >= Right.WRITE
         if may_write and assessment and assessment.tree:
             lock = await self._locks.merge_refusal(
@@ -255,7 +244,7 @@ class PullReader:
         """Returns those of the accounts whose approvals would not count, each with the reason.
         The reasons are not for guests."""
         pull = await self.with_pushers(register, pull)
-        facts = await self.facts(register, pull, who, None, is_squash=False)
+        facts = await self.facts(register, pull, who, None)
         facts = dataclasses.replace(facts, makers=await self._makers_in(register, pull))
         reasons = {name: why_never_counted(self._access.state, facts, name) for name in names}
         return {name: why for name, why in reasons.items() if why}
@@ -269,8 +258,7 @@ class PullReader:
         pull: Pull,
         who: Who,
         assessment: Assessment | None,
-        *,
-        is_squash: bool,
+        method: Method | None = None,
     ) -> MergeFacts:
         rules = self.rules(register, pull)
         contexts = self.required_statuses(register, who, rules) if assessment else ()
@@ -284,7 +272,7 @@ class PullReader:
             lacking_statuses=await self._statuses.lacking(register, pull.head_oid, contexts),
             is_passing=not assessment or await self._is_passing(register, pull.head_oid),
             makers=await self._makers_in(register, pull) if pull.reviews else {},
-            is_squash=is_squash,
+            method=method,
         )
 
     async def _is_passing(self, register: Register, commit: Oid) -> bool:
@@ -308,11 +296,6 @@ class PullReader:
             since_ms = min(first_ms, pull.created_ms)
             makers[login] = await self._makers.of(register.repository, login, since_ms)
         return makers
-
-    def must_fast_forward(self, register: Register, who: Who, rules: Iterable[Rule]) -> bool:
-        """A rule without approvals wants its statuses on the very commit that lands."""
-        plain = [rule for rule in rules if not rule.protection.needs_pull_request]
-        return bool(self.required_statuses(register, who, plain))
 
     def rules(self, register: Register, pull: Pull) -> Sequence[Rule]:
         if self._access.open:

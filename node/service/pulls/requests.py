@@ -32,7 +32,7 @@ from node.service.access.authorizer import Access
 from node.service.pulls.former_bases import adds_commits
 from node.service.pulls.pushers import Pushers
 from node.service.pulls.reads import PullReader, Selection, tip_of
-from node.service.pulls.store import COUNTER_REF, Stored, open_ref
+from node.service.pulls.store import Stored
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 
 SEARCHED_MAX = 10
@@ -109,13 +109,13 @@ class Requests:
                 draft=proposal.draft,
             )
             edited = Edited(pull)
-            forks = await self._take_branches(caller, register, edited)
-            await self._adopt(caller, register, edited, forks)
+            forks = await self._take_branches(attempt, edited)
+            await self._adopt(attempt, edited, forks)
             return await self._writer.submit(
                 caller, Right.WRITE, attempt, edited, None, edited, counter
             )
 
-        return await self._writer.run(caller, Right.WRITE, COUNTER_REF, once)
+        return await self._writer.run(caller, Right.WRITE, once)
 
     async def _check_unopened(self, attempt: Attempt, head: str) -> None:
         """The request that this key has opened may be closed by now."""
@@ -144,32 +144,31 @@ class Requests:
             if is_reopened or (edited.pull.is_open and edited.pull.base != pull.base):
                 counter = await self._reader.store.counter(register)
                 counter = replace(counter, revision=counter.revision + 1)
-                forks = await self._take_branches(caller, register, edited)
+                forks = await self._take_branches(attempt, edited)
                 edited.pull = await self._reader.with_pushers(register, edited.pull)
                 if is_reopened and people.is_among(
                     self._access.state, attempt.login, [pull.author]
                 ):
-                    await self._adopt(caller, register, edited, forks)
+                    await self._adopt(attempt, edited, forks)
                 if edited.pull.base != pull.base:
-                    await self._note_new_base(caller, attempt, edited, pull.base, forks)
+                    await self._note_new_base(attempt, edited, pull.base, forks)
             if pull.is_open and not edited.pull.is_open:
-                size = await self._reader.size_of(register, pull, caller.commits)
+                size = await self._reader.size_of(register, pull, attempt.commits)
                 edited.change(closed_ms=attempt.now_ms, size=size)
             return await self._writer.submit(
                 caller, Right.WRITE, attempt, edited, stored, edited, counter
             )
 
-        return await self._writer.run(caller, Right.WRITE, open_ref(number), once)
+        return await self._writer.run(caller, Right.WRITE, once)
 
     def _keep_merged_title(self, edited: Edited, title: str) -> None:
         evidence = edited.pull.evidence
         if evidence and not evidence.title and self._levels.current.allows(Feature.MERGED_TITLES):
             edited.change(evidence=replace(evidence, title=title))
 
-    async def _take_branches(
-        self, caller: Caller, register: Register, edited: Edited
-    ) -> tuple[Oid, ...]:
+    async def _take_branches(self, attempt: Attempt, edited: Edited) -> tuple[Oid, ...]:
         """Checks that the branches can have this request, and returns their merge bases."""
+        register = attempt.register
         pull = edited.pull
         head = _required_tip(register, pull.head, "head")
         base = _required_tip(register, pull.base, "base")
@@ -184,7 +183,7 @@ class Requests:
         if len(others) >= OPEN_MAX:
             raise EditRefused(f"a repository can have {OPEN_MAX:,} open requests: close some")
 
-        comparison = await caller.commits.compare(register, base, head)
+        comparison = await attempt.commits.compare(register, base, head)
         if not comparison.forks:
             raise custom(f"The {pull.head} branch has no history in common with {pull.base}")
         if head in comparison.forks:
@@ -192,42 +191,41 @@ class Requests:
         edited.change(head_oid=head, base_oid=base, size=comparison.size)
         return comparison.forks
 
-    async def _adopt(
-        self, caller: Caller, register: Register, edited: Edited, forks: Collection[Oid]
-    ) -> None:
+    async def _adopt(self, attempt: Attempt, edited: Edited, forks: Collection[Oid]) -> None:
         """The author proposes the branch as it is, and so answers for pushes that the history no
         longer shows. Those from before the branch left the base are not a part of the change."""
         pull = edited.pull
         if pull.pushed_oid != pull.head_oid:
-            earlier = await self._pushers_since_base(caller, register, pull, forks)
+            earlier = await self._pushers_since_base(attempt, pull, forks)
             edited.change(pushers=joined(pull.pushers, earlier), pushed_oid=pull.head_oid)
 
     async def _pushers_since_base(
-        self, caller: Caller, register: Register, pull: Pull, forks: Collection[Oid]
+        self, attempt: Attempt, pull: Pull, forks: Collection[Oid]
     ) -> list[str]:
         """Leaves out those whose last push has nothing that the base lacks, such as the person who
         has created a long-lived branch."""
+        register = attempt.register
         found = await self._pushers.since(register, pull.head_ref, [ZERO_OID, *forks])
         pushers = dict(found.pushers)
         others = [login for login in pushers if login != pull.author]
         for login in others[:COMPARED_MAX]:
             tip = pushers[login].last_tip
             with suppress(EditRefused):  # a commit that is gone is not in the base
-                if await caller.commits.fork(register, pull.base_oid, tip) == tip:
+                if await attempt.commits.fork(register, pull.base_oid, tip) == tip:
                     del pushers[login]
         return await self._reader.with_makers(register, pushers)
 
     async def _note_new_base(
-        self, caller: Caller, attempt: Attempt, edited: Edited, former: str, forks: Collection[Oid]
+        self, attempt: Attempt, edited: Edited, former: str, forks: Collection[Oid]
     ) -> None:
         """Commits that only the former base has are now a part of the change. The author has not
         proposed them, so whoever adds them in this way counts as a pusher. So does whoever has
         pushed them to the branch."""
         register = attempt.register
         pull = edited.pull
-        earlier = await self._pushers_since_base(caller, register, pull, forks)
+        earlier = await self._pushers_since_base(attempt, pull, forks)
         tips = [tip] if (tip := tip_of(register, former)) else []
-        is_wider = await adds_commits(caller.commits, register, pull, pull.head_oid, tips)
+        is_wider = await adds_commits(attempt.commits, register, pull, pull.head_oid, tips)
         widener = [attempt.login] if is_wider else []
         edited.change(pushers=joined(pull.pushers, earlier, widener))
         self._confirm_base(attempt, edited)
@@ -290,7 +288,7 @@ class Requests:
                 caller, Right.ADMIN, attempt, last, None, None, counter
             )
 
-        return await self._writer.run(caller, Right.ADMIN, COUNTER_REF, once)
+        return await self._writer.run(caller, Right.ADMIN, once)
 
 
 def editable_fields(pull: Pull) -> dict[str, str]:

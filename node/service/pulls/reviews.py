@@ -101,7 +101,7 @@ class Reviews:
                     f"the base was changed to {pull.base} after you had opened the page: "
                     "read the diff again"
                 )
-            diff = await _diff(caller, attempt, pull, new.head, new.fork)
+            diff = await _diff(attempt, pull, new.head, new.fork)
             review = Review(
                 id=edited.new_id(),
                 author=attempt.login,
@@ -112,11 +112,11 @@ class Reviews:
                 at_ms=attempt.now_ms,
             )
             if new.verdict == "approved" and new.head and not new.fork:
-                review = await self._as_seen(caller, attempt, pull, review)
+                review = await self._as_seen(attempt, pull, review)
             edited.add_review(review)
             if new.body.strip():
                 edited.put(_comment(attempt, review.id, new.body, kind="review"))
-            anchors = await _anchors(caller, attempt, diff, new.comments)
+            anchors = await _anchors(attempt, diff, new.comments)
             for each, anchor in zip(new.comments, anchors, strict=True):
                 comment = _comment(attempt, edited.new_id(), each.body, "line", anchor)
                 edited.put(replace(comment, review=review.id))
@@ -159,9 +159,7 @@ class Reviews:
     def _is_by(self, attempt: Attempt, review: Review) -> bool:
         return people.is_among(self._access.state, attempt.login, [review.author])
 
-    async def _as_seen(
-        self, caller: Caller, attempt: Attempt, pull: Pull, review: Review
-    ) -> Review:
+    async def _as_seen(self, attempt: Attempt, pull: Pull, review: Review) -> Review:
         """An approval that names only its commit may be of an earlier diff. If that was smaller,
         the approval is stored for the former base, or without a merge base, and does not count."""
         approvals = (each for each in reversed(pull.reviews) if each.verdict == "approved")
@@ -169,10 +167,10 @@ class Reviews:
         earlier = next((each for each in same if self._is_by(attempt, each)), None)
         register = attempt.register
         bases = self._former_bases
-        if former := await bases.hiding(register, pull, review.head, earlier, caller.commits):
+        if former := await bases.hiding(register, pull, review.head, earlier, attempt.commits):
             return replace(review, base=former)
         diff = Diff(review.fork, review.head)
-        if await bases.has_shown_less(register, pull, diff, earlier, caller.commits):
+        if await bases.has_shown_less(register, pull, diff, earlier, attempt.commits):
             return replace(review, fork="")
         return review
 
@@ -249,8 +247,8 @@ class Reviews:
         self, caller: Caller, number: int, head: Oid | None, new: LineComment
     ) -> Written[Commented]:
         async def change(attempt: Attempt, _: Stored, edited: Edited) -> Commented:
-            diff = await _diff(caller, attempt, edited.pull, head)
-            (anchor,) = await _anchors(caller, attempt, diff, [new])
+            diff = await _diff(attempt, edited.pull, head)
+            (anchor,) = await _anchors(attempt, diff, [new])
             comment = _comment(attempt, edited.new_id(), new.body, "line", anchor)
             edited.put(comment)
             return Commented(edited.pull, comment)
@@ -338,19 +336,17 @@ class Reviews:
         raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
 
 
-async def _diff(
-    caller: Caller, attempt: Attempt, pull: Pull, head: Oid | None, fork: str | None = None
-) -> Diff:
+async def _diff(attempt: Attempt, pull: Pull, head: Oid | None, fork: str | None = None) -> Diff:
     head = head or pull.head_oid
     if not fork:
-        return Diff(await caller.commits.fork(attempt.register, pull.base_oid, head), head)
-    if await caller.commits.fork(attempt.register, Oid(fork), head) != fork:
+        return Diff(await attempt.commits.fork(attempt.register, pull.base_oid, head), head)
+    if await attempt.commits.fork(attempt.register, Oid(fork), head) != fork:
         raise EditRefused(f"{fork} is not an ancestor of {head}", invalid("commit_id"))
     return Diff(fork, head)
 
 
 async def _anchors(
-    caller: Caller, attempt: Attempt, default: Diff, comments: Sequence[LineComment]
+    attempt: Attempt, default: Diff, comments: Sequence[LineComment]
 ) -> list[Anchor]:
     diffs = [each.seen or default for each in comments]
     found = {}
@@ -359,7 +355,7 @@ async def _anchors(
             reason = "the commit has no history in common with the base"
             raise EditRefused(reason, invalid("commit_id"))
         places = [each.place for each in comments if (each.seen or default) == diff]
-        found[diff] = iter(await caller.commits.anchor(attempt.register, diff, places))
+        found[diff] = iter(await attempt.commits.anchor(attempt.register, diff, places))
     return [next(found[diff]) for diff in diffs]
 
 

@@ -1,8 +1,13 @@
 """The parts of the service of pull requests, and how they are connected."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
+from typing import NoReturn
 
+from node.access.rules import Credential
 from node.common.tasks import Tasks
+from node.ports.errors import NodeError
+from node.pulls.commits import Commits
 from node.replica.history import HistoryReader
 from node.replica.old_records import OldRecords
 from node.replica.parts import ClusterView, Environment, Storage
@@ -25,12 +30,21 @@ from node.service.pulls.requests import Requests
 from node.service.pulls.reviews import Reviews
 from node.service.pulls.rule_history import RuleHistory
 from node.service.pulls.store import PullStore
-from node.service.pulls.writes import PullWriter
+from node.service.pulls.turns import RefTurns
+from node.service.pulls.writes import CommitsFor, PullWriter
 from node.service.read.contents import RepositoryContents
+from node.service.read.published import PublishedObjects
 from node.service.read.reads import Reads
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.locked_files import LockedFiles
 from node.service.write.quotas import QuotaService
+
+CommitsAdapter = Callable[[RepositoryContents, PublishedObjects, Credential, str], Commits]
+"""Runs git for writes, in workers of a higher layer. The last arguments are ``CommitsFor``'s."""
+
+
+def without_workers(*_: object) -> NoReturn:
+    raise NodeError("this node has no workers, so it cannot write pull requests")
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,13 +75,15 @@ def pull_service(
     locks: LockedFiles,
     access: Access,
     quotas: QuotaService,
+    commits_for: CommitsFor,
 ) -> PullService:
     pushers = Pushers(history, store)
     records = RecordHistory(history, replicas, old_records, client="pull requests")
     makers = CredentialMakers(records, access)
     statuses = RequiredStatuses(reads, metadata, access)
     reader = PullReader(store, pushers, makers, metadata, statuses, locks, access)
-    writer = PullWriter(env, reads, metadata, reader, access, quotas)
+    turns = RefTurns(env.config.timing.limit_s)
+    writer = PullWriter(env, reads, metadata, reader, access, quotas, turns, commits_for)
     open_pulls = OpenPulls(env, storage, cluster, replicas, reads, reader, access, tasks)
     return PullService(
         reader=reader,
@@ -77,5 +93,5 @@ def pull_service(
         merges=Merges(reader, writer, pushes, statuses, access),
         report=ReviewReport(history, store, RuleHistory(history, old_records, reads, access)),
         inbox=Inbox(cluster, open_pulls, access, reads.limiter),
-        keeper=CommitKeeper(env, storage, replicas, reads, contents, metadata, store),
+        keeper=CommitKeeper(env, storage, replicas, reads, contents, metadata, store, turns),
     )

@@ -100,6 +100,18 @@ def _ref_of(pull: Pull) -> RefName:
     return open_ref(pull.number) if pull.is_open else closed_ref(pull.number)
 
 
+def written_refs(
+    before: Stored | None, edited: Edited | None, counter: Counter | None
+) -> set[RefName]:
+    """Returns the refs that ``PullStore.prepare`` moves."""
+    refs = {COUNTER_REF} if counter else set()
+    if edited:
+        refs.add(_ref_of(edited.pull))
+    if edited and before:
+        refs.add(_ref_of(before.pull))
+    return refs
+
+
 def tips_of(register: Register, pull: Pull) -> list[Oid]:
     return _tips(register, (pull.head_ref, pull.base_ref))
 
@@ -120,6 +132,16 @@ class PullStore:
     async def entries(self, register: Register, refs: Iterable[RefName]) -> list[Entry]:
         indexes = await self._read(register, _tips(register, refs), tuple[Summary, ...])
         return [entry for summaries, oids in indexes for entry in map(Entry, summaries, oids)]
+
+    async def indexes(self, register: Register, refs: Iterable[RefName]) -> list[Sequence[Summary]]:
+        """Returns the summaries in each of the indexes that exist."""
+        indexes = await self._read(register, _tips(register, refs), tuple[Summary, ...])
+        return [summaries for summaries, _ in indexes]
+
+    async def open_on(self, register: Register, heads: Set[str]) -> list[Summary]:
+        """Returns the open pull requests of these branches, with their bases as stored."""
+        indexes = await self.indexes(register, OPEN_REFS)
+        return [each for summaries in indexes for each in summaries if each.head in heads]
 
     async def entry(self, register: Register, number: int) -> Entry | None:
         for ref in (open_ref(number), closed_ref(number)):

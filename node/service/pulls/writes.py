@@ -1,7 +1,8 @@
 """Writes the records of pull requests.
 
 Each attempt reads the repository with a majority, decides, and moves the hidden refs by
-compare-and-set. If another node has moved one of them first, the write is decided again.
+compare-and-set. If one of them has moved first, the write is decided again, with the answers that
+git has given so far. Writers take turns for that (``turns.py``).
 
 A write may have a key, which is stored in the record that it changes. Two writes with one key move
 the same ref, so one of them is decided again and finds the key, whichever nodes they reach.
@@ -9,16 +10,17 @@ the same ref, so one of them is decided again and finds the key, whichever nodes
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
 from functools import partial
 from typing import Generic, NamedTuple, TypeVar
 
-from node.access.rules import Credential, Decision, Right, Ruling, Who
+from node.access.rules import Credential, Decision, Right, Ruling, Who, client_of
+from node.common.backoff import Backoff
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.ports.errors import AccessRefused, Busy, RepositoryIncomplete
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.ids import RepoId, TxnId
+from node.protocol.model.ids import RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
@@ -31,30 +33,35 @@ from node.service.access.authorizer import Access
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.announcements import note_for
 from node.service.pulls.reads import PullReader
-from node.service.pulls.store import Prepared, Stored, open_ref
+from node.service.pulls.remembered_commits import RememberedCommits
+from node.service.pulls.store import Prepared, Stored, written_refs
+from node.service.pulls.turns import RefTurns, Turns
 from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency, Reads
+from node.service.routing import Elsewhere
 from node.service.write.quotas import QuotaService
 
 WAITING_MAX = 512
-PAUSE_S = 0.02
-"""The longest pause before the second attempt. It doubles up to ``PAUSE_S_MAX``."""
-PAUSE_S_MAX = 0.3
+OWN_AT_ONCE = 4
+"""How many writes of one client to one repository run at once. Others wait behind at most those."""
+BACKOFF = Backoff(first_s=0.02, longest_s=0.3)
+"""The longest pauses after a lost race."""
 
 Value = TypeVar("Value")
 
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """A client's request about one repository."""
+    """Who writes, and to which repository. A background job needs only these two."""
 
     name: RepositoryName
     by: Credential
-    commits: Commits
     take_txn: Callable[[], TxnId | None] = lambda: None
     """Returns ``PushRequest.txn``, which only the first push may use."""
     key: str | None = None
     """If an earlier write to the request had this key, ``AlreadyWritten`` is raised."""
+    elsewhere: Elsewhere | None = None
+    """It is raised instead of writing, if writes on other nodes compete with this node's."""
 
 
 @dataclass(slots=True)
@@ -64,6 +71,8 @@ class Attempt:
     register: Register
     who: Who
     now_ms: int
+    commits: Commits
+    turns: Turns
     key: str | None = None
     receipt: Receipt | None = None
     """It is set as the attempt proceeds, if there is a key."""
@@ -86,6 +95,13 @@ class Written(NamedTuple, Generic[Value]):
 Try = Callable[[Attempt], Awaitable[Written[Value] | None]]
 """Makes one attempt, and returns ``None`` if it has lost a race."""
 
+CommitsFor = Callable[[Credential, str], Commits]
+"""Returns what runs git for a writer, given its credential and its key for fair queuing."""
+
+
+class _Overtaken(Exception):
+    """A ref has moved before the attempt had its turn. The next attempt begins with that turn."""
+
 
 class PullWriter:
     """Methods raise ``NodeError``."""
@@ -98,6 +114,8 @@ class PullWriter:
         reader: PullReader,
         access: Access,
         quotas: QuotaService,
+        turns: RefTurns,
+        commits_for: CommitsFor,
     ) -> None:
         self._env = env
         self._reads = reads
@@ -105,37 +123,55 @@ class PullWriter:
         self._reader = reader
         self._access = access
         self._quotas = quotas
-        self._turns = ConcurrencyLimiter(
+        self._turns = turns
+        self._commits_for = commits_for
+        self._limiter = ConcurrencyLimiter(
             "writes of pull requests",
             at_once=64,
-            at_once_each=1,
+            at_once_each=OWN_AT_ONCE,
             waiting=WAITING_MAX,
             wait_s=env.config.timing.limit_s,
-            each="group of requests",
+            each="client",
         )
 
-    async def run(
-        self, caller: Caller, right: Right, turn: str, once: Try[Value]
-    ) -> Written[Value]:
-        """Makes attempts until one decides. This node's writes with the same ``turn`` would only
-        compete for a ref, so they wait for each other."""
+    async def run(self, caller: Caller, right: Right, once: Try[Value]) -> Written[Value]:
+        """Makes attempts until one decides."""
         who = await self.admit(caller, right)
+        repository = caller.name.key
+        login = login_of(who)
+        async with self._limiter.turn(RepoId(f"{repository} {login}"), login):
+            with self._turns.writer(repository) as turns:
+                return await self._decide(caller, right, once, turns, client_of(who.name))
+
+    async def _decide(
+        self, caller: Caller, right: Right, once: Try[Value], turns: Turns, client: str
+    ) -> Written[Value]:
         clock = self._env.clock
+        races = self._turns.races
+        commits = RememberedCommits(self._commits_for(caller.by, client), turns.release_hidden)
         limit_s = self._env.config.timing.limit_s
-        pause_s = PAUSE_S
-        async with self._turns.turn(RepoId(f"{caller.name.key} {turn}"), login_of(who)):
-            gives_up_at = clock.now() + limit_s
-            while clock.now() < gives_up_at:
-                register = await self._reads.read(caller.name, Consistency.LINEARIZABLE)
-                if reason := why_incomplete(register):
-                    raise RepositoryIncomplete(reason)
-                who = await self.admit(caller, right)
-                attempt = Attempt(register, who, clock.bounds().best_ms, caller.key)
+        gives_up_at = clock.now() + limit_s
+        pause_s = 0.0
+        while clock.now() < gives_up_at:
+            if caller.elsewhere and races.keeps_losing(caller.name.key):
+                raise caller.elsewhere
+            register = await self._reads.read(caller.name, Consistency.LINEARIZABLE)
+            if reason := why_incomplete(register):
+                raise RepositoryIncomplete(reason)
+            who = await self.admit(caller, right)
+            commits.begin_attempt()
+            attempt = Attempt(register, who, clock.bounds().best_ms, commits, turns, caller.key)
+            try:
                 written = await once(attempt)
-                if written:
-                    return written._replace(receipt=attempt.receipt)
-                await asyncio.sleep(random.uniform(0, pause_s))
-                pause_s = min(2 * pause_s, PAUSE_S_MAX)
+            except _Overtaken:
+                continue
+            if written:
+                return written._replace(receipt=attempt.receipt)
+
+            turns.release_hidden()
+            races.on_lost(caller.name.key)
+            pause_s = BACKOFF.after(pause_s)
+            await asyncio.sleep(random.uniform(0, pause_s))
         raise Busy(
             f"other writes have come first for {limit_s:g} s; nothing was written, try again"
         )
@@ -187,7 +223,7 @@ class PullWriter:
                 return Written(value, attempt.register, None)
             return await self.submit(caller, right, attempt, value, stored, edited)
 
-        return await self.run(caller, right, open_ref(number), once)
+        return await self.run(caller, right, once)
 
     async def submit(
         self,
@@ -221,12 +257,26 @@ class PullWriter:
         edited: Edited | None,
         counter: Counter | None = None,
     ) -> Prepared:
+        """Takes the turns of the hidden refs, and builds their updates."""
+        refs = written_refs(before, edited, counter)
+        if await attempt.turns.take_hidden(refs):
+            self._check_unmoved(attempt.register, refs)
         if edited:
             edited.change(updated_ms=max(attempt.now_ms, edited.pull.updated_ms + 1))
         if edited and attempt.key:
             attempt.receipt = edited.add_receipt(attempt.key, before.pull if before else None)
         store = self._reader.store
         return await store.prepare(attempt.register, attempt.now_ms, before, edited, counter)
+
+    async def take_branch(self, attempt: Attempt, ref: RefName) -> None:
+        """Waits for the other merges into a branch, each of which would void this one's result."""
+        if await attempt.turns.take_branch(ref):
+            self._check_unmoved(attempt.register, [ref])
+
+    def _check_unmoved(self, read: Register, refs: Collection[RefName]) -> None:
+        newest = self._reads.peek(RepositoryName.parse(read.repository))
+        if newest and any(newest.refs.get(ref) != read.refs.get(ref) for ref in refs):
+            raise _Overtaken
 
 
 def _adds_text(before: Stored | None, edited: Edited | None) -> bool:

@@ -1,9 +1,9 @@
 """Notices that other nodes keep writing the same thing as this node.
 
-Statuses and tokens are written by compare-and-set. One node's writes take turns, but those of
-different nodes race, and the owner of the round nearly always wins. A node that keeps losing
-therefore forwards such requests to the first voter for a while (``routing.to_first_voter``), where
-they all take turns. Safety does not depend on this.
+Statuses, pull requests and tokens are written by compare-and-set. One node's writes take turns, but
+those of different nodes race, and the owner of the round nearly always wins. A node that keeps
+losing therefore forwards such requests to the first voter for a while (``routing.to_first_voter``),
+where they all take turns. Safety does not depend on this.
 """
 
 import asyncio

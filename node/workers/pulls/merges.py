@@ -81,6 +81,7 @@ class _Merge:
         self._head = head
         self._forks = forks
         self._base_tree = self._read(base).tree
+        self._can_fast_forward = base in forks and not self._range("--merges", "-n1")
 
     def assess(self, diffs: Sequence[Diff]) -> Assessment:
         try:
@@ -95,7 +96,13 @@ class _Merge:
         results = {diff: self._applied(diff, merged.tree) for diff in diffs}
         equal = tuple(diff for diff, tree in results.items() if tree == merged.tree)
         gone = tuple(diff for diff, tree in results.items() if tree is None)
-        return Assessment(self._forks, merged.tree, equal=equal, gone=gone)
+        return Assessment(
+            self._forks,
+            merged.tree,
+            equal=equal,
+            gone=gone,
+            can_fast_forward=self._can_fast_forward,
+        )
 
     def covered(self, assessment: Assessment, tip: str | None) -> Assessment:
         """Adds which diffs fall short of what lands. ``tip`` is the last of the commits that enter
@@ -157,7 +164,7 @@ class _Merge:
     def _rebased(self, tree: str, committer: bytes) -> str:
         """Fast-forwards if it can, which keeps signatures and statuses. Like ``git rebase``, it
         otherwise drops merge commits, and commits whose changes the base already has."""
-        if self._base in self._forks and not self._range("--merges", "-n1"):
+        if self._can_fast_forward:
             return self._head
         commits = self._own(REBASED_MAX + 1)
         if len(commits) > REBASED_MAX:

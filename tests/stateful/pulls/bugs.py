@@ -2,12 +2,12 @@
 
 from msgspec.structs import replace
 
-from api.web.pull_commits import WorkerCommits
 from node.access.protection import protect
 from node.access.protection.shown_refs import ShownRefs
 from node.pulls import people, requirements
 from node.service.pulls import merging, pushers, reads, requests, reviews, writes
 from node.service.pulls.makers import CredentialMakers
+from node.workers.pulls.commits import WorkerCommits
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
 
 
@@ -17,7 +17,7 @@ def _bug(name, step, removes, *patches):
 
 
 def _counts_if(condition):
-    change = ("if seen in case.assessment.equal:", f"if {condition}:")
+    change = ("if seen in facts.assessment.equal:", f"if {condition}:")
     return rewritten(requirements, "_flaw", change)
 
 
@@ -38,7 +38,7 @@ async def _finds_no_maker(*_):
     return people.Makers((), is_complete=True)
 
 
-async def _keeps_the_review(_self, _caller, _attempt, _pull, review):
+async def _keeps_the_review(_self, _attempt, _pull, review):
     return review
 
 
@@ -53,21 +53,21 @@ _BUGS = (
         "same-head",
         "land_a_part",
         "An approval of the same head ends when the result changes.",
-        _counts_if("seen in case.assessment.equal or seen.head == case.head"),
+        _counts_if("seen in facts.assessment.equal or seen.head == facts.head"),
     ),
     _bug(
         "several-bases",
         "cross",
         "A second merge base cannot hide a change.",
         _counts_if(
-            "seen in case.assessment.equal or seen == Diff(case.assessment.forks[0], case.head)"
+            "seen in facts.assessment.equal or seen == Diff(facts.assessment.forks[0], facts.head)"
         ),
     ),
     _bug(
         "rebase-ends-approval",
         "amend",
         "An approval survives a clean rebase.",
-        _counts_if("seen in case.assessment.equal and seen.head == case.head"),
+        _counts_if("seen in facts.assessment.equal and seen.head == facts.head"),
     ),
     _bug(
         "other-base",
@@ -130,7 +130,9 @@ _BUGS = (
         "push-ends-veto",
         "veto",
         "A veto outlasts pushes.",
-        *_in_judge(('== "changes_requested"', '== "changes_requested" and each.head == case.head')),
+        *_in_judge(
+            ('== "changes_requested"', '== "changes_requested" and each.head == facts.head')
+        ),
     ),
     _bug(
         "dismissal-ignored",
@@ -166,19 +168,19 @@ _BUGS = (
         "unlisted-path",
         "move_a_file",
         "A landing changes only paths that the approved diff has listed.",
-        rewritten(requirements, "_flaw", ("if seen in case.assessment.displaced:", "if False:")),
+        rewritten(requirements, "_flaw", ("if seen in facts.assessment.displaced:", "if False:")),
     ),
     _bug(
         "unread-commits",
         "add_and_remove",
         "Later commits bring nothing unread into the history.",
-        rewritten(requirements, "_flaw", ("seen in case.assessment.outgrown", "False")),
+        rewritten(requirements, "_flaw", ("seen in facts.assessment.outgrown", "False")),
     ),
     _bug(
         "unread-commits-end-squash",
         "add_and_remove",
         "A push that leaves the result alone keeps the approval for a squash.",
-        rewritten(requirements, "_flaw", (" and not case.is_squash", "")),
+        rewritten(requirements, "_flaw", (' and method != "squash"', "")),
     ),
     _bug(
         "new-base-widens-approval",

@@ -158,7 +158,7 @@ class Forms:
     async def _caller(self, form):
         name = next(name for name, person in self.s.people.items() if person is form.by)
         by = await self.service.access.credential(self.s.team.tokens[name])
-        return Caller(await self.service.access.resolve(self.name, by), by, None, key=form.key)
+        return Caller(await self.service.access.resolve(self.name, by), by, key=form.key)
 
     async def _record(self, request):
         register = await self.service.reads.read(self.name, Consistency.LINEARIZABLE)

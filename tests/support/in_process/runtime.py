@@ -47,6 +47,7 @@ from node.service.write.command import Command, PushRequest
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.lfs.bucket import S3Bucket
+from node.workers.pulls.commits import commits_for_writes
 from tests.support.fakes.fakes import (
     FakeObjects,
     FakePeers,
@@ -227,6 +228,7 @@ class Box:
         self.data_stamp = MemoryDataStamp()
         self.uses = None
         self.backups: Any = None
+        self.workers: Any = None
         self.index_folder: Any = MemoryIndexFolder()
         self.data = MemoryFolder()
         self.key = MemoryFolder()
@@ -297,6 +299,7 @@ class Box:
             access_stamp=self.stamp,
             uses=self.uses,
             backups=self.backups,
+            commits=lambda *parts: commits_for_writes(self.workers, *parts),
             index_folder=self.index_folder,
             certificate=ServerCertificate.of(config),
             bucket=S3Bucket(config) if config.lfs_store else None,

@@ -95,6 +95,8 @@ class WebSite:
         self.workers = {
             node: Workers(cluster[node].store.git_environment, nice=0) for node in cluster.nodes
         }
+        for node, workers in self.workers.items():
+            cluster[node].workers = workers
         self.apps = {node: self._app(node) for node in cluster.nodes}
 
     def _app(self, node: NodeId) -> Any:

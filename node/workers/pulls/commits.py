@@ -1,24 +1,39 @@
-"""Implements ``node.pulls.commits.Commits`` with the workers of the request that asks."""
+"""Implements ``node.pulls.commits.Commits`` with a node's workers."""
 
-from collections.abc import Sequence
-from dataclasses import replace
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
 
-from api.web.contents import run_job
-from api.web.page_request import PageRequest
-from api.web.revisions import Rev
+from node.access.rules import Credential
 from node.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.pulls.commits import Assessment, CommitOptions, Comparison, Diff, Landing, Moved, Place
 from node.pulls.records import Anchor
+from node.service.read.contents import RepositoryContents
+from node.service.read.published import PublishedObjects
+from node.workers.pool import Workers
 from node.workers.pulls.jobs import PullJob, PullResult
+from node.workers.repository_jobs import RepositoryJobs
+
+Run = Callable[[Register, Callable[..., PullJob]], Awaitable[PullResult]]
+"""Runs a job, as ``RepositoryJobs.run`` does."""
+
+
+def commits_for_writes(
+    workers: Workers,
+    contents: RepositoryContents,
+    published: PublishedObjects,
+    by: Credential,
+    client: str,
+) -> "WorkerCommits":
+    """With its workers, this is ``Adapters.commits``."""
+    return WorkerCommits(RepositoryJobs(workers, contents, published, by, client).run)
 
 
 class WorkerCommits:
-    def __init__(self, req: PageRequest) -> None:
-        self._req = req
+    def __init__(self, run: Run) -> None:
+        self._run_job = run
 
     async def compare(self, register: Register, base: Oid, head: Oid) -> Comparison:
         result = await self._run(register, "compare", base, head)
@@ -59,8 +74,8 @@ class WorkerCommits:
     async def _run(
         self, register: Register, operation: Any, base: str, head: str, **more: Any
     ) -> PullResult:
-        job_of = partial(PullJob, operation=operation, base=base, **more)
-        result = await run_job(replace(self._req, found=register), job_of, Rev(head, head), "")
+        job_of = partial(PullJob, rev=head, oid=head, operation=operation, base=base, **more)
+        result = await self._run_job(register, job_of)
         if result.refusal:
             raise EditRefused(result.refusal)
         return result

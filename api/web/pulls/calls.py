@@ -1,0 +1,35 @@
+"""Turns an HTTP request into the arguments of the service of pull requests."""
+
+from collections.abc import Callable
+from functools import partial
+
+from api.disconnects import while_connected
+from api.forwarding.http import KEPT_BYTES_MAX
+from api.git.exchange import take_txn
+from api.web.contents import jobs_of
+from api.web.page_request import PageRequest
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.pulls.commits import Commits
+from node.service.pulls.writes import Caller
+from node.service.routing import to_first_voter
+from node.workers.pulls.commits import WorkerCommits
+from node.workers.pulls.jobs import PullJob, PullResult
+
+
+def caller_of(req: PageRequest, name: RepositoryName, key: str | None = None) -> Caller:
+    """A write can be forwarded only while this node still has the request's body."""
+    length = req.request.headers.get("content-length")
+    is_kept = length is not None and int(length) <= KEPT_BYTES_MAX
+    elsewhere = to_first_voter(name.key) if is_kept else None
+    return Caller(name, req.by, partial(take_txn, req.request.scope), key, elsewhere)
+
+
+def commits_of(req: PageRequest) -> Commits:
+    """For reads. Their jobs share the request's time limit, and end if the client leaves."""
+
+    async def run(register: Register, job_of: Callable[..., PullJob]) -> PullResult:
+        async with while_connected(req.request.receive):
+            return await jobs_of(req).run(register, job_of)
+
+    return WorkerCommits(run)

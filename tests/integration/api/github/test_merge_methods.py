@@ -1,0 +1,44 @@
+"""``merge_methods`` and ``mergeable_state`` say what a merge then does."""
+
+from tests.support.pulls import team, text
+
+
+async def judged(t):
+    shown = await t.bob.get("pulls/1")
+    return shown["mergeable_state"], shown["merge_methods"]
+
+
+async def test_an_approval_that_counts_only_for_a_squash_allows_only_that(tmp_path):
+    async with team(tmp_path) as t:
+        await t.propose("topic", "text", text(l5="ours"))
+        assert await judged(t) == ("blocked", [])
+        await t.review(1)
+        assert await judged(t) == ("clean", ["merge", "squash", "rebase"])
+
+        await t.write("topic", "text", "Unseen\n")
+        await t.write("topic", "text", text(l5="ours"))
+        assert await judged(t) == ("clean", ["squash"])
+        assert "squash the request" in await t.refusal(1)
+        await t.merge(1, "squash")
+
+
+async def test_a_rule_without_approvals_allows_only_a_fast_forward(tmp_path):
+    async with team(tmp_path) as t:
+        await t.protect(approvals=None)
+        await t.propose("topic")
+        await t.write("main", "other", "1\n")
+        await t.bob("PUT", "pulls/1/update-branch", {}, 202)
+        await t.protect(statuses=["ci"])
+        await t.bob("POST", "statuses/topic", {"state": "success", "context": "ci"})
+        # The branch is up to date, but a rebase would drop its merge commit.
+        assert await judged(t) == ("behind", [])
+        for method in ("merge", "squash", "rebase"):
+            assert "only a fast-forward" in await t.refusal(1, method)
+
+        await t.bob("PATCH", "git/refs/heads/topic", {"sha": await t.tip(), "force": True})
+        head = await t.write("topic", "topic", "1\n")
+        await t.bob("POST", "statuses/topic", {"state": "success", "context": "ci"})
+        assert await judged(t) == ("clean", ["rebase"])
+        for method in ("merge", "squash"):
+            assert "only a fast-forward" in await t.refusal(1, method)
+        assert (await t.merge(1, "rebase"))["sha"] == head
