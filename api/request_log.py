@@ -38,7 +38,7 @@ TOKEN_HEADERS = ("private-token", "job-token", "deploy-token")
 """The headers in which GitLab's tools send a token."""
 
 _CREDENTIALS = frozenset(name.encode() for name in ("authorization", *TOKEN_HEADERS))
-_ABOUT = ("reason", "account", "repository", "transaction", "request_id", "alias")
+_ABOUT = ("reason", "account", "repository", "transaction", "request_id")
 _WITHOUT_CONTENT = ("refs", "negotiation", "unknown")
 _TRANSACTION = re.compile(r"/transactions/([^/?]+)")
 
@@ -64,9 +64,6 @@ class RequestLogEntry:
     sign_in_failed: bool = False
     """Whether a form of the web UI had a wrong credential.
     Everywhere else, status 401 shows a failed sign-in."""
-    alias: str = ""
-    """The event name that an earlier release logged for this result
-    (``node.common.log_aliases``)."""
     access: dict[str, object] = field(default_factory=dict)
     """The fields of the ``access`` event, if the request is a read that must be logged."""
     token_warning: str = ""

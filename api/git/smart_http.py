@@ -69,7 +69,6 @@ class SmartHttp:
                 return
             if exchange.started:
                 # Leave the response truncated, so that the client detects the failure.
-                exchange.log_entry.alias = "answer cut short"
                 exchange.log_entry.refuse(problem_of(error))
                 return
             if isinstance(error, ReadRefused) and error.position is not None:

@@ -49,9 +49,9 @@ class TimeBounds(TypedDict):
 
 @example(
     {
-        "setting": "plain_packs",
-        "reason": "plain_packs is ignored, because git validates every pack",
-        "fix": "remove the setting",
+        "setting": "lfs_endpoint",
+        "reason": "lfs_endpoint is ignored, because it needs lfs_store",
+        "fix": "set lfs_store or remove lfs_endpoint, and restart the node",
     }
 )
 class IgnoredSetting(TypedDict):

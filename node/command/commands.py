@@ -51,7 +51,6 @@ _REPO = SectionedGroup(
             "fork": "repo.repositories:fork",
             "import": "repo.imports:import_",
             "export": "repo.export:export",
-            "mirror": "repo.export:export",
         },
         "Look up": {
             "list": "repo.repositories:show_list",

@@ -19,7 +19,7 @@ from node.command.platforms import Unavailable, runs_here
 
 class LazyGroup(TyperGroup):
     """A group whose commands are given as ``module:function``, relative to this package, or as
-    command objects. A second name for the same function is an alias."""
+    command objects."""
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings | {"no_args_is_help": True, "rich_markup_mode": "rich"})
@@ -36,18 +36,9 @@ class LazyGroup(TyperGroup):
         """Lists the commands without importing them."""
         sections = dict[str, list[Row]]()
         for name, entry in self._entries.data.items():
-            original = self.original_of(name)
-            summary = (
-                f"An alias of {original}." if original else _help_of(entry).partition("\n\n")[0]
-            )
+            summary = _help_of(entry).partition("\n\n")[0]
             sections.setdefault(self.section_of(name), []).append(Row(name, summary))
         print_help(self, ctx, sections)
-
-    def original_of(self, name: str) -> str | None:
-        """Returns the command's first name if ``name`` is an alias."""
-        entries = self._entries.data
-        first = next(each for each in entries if entries[each] == entries[name])
-        return None if first == name else first
 
     def section_of(self, name: str) -> str:
         """Returns the command's heading in the help."""

@@ -50,18 +50,11 @@ def commands_in(
     if isinstance(command, LazyGroup):
         for verb, each in command.commands.items():
             assert isinstance(each, TyperCommand | TyperGroup)
-            if not command.original_of(verb):
-                yield from commands_in(f"{name} {verb}", each)
+            yield from commands_in(f"{name} {verb}", each)
 
 
 def link(name: str, label: str) -> str:
     return f"[`{label}`](#gitquorum-{name.replace(' ', '-')})"
-
-
-def subcommand(name: str, group: LazyGroup, verb: str) -> str:
-    if original := group.original_of(verb):
-        return f"`{verb}` (an alias of `{original}`)"
-    return link(f"{name} {verb}", verb)
 
 
 def synopsis(name: str, command: TyperCommand) -> str:
@@ -79,7 +72,7 @@ def entry(name: str, command: TyperCommand | TyperGroup) -> str:
     text = markdown(command.help or "")
     if isinstance(command, TyperGroup):
         assert isinstance(command, LazyGroup)
-        links = ", ".join(subcommand(name, command, verb) for verb in command.commands)
+        links = ", ".join(link(f"{name} {verb}", verb) for verb in command.commands)
         return f"{heading}\n{text}\n\nCommands: {links}."
 
     parts = [f"{heading}\n{synopsis(name, command)}\n{text}"]

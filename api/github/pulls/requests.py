@@ -59,8 +59,6 @@ class _Reviewers(Body):
 
 
 async def index(req: ApiRequest) -> Response:
-    if not await req.service.pulls.reader.has_any(req.register):
-        return req.answer([])  # whatever the parameters, as in the releases up to 0.8.0
     sort = req.choice("sort", "created", "updated")
     direction = req.choice(
         "direction", *(("desc", "asc") if sort == "created" else ("asc", "desc"))

@@ -133,7 +133,7 @@ class NodeLog:
             if not text.endswith(b"\n"):  # the node is still writing this line
                 file.seek(-len(text), os.SEEK_CUR)
                 return
-            if self._about in text and text.strip() and b'"alias_of": ' not in text:
+            if self._about in text and text.strip():
                 yield self._parse(text)
 
     def _parse(self, text: bytes) -> Line:

@@ -127,10 +127,6 @@ class PullReader:
             for summary, oid in entries
         ]
 
-    async def has_any(self, register: Register) -> bool:
-        counter = await self.store.counter(register)
-        return counter.last > counter.skipped
-
     async def select(self, register: Register, wanted: Selection, window: slice) -> Page:
         opened = await self._open(register)
         entries = [] if wanted.state == "closed" else opened

@@ -178,7 +178,7 @@ async def test_an_export_has_requests_as_json_and_forks_and_clones_have_none(tmp
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         t = await reviewed(here, shell)
         mirror = tmp_path / "web.git"
-        assert "2 pull requests" in (await shell.run(f"repo mirror {WEB} {mirror}")).out
+        assert "2 pull requests" in (await shell.run(f"repo export {WEB} {mirror}")).out
 
         def saved(number, folder=mirror):
             return json.loads((folder / "pulls" / f"{number}.json").read_text())
@@ -191,9 +191,9 @@ async def test_an_export_has_requests_as_json_and_forks_and_clones_have_none(tmp
         # The nodes' clocks are years behind, so the export relies on a later updated_at.
         await asyncio.sleep(1)
         await t.rita("POST", "issues/1/comments", {"body": "Late"}, 201)
-        await shell.run(f"repo mirror {WEB} {mirror}")
+        await shell.run(f"repo export {WEB} {mirror}")
         assert [len(saved(number)["conversation"]) for number in (1, 2)] == [1, 0]
-        ran = await shell.run(f"repo mirror --all {tmp_path / 'all'} --json")
+        ran = await shell.run(f"repo export --all {tmp_path / 'all'} --json")
         (everything,) = json.loads(ran.out)["repositories"]
         assert saved(1, tmp_path / everything["folder"]) == saved(1)
 

@@ -93,7 +93,6 @@ ELSEWHERE = {
         ("push-mirror token", "push-mirror retry", "push-mirror resume", "push-mirror remove"),
         "take the name of a mirror",
     ),
-    "repo mirror": "is an alias of repo export",
     "init": "takes the name of a new cluster",
     "push-mirror add": "finds the repositories as hook add does",
     "push-mirror overwrite": "takes the name that the mirror's error prints",

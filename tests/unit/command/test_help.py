@@ -86,13 +86,3 @@ def test_a_list_of_commands_joins_the_lines_of_a_summary(capsys, monkeypatch):
     group = LazyGroup(commands={"up": "local.up:command"})
     group.main(["--help"], prog_name="gitquorum", standalone_mode=False)
     assert "that are down. Returns when" in capsys.readouterr().out
-
-
-def test_an_alias_runs_the_same_command_and_is_listed_as_an_alias(commands, capsys, monkeypatch):
-    export, mirror = commands["repo", "export"], commands["repo", "mirror"]
-    assert mirror.help == export.help
-    assert options_of(mirror.params) == options_of(export.params)
-
-    monkeypatch.setenv("COLUMNS", "200")
-    commands["repo",].main(["--help"], prog_name="gitquorum", standalone_mode=False)
-    assert re.search(r"mirror +An alias of export\.", capsys.readouterr().out)
