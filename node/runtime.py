@@ -42,6 +42,7 @@ from node.membership.addresses import AddressFinder, Probe
 from node.membership.membership import Membership
 from node.membership.node_list import NodeListKeeper
 from node.membership.rejoin_source import RejoinSource
+from node.migrations.hooks import migrated
 from node.migrations.lists import ListBuilder
 from node.outposts.carrier import Carrier
 from node.outposts.reconciler import ReconcilerServices
@@ -879,7 +880,7 @@ class Administration:
         self.outposts = Scheduler(env, storage, cluster, for_outposts)
 
         self.hook_upkeep = HookUpkeep(
-            config.me, env.clock, cluster.peers, storage.journal.levels, access, writer
+            config.me, env.clock, cluster.peers, access, writer, migrate=migrated
         )
 
         self.mirror_rollbacks = MirrorRollbacks(

@@ -6,7 +6,7 @@ name does not get the hook. A transfer to another owner drops the repository fro
 drops grants and tokens. The exceptions are a transfer that keeps access, and a hook whose creator
 could add it again under the new name.
 
-Until a hook of an earlier release is ``migrated``, its record gets no new fields, and it only
+Until an old hook is migrated (``migrations/hooks.py``), its record gets no new fields, and it only
 follows renames.
 """
 
@@ -27,7 +27,7 @@ from node.protocol.model.ids import RefName, RepoId
 Hooks = dict[str, Hook | None]
 """The new hooks by record name. ``None`` deletes a hook."""
 
-_ANY_TIME = datetime.fromtimestamp(0, UTC)
+ANY_TIME = datetime.fromtimestamp(0, UTC)
 """A creator's rights do not expire."""
 
 
@@ -63,7 +63,7 @@ def retired(access: AccessState, gone: Deleted) -> Hooks:
     """Moves a deleted repository out of ``repos``.
     It skips the hooks that were added for its name after this deletion."""
     return {
-        name: _retired(hook, gone)
+        name: with_deleted(hook, gone)
         for name, hook in of_pattern(access, gone.name)
         if hook.owned is not None and all(each.key != gone.key for each in hook.deleted)
     }
@@ -113,29 +113,6 @@ def present_pattern(access: AccessState, pattern: str) -> str:
     return f"{access.present_owner(owner)}/{rest}" if slash else pattern
 
 
-def migrated(access: AccessState, hook: Hook) -> Hook | None:
-    """Gives a hook of an earlier release to its repositories and owners, if its creator could add
-    it again today. Otherwise it stays with its creator. In both cases it loses the names that its
-    repositories have given up since it was added."""
-    result: Hook | None = replace(hook, owned=False)
-    for pattern in hook.repos:
-        listing = access.lists.get(access.lists.id_of(pattern))
-        if not (result and listing and listing.last):
-            continue
-        step = listing.last
-        if step.at_ms <= hook.since or access.lists.holder(pattern):
-            continue
-        if listing.state == "live" or listing.key != pattern:
-            result = without(result, [pattern])
-        else:
-            erased_ms = 0 if listing.state == "trash" else step.at_ms
-            result = _retired(result, Deleted(listing.key, step.version, erased_ms))
-    if result is None:
-        return None
-    owned = all(creator_administers(access, hook, each, _ANY_TIME) for each in result.scopes)
-    return replace(result, owned=owned)
-
-
 def disarmed(access: AccessState, repository: RepoId) -> Hooks:
     """Pauses the mirrors of a repository that may have lost pushes."""
     found = covering(access, repository, 0)
@@ -169,10 +146,11 @@ def _follows(
     if not hook.owned:  # without a right on the repository, the creator must not learn its new name
         return hook.by == OPERATOR or any(rights(after, hook.by, new))
     owners = {after.present_owner(name.partition("/")[0]) for name in (old, new)}
-    return keep_access or len(owners) == 1 or creator_administers(after, hook, new, _ANY_TIME)
+    return keep_access or len(owners) == 1 or creator_administers(after, hook, new, ANY_TIME)
 
 
-def _retired(hook: Hook, gone: Deleted) -> Hook | None:
+def with_deleted(hook: Hook, gone: Deleted) -> Hook | None:
+    """Returns the hook after the deletion of one of its repositories."""
     return _with(
         hook, tuple(each for each in hook.repos if each != gone.name), [*hook.deleted, gone]
     )

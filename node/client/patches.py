@@ -41,19 +41,6 @@ def difference(before: Any, after: Any) -> dict[str, Any]:
     return patch
 
 
-def as_migrated(
-    wanted: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord]
-) -> dict[str, ShownRecord]:
-    """Treats a hook of an earlier release as equal to the record that the cluster's migration has
-    made of it."""
-    result = dict(wanted)
-    for name, record in wanted.items():
-        migrated = {"owned": present.get(name, {}).get("owned"), **record}
-        if migrated == present.get(name):
-            result[name] = present[name]
-    return result
-
-
 def possible_of(
     wanted: dict[str, ShownRecord], there: AbstractSet[str], removed: AbstractSet[str]
 ) -> tuple[dict[str, ShownRecord], list[str]]:

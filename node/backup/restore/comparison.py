@@ -10,8 +10,9 @@ from node.backup.restore import hooks
 from node.backup.restore.identity import Identity, Relation, is_from
 from node.backup.restore.saved_rights import SavedRights
 from node.backup.source import Source
-from node.client.patches import as_migrated, as_stored, difference, possible_of
+from node.client.patches import as_stored, difference, possible_of
 from node.client.records import Patch, records
+from node.migrations.hooks import as_migrated
 from node.protocol.model.ids import RepoId
 
 

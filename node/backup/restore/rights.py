@@ -46,10 +46,11 @@ from node.backup.restore.saved_rights import SavedRights, saved_records
 from node.backup.source import Source
 from node.client import renames
 from node.client.errors import CommandError, Exit
-from node.client.patches import as_migrated, possible_of, steps_of
+from node.client.patches import possible_of, steps_of
 from node.client.records import Patch, change, records, renames_in
 from node.client.rest import authorization, get
 from node.client.restoration import restoration_at
+from node.migrations.hooks import as_migrated
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 

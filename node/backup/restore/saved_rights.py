@@ -19,7 +19,8 @@ from node.backup.restore.restored import Renamed, RestoredRepositories
 from node.backup.source import Source
 from node.catalog.repositories import is_right
 from node.client import renames
-from node.client.patches import GIVING, as_migrated, as_stored, possible_of
+from node.client.patches import GIVING, as_stored, possible_of
+from node.migrations.hooks import as_migrated
 from node.protocol.model.ids import RepoId
 
 Value = TypeVar("Value")

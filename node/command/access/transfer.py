@@ -26,7 +26,7 @@ from node.access.state import AccessState
 from node.answers.access import SettingChange, WhoAmI
 from node.answers.records import ShownRecord
 from node.client.errors import CommandError, Exit
-from node.client.patches import as_migrated, as_stored, difference, possible_of, steps_of
+from node.client.patches import as_stored, difference, possible_of, steps_of
 from node.client.records import Patch, applied, records, renames_in
 from node.client.renames import in_present_names, renames_missing_from
 from node.client.repositories import each_listed, present_name
@@ -38,6 +38,7 @@ from node.command.previews import review
 from node.common.text.access_records import shown_change
 from node.common.text.files import InvalidFile, read_json
 from node.common.text.shell import quoted
+from node.migrations.hooks import as_migrated
 from node.protocol.model.names import NameRefused
 
 FILE_BYTES_MAX = 1024**3

@@ -1,7 +1,6 @@
 """Migrates the webhooks of earlier releases, and removes the hooks whose repositories were erased.
 
-Both edits are pure functions of the records (``catalog/hook_edits.py``), so any node may make them,
-any number of times.
+Both edits are pure functions of the records, so any node may make them, any number of times.
 """
 
 import asyncio
@@ -20,8 +19,6 @@ from node.catalog.repository_edits import DAY_MS, Tags
 from node.peers.clocks import ClusterClock
 from node.peers.peers import Peers
 from node.ports.errors import NodeError
-from node.ports.journal import LevelStore
-from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
@@ -48,16 +45,16 @@ class HookUpkeep:
         me: NodeId,
         clock: ClusterClock,
         peers: Peers,
-        levels: LevelStore,
         access: Access,
         writer: ListWriter,
+        migrate: Edit,
     ) -> None:
         self._me = me
         self._clock = clock
         self._peers = peers
-        self._levels = levels
         self._access = access
         self._writer = writer
+        self._migrate = migrate
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -69,10 +66,10 @@ class HookUpkeep:
                 self._me in alive
                 and preferred(ACCESS_REPOSITORY.key, VoterSet.of(alive), alive) == self._me
             )
-            if not (is_mine and self._levels.current.allows(Feature.OWNED_HOOKS)):
+            if not is_mine:
                 continue
             try:
-                await self._edit_all("unmigrated", _migrated)
+                await self._edit_all("unmigrated", self._migrate)
                 if number >= expired_round + EXPIRY_ROUNDS:
                     await self.expire()
                     expired_round = number
@@ -97,12 +94,4 @@ def _edited(names: list[str], edit: Edit, access: AccessState) -> Tags:
     hooks = ((name, hook) for name in names if (hook := access.hook(name)))
     return hook_edits.tags_of(
         {name: new for name, hook in hooks if (new := edit(access, hook)) != hook}
-    )
-
-
-def _migrated(access: AccessState, hook: Hook) -> Hook | None:
-    """An unreadable record may be the one that gives the creator its rights, so the migration waits
-    for its repair."""
-    return (
-        hook_edits.migrated(access, hook) if hook.owned is None and not access.unreadable else hook
     )

@@ -3,7 +3,7 @@
 import pytest
 
 from node.backup.restore.hooks import fits, for_new_cluster
-from node.client.patches import as_migrated
+from node.migrations.hooks import as_migrated
 
 TRASHED = {"name": "acme/old", "version": 7}
 

@@ -12,7 +12,7 @@ from tests.support.in_process.runtime import A, simulated
 @simulated
 async def test_a_failed_expiry_is_repeated_in_the_next_round():
     access = Mock(**{"state.names.return_value": ()})
-    upkeep = HookUpkeep(A, Mock(), Mock(others=(), suspected=set()), Mock(), access, Mock())
+    upkeep = HookUpkeep(A, Mock(), Mock(others=(), suspected=set()), access, Mock(), Mock())
     upkeep.expire = AsyncMock(side_effect=[ReadUnavailable("the write was aborted"), None])
     running = asyncio.create_task(upkeep.run())
     await asyncio.sleep((EXPIRY_ROUNDS + 10) * ROUND_S)
