@@ -24,7 +24,7 @@ from node.backup.restore.saved_rights import saved_records
 from node.client.disk_map import DiskMap, disk_set
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter
-from node.common.text.sizes import megabytes
+from node.common.text.sizes import decimal_size
 from node.common.text.wording import some
 from node.protocol.model.ids import NodeId, RepoId
 
@@ -148,7 +148,7 @@ class _Verification:
         for file in self._folder.files():
             if file in self._read:
                 continue
-            self._progress.report(f"{self.files} files read, {megabytes(self.size_bytes)}")
+            self._progress.report(f"{self.files} files read, {decimal_size(self.size_bytes)}")
             try:
                 self.size_bytes += self._folder.stored.check(file)
             except Missing:

@@ -7,6 +7,7 @@ from datetime import datetime
 from node.access.credentials.operators import VALID_S
 from node.answers.nodes import Health
 from node.checks.check import Check, Reports
+from node.common.text.wording import duration
 
 SKEW_S_MAX = 5
 """The maximum clock skew. The ``ClockSkew`` alert uses the same limit."""
@@ -87,11 +88,4 @@ def _why_undecided(undecided: Mapping[str, Health]) -> Check:
 
 
 def _offset(seconds: float) -> str:
-    return f"{_duration(abs(seconds))} {'ahead of' if seconds > 0 else 'behind'}"
-
-
-def _duration(seconds: float) -> str:
-    for unit, size in (("days", 86_400), ("hours", 3600), ("minutes", 60)):
-        if seconds >= 2 * size:
-            return f"{seconds / size:.0f} {unit}"
-    return f"{seconds:.0f} seconds"
+    return f"{duration(round(abs(seconds)))} {'ahead of' if seconds > 0 else 'behind'}"

@@ -13,6 +13,7 @@ from node.client.rest import get, linearizable_reads, request
 from node.client.restoration import awaits_takeover
 from node.command.options import NodeUrl, RepoName
 from node.command.output import Output, table
+from node.common.text.sizes import decimal_size
 from node.common.text.wording import counted
 
 PRUNE_S = 600.0
@@ -69,9 +70,8 @@ def prune(
             else:
                 failed = "the bucket was not pruned"
             files += answer.require(failed, UnneededFiles)["files"]
-    what = (
-        f"{counted(len(files), 'file')}, {sum(file['size_bytes'] for file in files) / 1e6:,.1f} MB"
-    )
+    size = decimal_size(sum(file["size_bytes"] for file in files))
+    what = f"{counted(len(files), 'file')}, {size}"
     if files and not output.as_json:
         output.result(
             files, table(("file", "bytes", "upload"), [tuple(file.values()) for file in files])

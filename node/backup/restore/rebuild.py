@@ -47,7 +47,7 @@ from node.client.rest import NodeAnswer, NodeSilent, has_quorum
 from node.client.sending.pieces import Sender
 from node.client.uploads import absent_from, upload_all
 from node.client.writes import settled, write
-from node.common.text.sizes import megabytes
+from node.common.text.sizes import decimal_size
 from node.common.text.wording import counted
 from node.ports.errors import BucketFailed, BucketUnavailable
 from node.protocol.model.ids import RepoId
@@ -513,7 +513,7 @@ class Rebuild:
     ) -> None:
         size = wanted.pack_bytes
         if size >= LARGE_BYTES:
-            self._reporter.progress(f"{name}: checking and sending {megabytes(size)}")
+            self._reporter.progress(f"{name}: checking and sending {decimal_size(size)}")
         metadata = {ref: oid for ref, oid in rest.refs.items() if is_metadata(ref)}
         with objects_of(self._folder, wanted) as objects:
             unreached = unreached_commits(objects, wanted, self._source.level)

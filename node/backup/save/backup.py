@@ -58,7 +58,7 @@ from node.catalog.repositories import Lists, key_of
 from node.client.disk_map import DiskMap, TemporaryFileFailed, disk_set
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter
-from node.common.text.sizes import megabytes
+from node.common.text.sizes import decimal_size
 from node.crypto.invitations import Welcome
 from node.ports.errors import BucketFailed
 from node.protocol.model.ids import Digest, RefName, RepoId
@@ -529,7 +529,7 @@ class BackupRun:
                 continue
             self._progress.report(
                 f"{register.name}: {self.copied.packs} packs copied so far, "
-                f"{megabytes(self.copied.size_bytes)}"
+                f"{decimal_size(self.copied.size_bytes)}"
             )
             if not self._source.copy(register.repository, pack, self._folder):
                 return pack.name
@@ -548,7 +548,7 @@ class BackupRun:
                 continue
             self._progress.report(
                 f"{register.name}: {self.copied.files} large files copied so far, "
-                f"{megabytes(self.copied.size_bytes)}"
+                f"{decimal_size(self.copied.size_bytes)}"
             )
             if self._source.copy_file(register.repository, file, self._folder):
                 self.copied.files += 1

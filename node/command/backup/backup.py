@@ -13,7 +13,7 @@ from node.command.backup.machine import as_backup_owner, keys_at
 from node.command.backup.prune import NO_PERIODS, Periods
 from node.command.options import From, NodeUrl
 from node.command.output import Output
-from node.common.text.sizes import megabytes
+from node.common.text.sizes import decimal_size
 from node.common.text.wording import counted
 from node.crypto.invitations import Welcome
 from node.deploy.local.home import Home
@@ -110,7 +110,7 @@ def _as_text(outcome: BackupOutcome) -> str:
     told += f"; {counted(outcome.packs_copied, 'new pack')}"
     if outcome.large_files_copied:
         told += f", {counted(outcome.large_files_copied, 'new large file')}"
-    told += f", {megabytes(outcome.bytes_copied)}"
+    told += f", {decimal_size(outcome.bytes_copied)}"
     if pruned.removed:
         told += f"; {counted(len(pruned.removed), 'old backup')} removed"
     if outcome.lacking_files:

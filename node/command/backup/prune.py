@@ -12,7 +12,7 @@ from node.command.backup.destination import BackupFolder
 from node.command.options import Confirm, From, never_ask
 from node.command.output import Output
 from node.command.previews import review
-from node.common.text.sizes import megabytes
+from node.common.text.sizes import decimal_size
 from node.common.text.wording import counted, some
 
 
@@ -88,6 +88,6 @@ def prune(
     backups = f"{noun} {some(pruned.removed)}" if pruned.removed else "no backup"
     verb = "would remove" if dry_run else "removed"
     told = f"{verb} {backups} and {counted(pruned.files, 'file')}"
-    told += f", {megabytes(pruned.size_bytes)}; {counted(len(pruned.kept), 'backup')} kept"
+    told += f", {decimal_size(pruned.size_bytes)}; {counted(len(pruned.kept), 'backup')} kept"
     output.result(result, "\n".join([told, *notices]))
     return result

@@ -6,7 +6,7 @@ from node.backup import DamagedFile, ListedBackup, Summary, gaps_of, verify_back
 from node.client.errors import CommandError
 from node.command.backup.destination import BackupFolder
 from node.command.output import Output
-from node.common.text.sizes import megabytes
+from node.common.text.sizes import decimal_size
 from node.common.text.wording import some
 
 
@@ -40,7 +40,7 @@ def verify(path: BackupFolder, output: Output) -> None:
             for file in check.replaced
         ),
     ]
-    whole = f"no damage found: {check.files} files, {megabytes(check.size_bytes)}"
+    whole = f"no damage found: {check.files} files, {decimal_size(check.size_bytes)}"
     output.result(result, "\n".join(lines if damaged else [*lines, whole]))
     if damaged:
         raise CommandError(f"{len(damaged)} files in {path} are damaged: {check.advice}")

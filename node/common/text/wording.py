@@ -23,8 +23,7 @@ def left_out_lines(left_out: Sequence[str]) -> list[str]:
 
 
 def duration(seconds: float) -> str:
-    """Rounds down to the largest unit that fits at least twice."""
-    for unit, unit_s in (("day", 86_400), ("hour", 3600), ("minute", 60)):
-        if seconds >= 2 * unit_s:
-            return counted(int(seconds // unit_s), unit)
-    return counted(int(seconds), "second")
+    """Formats a length of time roughly, for example as ``an hour`` or ``45 days``."""
+    from humanize import naturaldelta  # most commands show no duration
+
+    return naturaldelta(seconds, months=False)

@@ -8,7 +8,7 @@ from pathlib import PurePosixPath
 from markupsafe import Markup
 from msgspec.structs import replace
 
-from node.common.text.sizes import short_size
+from node.common.text.sizes import decimal_size
 from node.common.text.wording import counted
 from node.workers.charsets import (
     SNIFF_BYTES,
@@ -67,7 +67,7 @@ def show(git: Git, job: PageJob) -> PageResult:
 
 def _file(git: Git, job: PageJob, entry: Entry, result: PageResult) -> None:
     content = git.blob(entry.oid, TEXT_BYTES_MAX if entry.size <= TEXT_BYTES_MAX else SNIFF_BYTES)
-    result.facts = short_size(entry.size)
+    result.facts = decimal_size(entry.size)
     result.has_blame = bool(content) and not is_binary(content) and not is_too_long(entry, content)
     shown = _without_lines(git, job, entry, content)
     document = formats.is_rendered(entry.name)
@@ -84,17 +84,17 @@ def _without_lines(git: Git, job: PageJob, entry: Entry, content: bytes) -> Show
         return Shown(instead=f"This is a symbolic link to {visible(text_of(content[:1000]))}")
     if large := _LFS.fullmatch(content):
         git.advise("lfs", "pull", f"--include={job.path}")
-        said = f"This file of {short_size(int(large[1]))} is stored by Git LFS."
+        said = f"This file of {decimal_size(int(large[1]))} is stored by Git LFS."
         return Shown(instead=f"{said} Download it with Raw, or run in a clone:", command=git.advice)
     if PurePosixPath(entry.name).suffix.lower() in IMAGES and not job.source:
         return Shown(image=True)
     if not content:
         return Shown(instead="This file is empty.")
-    size = short_size(entry.size)
+    size = decimal_size(entry.size)
     if is_binary(content):
         return Shown(instead=f"This is a binary file of {size}. Download it with Raw.")
     if is_too_long(entry, content):
-        most = f"{short_size(TEXT_BYTES_MAX)} and {LINES_MAX:,} lines"
+        most = f"{decimal_size(TEXT_BYTES_MAX)} and {LINES_MAX:,} lines"
         said = f"This text of {size} is too long for a page, which shows up to {most}."
         return Shown(instead=f"{said} Download it with Raw, or run in a clone:", command=git.advice)
     if job.source or not formats.is_rendered(entry.name):
@@ -110,7 +110,7 @@ def is_too_long(entry: Entry, content: bytes) -> bool:
 def facts_of(entry: Entry, content: bytes, lines: int) -> str:
     """Summarizes the file.
     Includes the encoding unless it is UTF-8, because the encoding may be a guess."""
-    facts = f"{counted(lines, 'line')}, {short_size(entry.size)}, {charset_of(content)}"
+    facts = f"{counted(lines, 'line')}, {decimal_size(entry.size)}, {charset_of(content)}"
     return facts.removesuffix(f", {UTF_8}")
 
 

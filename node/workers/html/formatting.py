@@ -17,7 +17,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
 from node.common.manual import REFERENCE
-from node.common.text.sizes import short_size
+from node.common.text.sizes import decimal_size
 from node.common.text.wording import counted, duration
 from node.workers.charsets import INVISIBLE, revealed, visible
 from node.workers.html.job import PageJob
@@ -53,7 +53,7 @@ def environment(*folders: Path) -> Environment:
         "with_manual_links": with_manual_links,
         "name": name,
         "when": when,
-        "size": short_size,
+        "size": decimal_size,
         "number": number,
         "counted": counted,
         "duration": duration,
@@ -133,10 +133,7 @@ def ago(at_s: int, now_s: float) -> str:
     seconds = now_s - at_s
     if seconds >= RECENT_S:
         return day(datetime.fromtimestamp(at_s, UTC), datetime.fromtimestamp(now_s, UTC))
-    for unit, unit_s in (("day", DAY_S), ("hour", 3600), ("minute", 60)):
-        if seconds >= unit_s:
-            return f"{counted(int(seconds // unit_s), unit)} ago"
-    return "a moment ago"
+    return f"{duration(seconds)} ago" if seconds >= 60 else "a moment ago"
 
 
 def day(at: datetime, now: datetime) -> str:

@@ -101,7 +101,7 @@ async def test_a_full_repository_accepts_deletions_but_no_new_data(tmp_path, cap
 
         used = json.loads((await shell.run("quota set root/web 1KiB --json")).out)["used_bytes"]
         assert (
-            f"root/web uses {round(used / 1024, 2):g} KiB of 1 KiB"
+            f"root/web uses {used / 1024:.4g} KiB of 1 KiB"
             in (await push("--atomic", "main:new", ":old")).err
         )
         assert "[deleted]" in (await push("main:new", ":old")).err

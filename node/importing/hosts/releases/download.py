@@ -14,7 +14,7 @@ from urllib3 import BaseHTTPResponse
 
 from node.client.errors import CommandError
 from node.client.progress import Progress
-from node.common.text.sizes import megabytes
+from node.common.text.sizes import decimal_size
 from node.importing.hosts.api import (
     REDIRECTS,
     Interrupted,
@@ -94,7 +94,7 @@ class Download:
                 if offset > self._bytes_max:
                     break
                 file.write(piece)
-                self._progress.report(f"{self._file.name}: {megabytes(offset)} downloaded")
+                self._progress.report(f"{self._file.name}: {decimal_size(offset)} downloaded")
         self._check_size(offset)  # Windows does not delete an open file
 
     def _verify(self) -> None:

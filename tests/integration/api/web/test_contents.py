@@ -232,8 +232,8 @@ async def test_the_file_page_handles_every_kind_of_file(here: WebSite, you: Visi
     said = {
         "empty": "is empty",
         "bin": "binary file of 2 bytes",
-        "big": "12 MB is stored by Git LFS",
-        "line": "10 MB is too long",
+        "big": "12.0 MB is stored by Git LFS",
+        "line": "10.0 MB is too long",
     }
     for name, wanted in (
         said | {"sub": "git submodule update", "link": "symbolic link to a.py"}
