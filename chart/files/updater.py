@@ -5,18 +5,22 @@ Kubernetes' own rolling update cannot promise that here. Founding needs
 looking at the lower ones. So the StatefulSet is ``OnDelete``, and this program evicts its outdated
 pods. The API server checks each eviction against the disruption budget.
 
+A cluster below ``LEVEL_MIN`` cannot change its image one pod at a time, so the updater refuses
+that.
+
 It uses only the standard library, so it runs in the image of any release.
 """
 
 import json
 import os
+import re
 import signal
 import ssl
 import sys
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
-from http.client import HTTPException, HTTPSConnection
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +30,9 @@ DONE = Path("/tmp/done")
 The readiness probe looks for it, which makes ``helm upgrade --wait`` wait."""
 POLL_S = 2.0
 TIMEOUT_S = 10.0
+LEVEL_MIN = 8
+METRICS_PORT = 3101
+METRICS_BYTES_MAX = 4 * 1024**2
 
 
 @dataclass(frozen=True)
@@ -34,6 +41,8 @@ class Pod:
     uid: str
     outdated: bool
     ready: bool
+    image: str = ""
+    address: str = ""
 
 
 def next_to_restart(pods: Sequence[Pod]) -> Pod | None:
@@ -44,6 +53,28 @@ def next_to_restart(pods: Sequence[Pod]) -> Pod | None:
     return max(
         (pod for pod in reversed(pods) if pod.outdated), key=lambda pod: not pod.ready, default=None
     )
+
+
+def level_of(address: str) -> int | None:
+    """Reads the cluster's level from a pod's metrics.
+    Returns ``None`` if the pod does not answer, as behind a service mesh."""
+    connection = HTTPConnection(address, METRICS_PORT, timeout=TIMEOUT_S)
+    try:
+        connection.request("GET", "/metrics")
+        text = connection.getresponse().read(METRICS_BYTES_MAX)
+    except (OSError, HTTPException):
+        return None
+    finally:
+        connection.close()
+    found = re.search(rb'^gitquorum_level\{[^}]*stage="active"[^}]*\} (\d+)', text, re.MULTILINE)
+    return int(found[1]) if found else None
+
+
+def needs_conversion(pods: Sequence[Pod], image: str) -> bool:
+    """Whether a pod with another image reports a level from which this image cannot go on."""
+    levels = (level_of(pod.address) for pod in pods if pod.address and pod.image != image)
+    level = next(filter(None, levels), LEVEL_MIN)
+    return level < LEVEL_MIN
 
 
 class Updater:
@@ -75,6 +106,8 @@ class Updater:
             return "every pod is up to date"
         DONE.unlink(missing_ok=True)
         pod = next_to_restart(pods)
+        if needs_conversion(pods, spec["template"]["spec"]["containers"][0]["image"]):
+            return f"no pod is restarted. {os.environ['CONVERSION']}"
         if not pod:
             return f"waiting for {', '.join(pod.name for pod in pods if not pod.ready)} to be ready"
         if time.monotonic() - self._changed_at < spec.get("minReadySeconds", 0):
@@ -107,7 +140,15 @@ class Updater:
                     (condition["type"], condition["status"]) == ("Ready", "True")
                     for condition in conditions
                 )
-                pods[metadata["name"]] = Pod(metadata["name"], metadata["uid"], outdated, ready)
+                containers = {one["name"]: one for one in each["spec"]["containers"]}
+                pods[metadata["name"]] = Pod(
+                    name=metadata["name"],
+                    uid=metadata["uid"],
+                    outdated=outdated,
+                    ready=ready,
+                    image=containers["gitquorum"]["image"],
+                    address=each["status"].get("podIP", ""),
+                )
         return list(pods.values())
 
     def _call(self, method: str, path: str, body: dict[str, Any] | None = None) -> Any:

@@ -2,6 +2,14 @@
 {{- if or (not (int .Values.founders)) (gt $pods (len .Values.publicKeys)) }}
 {{- fail (printf "every pod needs a key; run: gitquorum init --helm %s/%s --nodes %d" .Release.Namespace .Release.Name ($pods | default 3)) }}
 {{- end }}
+{{- /* The tag of an image reveals an older release. The updater also finds a cluster that was not finalized. */}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- $older := `:0\.[0-8]\.\d+$` }}
+{{- range dig "spec" "template" "spec" "containers" list $live }}
+{{- if and (eq .name "gitquorum") (regexMatch $older .image) (not (regexMatch $older (printf ":%v" $.Values.image.tag))) }}
+{{- fail (printf "the pods run %s. %s" .image (include "gitquorum.conversion" $)) }}
+{{- end }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

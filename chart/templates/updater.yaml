@@ -68,6 +68,7 @@ spec:
           env:
             - {name: RELEASE, value: {{ quote .Release.Name }}}
             - {name: CHECKSUM, value: {{ include "gitquorum.checksum" . | quote }}}
+            - {name: CONVERSION, value: {{ include "gitquorum.conversion" . | quote }}}
           readinessProbe: {exec: {command: [test, -e, /tmp/done]}, periodSeconds: 5}
           volumeMounts: [{name: tmp, mountPath: /tmp}]
       volumes: [{name: tmp, emptyDir: {}}]

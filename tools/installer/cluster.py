@@ -87,7 +87,7 @@ class Status:
 
 def await_turn(read: Callable[[], Status], me: str) -> None:
     """Returns when this node may be stopped at once.
-    Raises ``InstallError`` if another node is down."""
+    Raises ``InstallError`` if another node is down or behind."""
     status = _all_up(read(), me)
     names = sorted({me, *status.nodes})
     if len(names) == 1:
@@ -123,7 +123,14 @@ def _all_up(status: Status, me: str) -> Status:
             f"restarting {me} could stop all pushes, because another node is down: {down}",
             UNAVAILABLE,
         )
-    for node in status.nodes.keys() - {me}:
+    for node in sorted(status.nodes.keys() - {me}):
+        behind_s = status.health(node).get("behind_s")
+        if behind_s:
+            raise InstallError(
+                f"{me} is not restarted until all nodes are current, and {node} is "
+                f"{behind_s:.0f} s behind",
+                UNAVAILABLE,
+            )
         others = ", ".join(name for name in status.uncounted_by(node) if name != me)
         if others:
             raise InstallError(

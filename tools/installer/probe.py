@@ -9,6 +9,7 @@ copies the journal, so it is meant for a node that cannot report its level.
 import json
 import sys
 from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
 
 
@@ -31,6 +32,7 @@ def main(path: Path, read_journal: bool) -> None:
         "node_id": config.node_id,
         "supported_level": _supported_level(),
         "journal_is_too_new": too_new,
+        "needs_conversion": _needs_conversion(config.data_dir),
         "suspect_after_s": config.suspect_after_s,
     }
     json.dump(found, sys.stdout)
@@ -47,12 +49,27 @@ def _supported_level() -> int:
 def _journal_is_too_new(data: Path) -> bool:
     # A missing or damaged journal is no reason to refuse, because the node recovers from its peers.
     with suppress(Exception):
-        from node.diagnose.journals import copied
         from node.storage.journal.levels import FORMATS, format_of
+
+        try:
+            from node.diagnose.journals import copied
+        except ImportError:  # release 0.9.0
+            copied = import_module("node.command.integrity.journals").copied
 
         with copied(data) as db:
             return format_of(db) > max(FORMATS)
     return False
+
+
+def _needs_conversion(data: Path) -> str:
+    """Returns why this release would convert the cluster, or an empty string."""
+    with suppress(Exception):
+        from node.diagnose.journals import reading
+        from node.migrations.rolling_upgrade import obstacle
+
+        with reading(data) as journal:
+            return journal.read(obstacle)
+    return ""
 
 
 if __name__ == "__main__":

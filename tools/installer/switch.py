@@ -6,6 +6,7 @@ import shlex
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from tools.installer import cluster
 from tools.installer.cluster import Status
@@ -14,6 +15,13 @@ from tools.installer.releases import Release, Releases
 from tools.installer.service import UNIT, Service
 
 PROBE = Path(__file__).with_name("probe.py")
+CONVERSION = f"""\
+Convert the cluster instead, with a short outage:
+  1. On every machine, run: systemctl stop {UNIT}
+  2. On every machine, copy the node's folder. Only these copies lead back.
+  3. On every machine, run: make install
+  4. On every machine, run: systemctl start {UNIT}
+First read "Convert an older cluster" in docs/run/upgrading.md"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +59,12 @@ class Switch:
                 f"the unit starts {service.program}; make it start {self.releases.launcher} with: "
                 f"systemctl edit --full {UNIT}"
             )
-        me, suspect_after_s, status = self._check(service)
+        found = self._probe(service)
+        me = found["node_id"]
+        if found["needs_conversion"]:
+            self._prepare_conversion(service, me, found["needs_conversion"])
+            return
+        status = self._check(service, found)
         # A release with which the node never worked must not replace the last working one.
         keep_previous = self.back or (
             self.releases.unconfirmed.exists() and not status.is_ready(me)
@@ -76,20 +89,38 @@ class Switch:
                 f"systemctl start {UNIT}"
             )
         else:
-            self._bring_up(service, me, restarts, suspect_after_s)
+            self._bring_up(service, me, restarts, found["suspect_after_s"])
             say(f"{me} {'runs' if restarts else 'already runs'} {self.target}, and is current")
 
     def _is_running(self, service: Service) -> bool:
         return service.state == "active" and self.target.runs(service.pid)
 
-    def _check(self, service: Service) -> tuple[str, float, Status]:
-        """Checks that the release can run this node, which ``force`` does not skip.
+    @property
+    def _refusal(self) -> str:
+        return f"nothing was changed, because {self.target} cannot run this node"
 
-        Returns the node's ID, its ``suspect_after_s`` and the status.
-        """
-        probe = [str(self.target.python), "-Ic", PROBE.read_text(), str(service.config)]
-        refusal = f"nothing was changed, because {self.target} cannot run this node"
-        found = json.loads(service.run(refusal, probe, service.environment))
+    def _probe(self, service: Service, *options: str) -> Any:
+        """Checks that the release can read the node's settings, and returns what it has found."""
+        probe = [str(self.target.python), "-Ic", PROBE.read_text(), str(service.config), *options]
+        return json.loads(service.run(self._refusal, probe, service.environment))
+
+    def _prepare_conversion(self, service: Service, me: str, reason: str) -> None:
+        """Installs the release only for a stopped node, even with ``force``.
+        A converted node cannot work with the others until they are converted too."""
+        if not service.is_stopped:
+            raise InstallError(
+                f"nothing was changed, because {me} cannot be upgraded on its own: {reason}\n"
+                f"{CONVERSION}"
+            )
+        self.releases.activate(self.target, keep_previous=self.back)
+        say(
+            f"{self.target} is installed, and will convert the data of {me}. Once every node is "
+            f"stopped and has this release, run on each machine: systemctl start {UNIT}"
+        )
+
+    def _check(self, service: Service, found: Any) -> Status:
+        """Checks that the release supports the cluster's level, which ``force`` does not skip.
+        Returns the cluster's status."""
         me = found["node_id"]
         supported = found["supported_level"]
         try:
@@ -101,14 +132,14 @@ class Switch:
                 ) from error
             status = Status({"nodes": []})
         if not status.health(me).get("prepared_level"):
-            found = json.loads(service.run(refusal, [*probe, "--journal"], service.environment))
+            found = self._probe(service, "--journal")
         if status.prepared_level > supported or found["journal_is_too_new"]:
             raise InstallError(
-                f"{refusal}: it supports levels up to {supported}, and the cluster was finalized "
-                "at a higher one. Only a backup from before then leads back; "
-                "see: gitquorum manual run/upgrading#finalize"
+                f"{self._refusal}: it supports levels up to {supported}, and the cluster was "
+                "finalized or converted at a higher one. Only a backup from before then leads "
+                "back; see: gitquorum manual run/upgrading#finalize"
             )
-        return me, found["suspect_after_s"], status
+        return status
 
     def _bring_up(self, service: Service, me: str, restarts: bool, suspect_after_s: float) -> None:
         try:
@@ -125,7 +156,6 @@ class Switch:
                 unreported_s=suspect_after_s,
             )
         except InstallError as error:
-            # Releases before 0.5.0 need the folder.
             doctor = f"gitquorum -C {shlex.quote(str(service.config.parent))} doctor"
             advice = [
                 f"{self.target} is active. For the cause, run: journalctl -u {UNIT} -n 50; {doctor}"

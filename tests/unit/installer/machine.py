@@ -78,7 +78,15 @@ class Machine:
             (self.systemd / name).write_text(str(value))
 
     def release(
-        self, name: str, *, level=4, refusal="", journal_is_too_new=False, then=None, crashes=False
+        self,
+        name: str,
+        *,
+        level=4,
+        refusal="",
+        journal_is_too_new=False,
+        needs_conversion="",
+        then=None,
+        crashes=False,
     ) -> Release:
         """Makes a release.
         ``then`` is the cluster's status once the node has been restarted with it."""
@@ -87,6 +95,7 @@ class Machine:
             "node_id": "node-1",
             "supported_level": level,
             "journal_is_too_new": False,
+            "needs_conversion": needs_conversion,
             "suspect_after_s": 1.5,
         }
         with_journal = answer | {"journal_is_too_new": journal_is_too_new}

@@ -11,6 +11,7 @@ import pytest
 
 from node.command.output import Output
 from node.deploy.machines import init_machines
+from node.migrations.rolling_upgrade import obstacle
 from node.protocol.levels import HIGHEST
 from node.storage.journal.schema import open_database
 from tools.installer import build
@@ -113,6 +114,7 @@ def test_the_probe_reads_a_real_configuration_and_journal(tmp_path, capsys):
             "node_id": "node-1",
             "supported_level": HIGHEST,
             "journal_is_too_new": False,
+            "needs_conversion": obstacle(db),
             "suspect_after_s": 1.5,
         }
         probe(config, read_journal=True)
@@ -121,7 +123,10 @@ def test_the_probe_reads_a_real_configuration_and_journal(tmp_path, capsys):
         printed = subprocess.check_output(
             [sys.executable, "-c", PROBE.read_text(), config, "--journal"]
         )
-        assert json.loads(printed) == expected | {"journal_is_too_new": True}
+        assert json.loads(printed) == expected | {
+            "journal_is_too_new": True,
+            "needs_conversion": "",
+        }
     config.write_text(f"colour = 1\n{config.read_text()}")
     with pytest.raises(SystemExit, match="colour"):
         probe(config, read_journal=True)

@@ -96,6 +96,32 @@ def test_the_wait_for_a_lagging_node_is_bounded_and_can_be_resumed(machine, caps
     assert machine.restarts == ["b"]
 
 
+def test_a_cluster_that_needs_a_conversion_is_upgraded_only_while_the_node_is_stopped(
+    machine, capsys
+):
+    reason = "its cluster is below level 8"
+    assert machine.install("b", "--force", needs_conversion=reason) == 1
+    assert machine.active == "a"
+    refusal = capsys.readouterr().err
+    assert reason in refusal
+    assert "systemctl stop gitquorum" in refusal
+
+    machine.stop()
+    (machine.systemd / "status").unlink()  # the command cannot read older nodes
+    assert machine.install("b", needs_conversion=reason) == 0
+    assert machine.active == "b"
+    assert machine.restarts == []
+
+
+def test_an_upgrade_is_refused_while_another_node_is_behind(machine, capsys):
+    state = status()
+    state["nodes"][2]["health"]["behind_s"] = 40.0
+    machine.set(status=json.dumps(state))
+    assert machine.install("b") == 4
+    assert machine.active == "a"
+    assert "node-3 is 40 s behind" in capsys.readouterr().err
+
+
 def test_a_stopped_node_stays_stopped(machine):
     machine.stop()
     machine.set(status=json.dumps(status(down=["node-1", "node-2", "node-3"])))
