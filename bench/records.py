@@ -37,8 +37,8 @@ from bench.growth.idle import process_of
 from bench.names import BUILD_TIMEOUT_S, RATIO_MAX, TIMEOUT_S, restart, settle
 from node.access.credentials.tokens import sha256_of
 from node.client.rest import Connection, acting_with, request
-from node.command.credential_store import CredentialStore
 from node.config import Config
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local import processes
 from node.deploy.local.home import Home
 from node.diagnose.drill.push import ZERO, Fate, commit

@@ -15,12 +15,12 @@ from node.client import proxy, store, trust
 from node.client.errors import CommandError, ConsentNeeded, Exit
 from node.client.rest import first_alive
 from node.client.urls import node_url
-from node.command.credential_store import CredentialStore
-from node.command.remote.cluster import RemoteHome
 from node.command.scripts import run_by_script
 from node.common.text.printable import printable_lines
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local.home import Home, NoCluster
 from node.deploy.machine_node import MachineNode, as_owner_of
+from node.deploy.remote_home import RemoteHome
 
 Json = Annotated[
     bool,
@@ -175,7 +175,7 @@ def _url_for_clients(context: typer.Context, url: Annotated[str, From(url_of)]) 
     with suppress(OSError, ValueError):
         if home.config.is_file() and home.has_node(url):
             # Imported late, because it would slow down the start of every command.
-            from node.command.public_url import public_url_of
+            from node.deploy.public_url import public_url_of
 
             return public_url_of(home.config, url) or url
     return url

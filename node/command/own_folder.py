@@ -8,8 +8,8 @@ import typer
 
 from node.client import trust
 from node.client.rest import acting_with
-from node.command.credential_store import CredentialStore
 from node.command.options import Settings
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local.home import Home
 from node.deploy.machine_node import NEED_THE_NODE, MachineNode
 

@@ -37,7 +37,6 @@ from urllib.parse import quote
 
 from broker.topology import VHOST, definitions
 from node.client.errors import CommandError, Exit
-from node.command.local.migration import missing_in_compose
 from node.command.output import Output
 from node.common.text.files import read_toml
 from node.config import Config
@@ -47,6 +46,7 @@ from node.deploy.local import shared_keys
 from node.deploy.local.brokers import passwords
 from node.deploy.local.home import SSH_ABOVE, BrokerChoice, Cluster, Home
 from node.deploy.local.init import check_name
+from node.deploy.local.migration import missing_in_compose
 from node.deploy.local.settings_file import NEW_CLUSTER, settings_toml
 from node.deploy.observability import containers as watchers
 from node.deploy.observability.receiver import Receiver

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from node.client.rest import acting_with
-from node.command.credential_store import CredentialStore
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local.home import Home
 from tests.support.cluster.brokers import Broker, DockerBroker, LocalBroker
 from tests.support.cluster.given_broker import GivenBroker

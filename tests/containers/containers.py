@@ -18,7 +18,7 @@ from typing import Any
 
 from node.access.credentials.operators import PAGE
 from node.client.rest import NodeSilent, acting_with, request
-from node.command.credential_store import CredentialStore
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local.home import Home
 from tests.containers.engine import ROOT, Engine
 from tests.support.cluster.harness import NODES, Ran, git, refs_of, run

@@ -25,7 +25,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from node.client.rest import acting_with, authorization, request
-from node.command.credential_store import CredentialStore
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local import processes
 from node.deploy.local.home import SSH_ABOVE, Home
 from tests.longruns.rolling_upgrade import logged_errors

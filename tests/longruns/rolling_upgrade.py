@@ -30,8 +30,8 @@ from pathlib import Path
 from node import __version__
 from node.backup.folder.backup_set import format_at
 from node.client.rest import acting_with
-from node.command.credential_store import CredentialStore
 from node.common import timeline
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local import processes
 from node.deploy.local.home import Home
 from node.diagnose.drill.push import ZERO, Fate, commit

@@ -29,7 +29,7 @@ ADAPTERS = {
         "node/protocol/model/released_text.py"
     ),
     "the format of a file, a Git commit or a line of output": (
-        "node/access/credentials/ssh_keys.py node/command/local/replace.py "
+        "node/access/credentials/ssh_keys.py node/deploy/local/replace.py "
         "node/storage/journal/startup/recovery.py node/service/metadata/trees.py "
         "node/client/trust.py"
     ),

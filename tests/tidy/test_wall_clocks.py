@@ -43,7 +43,7 @@ EXCEPTIONS = {
         "node/storage/git/packs/obsolete_packs.py node/storage/git/repair/cleanup.py"
     ),
     "a claim that a node checks against the cluster's time": (
-        "node/command/credential_store.py node/command/deploy/join.py"
+        "node/deploy/credential_store.py node/command/deploy/join.py"
     ),
     "a comparison with the cluster's time": ("node/checks/clocks.py node/deploy/setup/checks.py"),
     "TLS, where each end checks dates by its own clock": (

@@ -25,10 +25,10 @@ from node.client.rest import NodeSilent, authorization, request
 from node.client.writes import redone, settled, write
 from node.command.access.last_use import described, last_uses
 from node.command.access.revocations import revoke_all, revoke_everybodys
-from node.command.credential_store import TOKEN_VARIABLE, CredentialStore
 from node.command.options import At, Confirm, Consent, From, NodeUrl, url_of
 from node.command.output import Output, table
 from node.common.text.access_records import expiry_of, scope_of
+from node.deploy.credential_store import TOKEN_VARIABLE, CredentialStore
 from node.deploy.local.home import Home
 
 FIRST = "first"

@@ -26,7 +26,6 @@ from node.client.disk_lists import ReadBlobs
 from node.client.disk_map import disk_set
 from node.client.errors import CommandError, Exit
 from node.client.records import owner_name, repository_key
-from node.command.audit.coverage import Coverage
 from node.command.audit.writers import Csv, Json, Line, Text, Writer
 from node.command.options import OwnedHome
 from node.command.output import Output
@@ -44,6 +43,7 @@ from node.diagnose.audit.cluster import (
     selection,
     settings_changed,
 )
+from node.diagnose.audit.coverage import Coverage
 from node.diagnose.audit.governing import Governing, governing
 from node.diagnose.audit.history import History
 from node.diagnose.audit.proof import Checked, Proofs, gaps

@@ -12,9 +12,9 @@ import typer
 
 from node.client.errors import CommandError, Exit
 from node.client.rest import get
-from node.command.credential_store import CredentialStore
 from node.command.options import NodeUrl
 from node.command.output import Output
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local.home import Home
 from node.protocol.model.names import NameRefused, RepositoryName
 from node.storage.files import write_private_text

@@ -15,8 +15,8 @@ from node.access.removals import Removal
 from node.answers.members import ListedNode, ListedNodes, NodeInvitation
 from node.client.errors import CommandError, Exit
 from node.client.rest import PROBE_S, Body, NodeSilent, first_alive, request
+from node.client.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.client.urls import node_url
-from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import Output, table
 from node.command.previews import DryRun, review, show_dry_run

@@ -11,12 +11,12 @@ import typer
 from node.answers.members import NodeInvitation
 from node.checks.check import shown_losses
 from node.client.errors import CommandError, Exit
-from node.command.cluster.availability import Availability
 from node.command.cluster.nodes import PATH, call
-from node.command.local.replace import replace_local
 from node.command.options import Confirm
 from node.command.output import Output
 from node.deploy.local.home import ClusterNode, Home
+from node.deploy.local.replace import replace_local
+from node.deploy.running.availability import Availability
 from node.diagnose.doctor.recovery import rejoin_losses
 
 

@@ -22,10 +22,10 @@ from node.client.errors import CommandError, Exit
 from node.client.git import settings_environment
 from node.client.repositories import SELFCHECK_REPOSITORY, clone_url
 from node.client.rest import NodeSilent, authorization, get, refuse, request
-from node.command.cluster.waiting import why_not_ready
 from node.command.options import WholeCluster
 from node.command.output import Output
 from node.deploy.local.home import ClusterNode, Home
+from node.deploy.running.waiting import why_not_ready
 
 GIT_TIMEOUT_S = 30.0
 

@@ -28,12 +28,12 @@ from node.command.cluster.nodes import PATH
 from node.command.local import link
 from node.command.options import PartialCluster
 from node.command.output import Output, table
-from node.command.remote.cluster import RemoteHome
 from node.command.repo import outposts
 from node.command.repo.repositories import list_repos
 from node.common.text.wording import counted
 from node.deploy.local import brokers, processes
 from node.deploy.local.home import Cluster, ClusterNode, Home
+from node.deploy.remote_home import RemoteHome
 from node.protocol.model.reasons import Reason
 
 REQUEST_TIMEOUT_S = 3.0

@@ -18,12 +18,10 @@ from node.checks.check import Check, by_answer
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent
 from node.client.threads import ends_within
-from node.command.cluster.availability import Availability
 from node.command.cluster.status import node_statuses
 from node.command.doctor.report import report
 from node.command.options import At, From, cluster_of, home_of
 from node.command.output import Output
-from node.command.remote.cluster import RemoteHome
 from node.common.text.shell import quoted
 from node.deploy import compose
 from node.deploy.local.folders import is_lost, newest_list
@@ -32,6 +30,8 @@ from node.deploy.local.init import PORT
 from node.deploy.machine_node import MachineNode, system_path
 from node.deploy.machines import UNITS
 from node.deploy.observability import containers
+from node.deploy.remote_home import RemoteHome
+from node.deploy.running.availability import Availability
 from node.diagnose.doctor import (
     alerts,
     certificates,

@@ -8,8 +8,8 @@ import typer
 from node.client.copies import copies
 from node.client.errors import CommandError, Exit
 from node.client.repositories import repository_name
+from node.client.stored import stored
 from node.command.cluster import nodes
-from node.command.cluster.stored import stored
 from node.command.integrity.in_place import consequences, recovered
 from node.command.options import At, ById, From, StoreOptions, url_of
 from node.command.output import Output

@@ -14,11 +14,11 @@ import typer
 from node.answers.recovery import RejoinPlan
 from node.client.errors import CommandError, Exit
 from node.client.rest import request
-from node.command.cluster.availability import Availability
-from node.command.cluster.waiting import DOCTOR, wait_serving
 from node.command.options import Apply, DefaultCluster
 from node.command.output import Output
 from node.deploy.local.home import Home
+from node.deploy.running.availability import Availability
+from node.deploy.running.waiting import DOCTOR, wait_serving
 from node.quorum_loss.reports import Stored
 
 

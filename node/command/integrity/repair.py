@@ -17,7 +17,7 @@ from node.answers.repositories import Replicas
 from node.client.errors import CommandError, Exit
 from node.client.repositories import repository_name
 from node.client.rest import NodeAnswer, get, refuse, request
-from node.command.cluster.stored import stored
+from node.client.stored import stored
 from node.command.options import Apply, ById, DefaultCluster, RepoName
 from node.command.output import Output
 from node.deploy.local.home import ClusterNode

@@ -23,7 +23,7 @@ from node.client.errors import CommandError, Exit
 from node.client.progress import Progress
 from node.client.repositories import LONG_PAGE, each_listed, repository_name
 from node.client.rest import NodeSilent, at_once, first_alive, get, request
-from node.command.cluster.stored import stored
+from node.client.stored import stored
 from node.command.options import ById, WholeCluster
 from node.command.output import Output, table
 from node.deploy.local.home import ClusterNode

@@ -9,13 +9,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from node.client.errors import CommandError, Exit
-from node.command.cluster.availability import Availability
-from node.command.cluster.waiting import wait_serving
 from node.command.local.up import check_ports
 from node.command.options import NodeName
 from node.command.output import Output
 from node.deploy.local import brokers, processes
 from node.deploy.local.home import Cluster, Home
+from node.deploy.running.availability import Availability
+from node.deploy.running.waiting import wait_serving
 
 
 def kill(home: Home, node: NodeName, output: Output) -> None:

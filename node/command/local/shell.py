@@ -17,10 +17,9 @@ from node.client.errors import CommandError
 from node.client.git import settings_environment
 from node.client.rest import NodeSilent
 from node.client.urls import is_loopback
-from node.command.local import account
 from node.command.options import From
 from node.command.output import Output
-from node.deploy.local import git_credentials
+from node.deploy.local import account, git_credentials
 from node.deploy.local.home import Home
 
 

@@ -25,18 +25,27 @@ from node.answers.members import ListedNodes
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, at_once, get
 from node.command.cluster.selfcheck import selfcheck as run_selfcheck
-from node.command.cluster.waiting import WRITE_PROBE, why_not_ready
-from node.command.local import account, link
-from node.command.local.migration import prepare_migration
+from node.command.local import link
 from node.command.options import Access, From
 from node.command.output import Output
 from node.common.text.files import read_toml
 from node.common.text.shell import quoted
 from node.common.text.wording import counted
-from node.deploy.local import brokers, docker, grow, processes, regions, shared_keys, sockets
+from node.deploy.local import (
+    account,
+    brokers,
+    docker,
+    grow,
+    processes,
+    regions,
+    shared_keys,
+    sockets,
+)
 from node.deploy.local.home import FOLDER, SSH_ABOVE, Cluster, ClusterNode, Home
 from node.deploy.local.init import NODES_MAX, PORT, check_numbers, init, port_offset
+from node.deploy.local.migration import prepare_migration
 from node.deploy.observability.programs import for_prometheus
+from node.deploy.running.waiting import WRITE_PROBE, why_not_ready
 from node.ports.errors import UnsupportedEnvironment
 from node.storage.environment import check_environment
 

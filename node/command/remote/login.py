@@ -31,11 +31,11 @@ from node.client.rest import (
 )
 from node.client.store import clean_token
 from node.client.urls import is_loopback, node_url
-from node.command.credential_store import TOKEN_VARIABLE
 from node.command.options import From, NodeUrl, home_of
 from node.command.output import Output
 from node.common.text.files import decode, read_limited
 from node.common.text.shell import quoted
+from node.deploy.credential_store import TOKEN_VARIABLE
 from node.deploy.machine_node import MachineNode
 from node.net.tls import trusting_only
 

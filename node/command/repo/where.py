@@ -5,7 +5,7 @@ import msgspec
 from node.answers.repositories import Voters
 from node.client.repositories import path_of, repository_name
 from node.client.rest import get
-from node.command.cluster.stored import stored
+from node.client.stored import stored
 from node.command.options import ById, NodeUrl, RepoName
 from node.command.output import Output
 

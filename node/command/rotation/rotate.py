@@ -15,11 +15,11 @@ import typer
 from node.client.errors import CommandError, Exit
 from node.command.options import Confirm, Consent, From, OwnedHome
 from node.command.output import Output
-from node.command.rotation import followers
 from node.crypto.keys import KeyRefused
 from node.crypto.shared_keys import KeyChange, Kind, SharedKey, new_key
 from node.crypto.tls import POLL_S
 from node.deploy.local.home import Home
+from node.deploy.rotation import followers
 from node.deploy.rotation.holders import survey
 from node.deploy.rotation.progress import TITLES, KeyState
 

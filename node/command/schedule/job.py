@@ -20,8 +20,8 @@ from node.client.errors import CommandError, Exit
 from node.client.progress import Silent
 from node.client.rest import NodeSilent, acting_with
 from node.command.backup.machine import disk_warning, shared_by
-from node.command.credential_store import CredentialStore
 from node.common.text.wording import counted, some
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local.home import Home
 from node.ports.backups import BackupJob, BackupResult
 from node.ports.errors import BucketFailed, BucketUnavailable, NodeError

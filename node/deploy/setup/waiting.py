@@ -9,12 +9,12 @@ from node.answers.nodes import Health
 from node.answers.recovery import RejoinPlan
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get, request
-from node.command.cluster.availability import Availability
 from node.command.cluster.nodes import JOIN_TIMEOUT_S, survey
-from node.command.cluster.waiting import why_not_ready
 from node.command.output import Output
 from node.deploy.local.home import ClusterNode, Home
 from node.deploy.machine_node import as_owner_of
+from node.deploy.running.availability import Availability
+from node.deploy.running.waiting import why_not_ready
 from node.deploy.setup import service
 
 POLL_S = 0.5

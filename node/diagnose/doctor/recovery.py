@@ -25,10 +25,10 @@ from node.client.errors import CommandError
 from node.client.records import record
 from node.client.repositories import each_listed
 from node.client.rest import NodeSilent
-from node.command.cluster.availability import Availability, some
 from node.common.text.wording import counted
 from node.deploy.local.folders import is_lost
 from node.deploy.local.home import ClusterNode
+from node.deploy.running.availability import Availability, some
 from node.protocol.model.quorum import blocking
 from node.protocol.model.reasons import Reason, from_code
 from node.quorum_loss.reports import Stored

@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from node.command.credential_store import CredentialStore
+from node.deploy.credential_store import CredentialStore
 from node.diagnose.drill.push import ZERO, commit
 from tests.longruns.private_pages import PUBLIC, cluster_with_receiver, watch
 from tests.support.cluster.lab import Lab

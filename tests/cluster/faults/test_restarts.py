@@ -16,9 +16,9 @@ import pytest
 
 from node.client.rest import acting_with
 from node.command.cluster import nodes
-from node.command.credential_store import CredentialStore
 from node.command.local.down import down
 from node.command.local.up import UpOptions, up, wait_ready
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local import git_credentials, processes, sockets
 from node.deploy.local.home import SSH_ABOVE, Home
 from tests.support.cluster.harness import Cluster, Work, free_port_range, git

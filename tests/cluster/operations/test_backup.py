@@ -22,7 +22,7 @@ from node.client.sending import pieces, ref_batches
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from node.command.backup.verify import verify
-from node.command.credential_store import CredentialStore
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local.home import Home
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import RefName, RepoId

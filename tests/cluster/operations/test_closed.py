@@ -9,7 +9,7 @@ import pytest
 
 from node.client.errors import Exit
 from node.client.rest import acting_with
-from node.command.credential_store import CredentialStore
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local.home import Home
 from tests.support.cluster.harness import Cluster, Work, git
 from tests.support.waiting import wait

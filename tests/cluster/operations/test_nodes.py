@@ -11,7 +11,7 @@ from node.__main__ import main
 from node.client.rest import acting_with
 from node.client.trust import trusting
 from node.command.cluster import nodes
-from node.command.credential_store import CredentialStore
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local import sockets
 from node.deploy.local.home import Home
 from node.deploy.machines import init_machines

@@ -17,11 +17,11 @@ from node.client import rest
 from node.client.errors import CommandError, Exit
 from node.client.git import settings_environment
 from node.client.rest import acting_with
-from node.command import credential_store as wallet
 from node.command.cluster.selfcheck import run_git
-from node.command.credential_store import CredentialStore
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
+from node.deploy import credential_store as wallet
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local import git_credentials
 from node.deploy.local.home import Home
 from node.deploy.local.init import init

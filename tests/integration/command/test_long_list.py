@@ -31,7 +31,7 @@ LIMITS = {
     "node.service.read.directory.NAMES": 2,
     "node.service.repositories.snapshots.COPIES_PAGE": 3,
     "node.quorum_loss.survey.EXAMINED_MAX": 2,
-    "node.command.cluster.availability.HEALTHY_PAGES_MAX": 1,
+    "node.deploy.running.availability.HEALTHY_PAGES_MAX": 1,
     "node.client.repositories.LONG_PAGE": 2,
     "node.command.repo.repositories.LIST_MAX": 2,
     "node.command.integrity.verify.LONG_PAGE": 2,

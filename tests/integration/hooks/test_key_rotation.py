@@ -6,9 +6,9 @@ from unittest.mock import Mock
 from githubkit.webhooks import verify
 from standardwebhooks import Webhook
 
-from node.command.rotation import followers
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret
 from node.crypto.shared_keys import SharedKey, new_key
+from node.deploy.rotation import followers
 from node.deploy.rotation.holders import Survey
 from node.diagnose.doctor.webhooks import hooks_run
 from tests.support.fakes.hooks import KEY

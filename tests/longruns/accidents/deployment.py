@@ -18,7 +18,7 @@ from api.git.pkt import FLUSH_PKT, pkt
 from node.__main__ import main
 from node.access.packs import packed
 from node.client import rest
-from node.command.credential_store import CredentialStore
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local import processes
 from node.protocol.model.ids import ZERO_OID
 

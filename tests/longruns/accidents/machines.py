@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from unittest.mock import patch
 
 from node.client.errors import Exit
-from node.command.credential_store import CredentialStore
 from node.command.setup import setup
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local import processes
 from node.deploy.local.home import ClusterNode, Home
 from node.deploy.setup import service

@@ -27,11 +27,11 @@ from api.git import receive_pack
 from api.git.smart_http import SmartHttp
 from api.server import middleware
 from node.client import names, rest, trust
-from node.command.cluster import waiting
-from node.command.local import account, link, up
+from node.command.local import link, up
 from node.crypto.keys import KeyRefused
-from node.deploy.local import processes, sockets
+from node.deploy.local import account, processes, sockets
 from node.deploy.local.link_files import direction_name
+from node.deploy.running import waiting
 from node.diagnose.doctor import disks
 from node.diagnose.doctor import machine as machine_checks
 from node.ports.errors import NodeError, PeerUnreachable

@@ -9,8 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from node.client.errors import CommandError, Exit
-from node.command.local import replace
-from node.deploy.local import grow, processes
+from node.deploy.local import grow, processes, replace
 from node.maintenance.repair import backfill
 from node.maintenance.repair.sources import Unrepaired
 from node.protocol.recovery import snapshot

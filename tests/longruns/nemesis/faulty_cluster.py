@@ -26,9 +26,9 @@ from urllib.parse import quote, urlsplit
 import aiohttp
 
 from broker.topology import OPERATOR, VHOST, definitions
-from node.command.credential_store import CredentialStore
 from node.common.text.files import read_toml
 from node.crypto.host_keys import read_host_keys
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local import regions, shared_keys
 from node.deploy.local.home import SSH_ABOVE, Cluster, ClusterNode, Home
 from node.deploy.local.init import init, make_files

@@ -4,7 +4,7 @@ The commands connect to a ``ForwardingSite``."""
 from unittest.mock import patch
 
 from node.access.credentials import operators
-from node.command.credential_store import CredentialStore
+from node.deploy.credential_store import CredentialStore
 from tests.support.in_process.terminal import Terminal
 
 

@@ -13,11 +13,11 @@ from pathlib import Path
 from unittest.mock import patch
 
 from node.client.rest import acting_with, get, request
-from node.command.credential_store import CredentialStore
 from node.command.local import link
 from node.command.local.down import down
 from node.command.local.up import UpOptions, up
 from node.command.output import Output
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local import git_credentials, processes
 from node.deploy.local.home import ClusterNode, Home
 from node.deploy.local.init import init

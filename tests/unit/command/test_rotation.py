@@ -144,7 +144,7 @@ def no_node(*_, **__):
 def _without_network(monkeypatch):
     monkeypatch.setattr("node.command.rotation.rotate.POLL_S", 0)
     monkeypatch.setattr("node.deploy.rotation.holders.request", no_node)
-    monkeypatch.setattr("node.command.rotation.followers.first_alive", no_node)
+    monkeypatch.setattr("node.deploy.rotation.followers.first_alive", no_node)
     monkeypatch.setattr(os, "fsync", lambda _: None)
 
 

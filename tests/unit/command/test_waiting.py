@@ -8,7 +8,7 @@ import pytest
 
 from node.client.errors import Exit
 from node.client.rest import NodeAnswer
-from node.command.cluster import waiting
+from node.deploy.running import waiting
 from tests.support.exits import refused
 
 

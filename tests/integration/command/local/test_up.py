@@ -58,7 +58,7 @@ def test_a_large_cluster_is_founded_by_five_nodes_and_then_grows(
 
     monkeypatch.setattr("node.command.local.up.check_ports", lambda *_: None)
     monkeypatch.setattr("node.command.local.up._start_missing", start)
-    monkeypatch.setattr("node.command.local.account.first", lambda home, cluster, _: cluster)
+    monkeypatch.setattr("node.deploy.local.account.first", lambda home, cluster, _: cluster)
     monkeypatch.setattr("node.command.cluster.nodes.survey", lambda url: {"nodes": []})
     up(home, UpOptions(nodes=30, base_port=3001, broker="direct"), Recorder())
     assert started == [5, 30]

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 from node.answers.nodes import Health
 from node.client.rest import get, not_a_node, refuse
 from node.client.urls import may_share_token
-from node.command.credential_store import CredentialStore
+from node.deploy.credential_store import CredentialStore
 from node.deploy.local.home import BrokerChoice, Cluster, ClusterNode, Home
 
 NO_FOLDER = Path("/nonexistent")
