@@ -17,6 +17,11 @@ def check_no_data_was_given_up(cluster):
         assert '"damage found"' not in cluster.log(node)
 
 
+def check_proofs(cluster):
+    cluster.cli("verify")
+    cluster.cli("audit")
+
+
 def clone(cluster, node, name, *options):
     path = Path(tempfile.mkdtemp(dir=cluster.folder))
     git(

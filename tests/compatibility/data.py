@@ -17,7 +17,6 @@ from tests.compatibility import (
     level_6,
     level_7,
     level_8,
-    lists,
     other_hosts,
     receiver,
 )
@@ -48,8 +47,7 @@ Deleted repositories in the fixtures are erased when this period ends."""
 
 def record(cluster, target):
     work = _found(cluster, free_port_range(len(NODES)), len(NODES))
-    if cluster.token:
-        cluster.cli("backup", "backup")
+    cluster.cli("backup", "backup")
     _describe(cluster)
     _stop(cluster)
     _archive(cluster, target / "clean.tar.xz", "backup")
@@ -72,15 +70,6 @@ def record_grown(cluster, target):
         "refs/heads/unsent": _push_while_home_is_down(cluster, work, "unsent")
     }
     _archive(cluster, target / "grown.tar.xz", "backup")
-
-
-def record_listed(cluster, target):
-    _found(cluster, free_port_range(len(NODES)), len(NODES))
-    level_3.lengthen_list(cluster)
-    cluster.cli("backup", "backup")
-    _describe(cluster)
-    _stop(cluster)
-    _archive(cluster, target / "listed.tar.xz", "backup")
 
 
 def record_deferred(cluster, target):
@@ -150,48 +139,10 @@ def record_unfinalized(cluster, target):
     cluster.wait_ready()
     _accounts(cluster)
     _large_files(cluster)
-    _describe_stage(cluster)
+    _describe(cluster)
     assert cluster.cli("upgrade", "status", "--json").json()["state"] != "finalized"
     _stop(cluster)
     _archive(cluster, target / "unfinalized.tar.xz")
-
-
-def record_listless(cluster, target):
-    cluster.base_port = free_port_range(len(NODES))
-    lists.init_without_lists(cluster)
-    cluster.cli("up", "--broker", "direct", "--admin", "alice")
-    _make_token_permanent(cluster)
-    cluster.wait_ready()
-    cluster.expected |= {"base_port": cluster.base_port, "token": cluster.token}
-    _repositories(cluster, SMALL_BYTES)
-    _accounts(cluster)
-    _large_files(cluster)
-    _describe_stage(cluster)
-    assert not cluster.expected["list_steps"]
-    _stop(cluster)
-    _archive(cluster, target / "listless.tar.xz")
-
-
-def record_listing(cluster, target):
-    listless = unpack(target.name, "listless", cluster.folder)
-    cluster.token = listless.token
-    cluster.base_port = listless.base_port
-    cluster.expected |= listless.expected | {"base_port": cluster.base_port}
-    cluster.up()
-    cluster.wait_ready()
-    lists.begin_without_node_3(cluster)
-    _create(cluster, "alice/meanwhile")
-    work = Work.init(cluster.folder / "work")
-    work.commit("pushed while the lists were being built")
-    work.git("push", cluster.remote(1, "alice/meanwhile"), "main")
-    _describe_stage(cluster)
-    assert cluster.expected["list_steps"] == lists.INTERRUPTED
-    cluster.cli("down")
-    _archive(cluster, target / "listing.tar.xz")
-
-
-def has_command(cluster, name):
-    return cluster.cli(*name.split(), "--help", ok=False).code == 0
 
 
 def _start_empty(cluster):
@@ -206,14 +157,12 @@ def _start_empty(cluster):
 
 def _found(cluster, base_port, founders):
     """Starts a cluster, grows it to at least three nodes, and fills it with data."""
-    accounts = has_command(cluster, "user")
     cluster.base_port = base_port
-    admin = ["--admin", "alice"] if accounts else []
+    admin = ("--admin", "alice")
     cluster.cli(
         "up", "--nodes", str(founders), "--broker", "direct", "--base-port", str(base_port), *admin
     )
-    if accounts:
-        _make_token_permanent(cluster)
+    _make_token_permanent(cluster)
     if founders < len(NODES):
         _create(cluster, "alice/early")
         early = Work.init(cluster.folder / "early")
@@ -224,18 +173,13 @@ def _found(cluster, base_port, founders):
     cluster.wait_ready()
     cluster.expected |= {"base_port": base_port, "token": cluster.token}
     work = _repositories(cluster)
-    if accounts:
-        _accounts(cluster)
-        _large_files(cluster)
-        _swept(cluster, work)
-    if has_command(cluster, "quota"):
-        _level_2(cluster, work)
-    if has_command(cluster, "ca"):
-        level_3.fill(cluster)
-    if has_command(cluster, "setup"):
-        level_4.fill(cluster)
-    if has_command(cluster, "schedule-backup"):
-        level_5.fill(cluster)
+    _accounts(cluster)
+    _large_files(cluster)
+    _swept(cluster, work)
+    _level_2(cluster, work)
+    level_3.fill(cluster)
+    level_4.fill(cluster)
+    level_5.fill(cluster)
     return work
 
 
@@ -261,8 +205,7 @@ def _create(cluster, name, **more):
 
 
 def _delete(cluster, name):
-    permanent = "?permanent=true" if has_command(cluster, "quota") else ""
-    response = cluster.http(2, "DELETE", f"/repos/{name}{permanent}")
+    response = cluster.http(2, "DELETE", f"/repos/{name}?permanent=true")
     assert response.status == 200, response
 
 
@@ -504,20 +447,13 @@ def _describe(cluster):
         for name in names
         if not name.startswith("gitquorum/")
     }
-    if cluster.token:
-        cluster.expected["access"] = cluster.records(1)
+    cluster.expected["access"] = cluster.records(1)
     if "metadata" in cluster.expected:
         level_3.describe(cluster)
     if "jobs" in cluster.expected:
         level_6.describe(cluster)
     if "nodes" in cluster.expected:
         cluster.expected["node_list"] = cluster.read(1, "/-/nodes")
-
-
-def _describe_stage(cluster):
-    _describe(cluster)
-    cluster.expected["level"] = cluster.read(1, "/health")["level"]
-    cluster.expected["list_steps"] = lists.steps(cluster)
 
 
 def _archive(cluster, path, *more):

@@ -1,5 +1,5 @@
-"""Gives a running cluster of 0.7.0 or later what years of use would: a long history, a push mirror
-and a schedule of backups."""
+"""Gives a running cluster what years of use would: a long history, a push mirror and a schedule
+of backups."""
 
 import sys
 from contextlib import contextmanager

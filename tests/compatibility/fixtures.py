@@ -7,8 +7,8 @@
     grown.tar.xz    Only for releases that can add nodes. The cluster began with node-1, and node-2
                     and node-3 joined. node-4 joined and was removed. node-5 is in a second region,
                     and its outpost has an unsent push.
-    listed.tar.xz   From level 3. Like clean.tar.xz, but with so many records that the list of
-                    repositories is on disk.
+    listed.tar.xz   0.4.0 to 0.9.0. Like clean.tar.xz, but with so many records that 0.4.0 kept
+                    the list of repositories on disk.
     deferred.tar.xz From 0.6.0. Three nodes that were killed before they synced some pushes;
                     see ``deferred.py``.
     mirrored.tar.xz From 0.7.0. Three nodes with job tokens, a push mirror that is behind, and a
@@ -23,11 +23,11 @@
     unfinalized.tar.xz
                     From 0.9.0. A cluster of the previous release, which this one has used without
                     finalizing it.
-    listless.tar.xz From 0.9.0. A cluster without lists of nodes and repositories.
-    listing.tar.xz  From 0.9.0. The same cluster, stopped while it was building its lists.
+    listless.tar.xz Only 0.9.0. A cluster without lists of nodes and repositories.
+    listing.tar.xz  Only 0.9.0. The same cluster, stopped while it was building its lists.
     setup.tar.xz    From 0.5.0. The files of three machines and a user's laptop; ``machines.py``
                     describes them.
-    timer.tar.xz    From 0.9.0. Like setup.tar.xz, but a systemd timer makes the backups.
+    timer.tar.xz    Only 0.9.0. Like setup.tar.xz, but a systemd timer makes the backups.
 
 Each other archive contains ``.gitquorum/`` and ``expected.json``, in which the release describes
 its own data. The keys and tokens were generated for these archives and protect nothing.
@@ -175,6 +175,10 @@ class Installation(Cluster):
         """The URL of a repository for git, with credentials."""
         token = self.token if token is None else token
         return self.url(node, name).replace("//", f"//git:{token}@" if token else "//")
+
+    def finalize(self):
+        """A cluster that was converted is finalized already."""
+        assert self.cli("upgrade", "finalize", "--yes", "--json").json()["state"] == "finalized"
 
     def ready(self):
         reports = [self.read(node, "/health") for node in self.nodes]

@@ -27,7 +27,6 @@ CALLS = [
     for line in (HERE / "calls.txt").read_text().splitlines()
     if line and not line.startswith("#")
 ]
-DRILL_TOKEN = "a-drill-token-for-this-test"
 
 _TYPES = {
     dict: "object",
@@ -65,8 +64,6 @@ def declared(python, checkout):
 
 
 def _chart_values(chart):
-    if not chart.exists():
-        return
     yield from (
         f"chart value {field}"
         for field in fields_of(yaml.safe_load((chart / "values.yaml").read_text()))
@@ -100,14 +97,7 @@ def observed(cluster, release, calls):
     """Starts the release's fixture, runs ``calls``, and returns the observed facts.
     Unsupported calls produce no facts."""
     known = recorded(release, "declared")
-    drills = (
-        {"GITQUORUM_DRILLS": "true"}
-        if "setting drills" in known
-        else {"GITQUORUM_DRILL_TOKEN": DRILL_TOKEN}
-    )
-    cluster.settings = receiver.SETTINGS | drills
-    if "setting mirror_targets" in known:
-        cluster.settings |= other_hosts.SETTINGS
+    cluster.settings = receiver.SETTINGS | other_hosts.SETTINGS | {"GITQUORUM_DRILLS": "true"}
     with (
         receiver.receiving() as deliveries,
         other_hosts.git_host(cluster.folder),
@@ -118,16 +108,9 @@ def observed(cluster, release, calls):
         cluster.wait_ready()
         facts = set(_openapi(cluster.read(1, "/openapi.json")))
         values = _prepare(cluster)
-        if "hook_secret" in cluster.expected:
-            chosen = ["chosen"] if "chosen_secret" in cluster.expected else []
-            for hook in (
-                "events",
-                *cluster.expected.get("hook_formats", ()),
-                *chosen,
-            ):
-                receiver.announcement(deliveries, hook, values["COMMIT"])
-        if "setting metrics_port" in known:
-            facts.update(_metrics(cluster))
+        for hook in ("events", *cluster.expected["hook_formats"], "chosen"):
+            receiver.announcement(deliveries, hook, values["COMMIT"])
+        facts.update(_metrics(cluster))
         for call in calls:
             filled = re.sub(r"\$(\w+)", lambda found: values.get(found[1], found[0]), call)
             results = (
@@ -169,7 +152,7 @@ def _prepare(cluster):
         "TARGET": f"{other_hosts.GIT_ORIGIN}/again.git",
         "TARGET_TOKEN": other_hosts.GIT_TOKEN,
         "BUCKET": " ".join((other_hosts.BACKUPS, *other_hosts.BUCKET_OPTIONS)),
-        "FILE": cluster.expected.get("large_files", {}).get("alice/art", {}).get("logo.bin", ""),
+        "FILE": cluster.expected["large_files"]["alice/art"]["logo.bin"],
     }
 
 
@@ -204,7 +187,7 @@ def _request(cluster, call, values):
     Adds the ID in the response to ``values``, as ``calls.txt`` describes."""
     condition = _IF_MATCH.search(call)
     method, path, *body = _IF_MATCH.sub("", call).split(maxsplit=2)
-    headers = {"X-Gitquorum-Drill": DRILL_TOKEN} if "/drill/" in path and not cluster.token else {}
+    headers = {}
     if method == "PAGE":
         method = "GET"
         headers = {"Accept": "text/html", "Cookie": _sign_in(cluster)}

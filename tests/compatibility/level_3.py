@@ -7,16 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 
 from tests.compatibility import metadata, receiver
-from tests.compatibility.fixtures import TIMEOUT_S
 from tests.support.cluster.harness import Work, git, refs_of, run
-from tests.support.waiting import wait
 
 CHAIN_WRITES = 36
 """A chain of 32 writes is compacted, so this many leave both a compacted commit and later ones."""
-IDLE_GROUPS = 5000
-"""With this many more records in ``gitquorum/access``, the nodes keep the list of repositories on
-disk."""
-GROUPS_PER_EDIT = 500
 HOOK_SECRET = "a chosen sécret"
 
 
@@ -47,26 +41,6 @@ def add_missed_writes(cluster):
         _release(cluster, "acme/shipped", "v3", make_latest="false"),
         "late.bin",
     )
-
-
-def lengthen_list(cluster):
-    for first in range(0, IDLE_GROUPS, GROUPS_PER_EDIT):
-        groups = {
-            f"idle-{number:04}": {"kind": "group"}
-            for number in range(first, first + GROUPS_PER_EDIT)
-        }
-        cluster.write(1, "PATCH", "/access", groups)
-    for node in cluster.nodes:
-        wait(
-            lambda node=node: '"list index built"' in cluster.log(node),
-            TIMEOUT_S,
-            f"node-{node} has its list on disk",
-        )
-    cluster.cli("down")
-    cluster.cli("up")
-    cluster.wait_ready()
-    for line in ("repo create alice/listed", "repo rename alice/listed alice/indexed"):
-        cluster.cli(*line.split())
 
 
 def _stored(cluster, name):

@@ -94,53 +94,24 @@ def record(python, target, scratch):
         work = Work.init(scratch / "work")
         expected = {"main": work.commit(), "summary": summary_of(others[-1])}
         work.git("push", f"{first.url}/{REPOSITORY}.git", "main", **login_of(laptop))
-        has_schedule = first.run("schedule-backup", "--help").code == 0
-        if "--every" in first.run("schedule-backup", "--help").out:
-            FIXED_BACKUP.mkdir()
-        if has_schedule:
-            _schedule_backup(first)
-        if FIXED_BACKUP.exists():
-            _make_encrypted_backup(first)
+        FIXED_BACKUP.mkdir()
+        _schedule_backup(first)
+        _make_encrypted_backup(first)
         for machine in machines.values():
             machine.kill()
         for name, machine in machines.items():
             _copy(machine.root, scratch / name, bytes(machine.root), _ROOT)
-        if FIXED_BACKUP.exists():
-            shutil.copytree(FIXED_BACKUP, scratch / "git1" / FIXED_BACKUP.name)
-        if has_schedule:
-            start(first, others[0])
-            expected["calls"] = observed(first, CALLS)
+        shutil.copytree(FIXED_BACKUP, scratch / "git1" / FIXED_BACKUP.name)
+        start(first, others[0])
+        expected["calls"] = observed(first, CALLS)
     _archive(scratch, expected, target / "setup.tar.xz")
 
 
-def record_timer(python, target, scratch):
-    with unpacked(LAST_WITH_TIMER, scratch / "earlier", python=python) as (servers, laptop, _):
-        first = servers[0]
-        start(*servers)
-        # The cluster will store the folder's name in its signed history.
-        FIXED_BACKUP.mkdir()
-        shutil.rmtree(first.root / BACKUP)
-        _schedule_backup(first)
-        assert first.unit.with_name("gitquorum-backup.timer").exists()
-        finalize(first)
-        work = clone(laptop, first, scratch / "work")
-        expected = {"main": work.commit(), "summary": summary_of(servers[-1])}
-        work.git("push", **login_of(laptop))
-        run_backup_unit(first)
-        wait(lambda: stored_schedules(first), TIMEOUT_S, "the cluster stores the timer", 1)
-        expected["schedules"] = stored_schedules(first)
-        for name, machine in zip((*URLS, "laptop"), (*servers, laptop), strict=True):
-            machine.kill()
-            _copy(machine.root, scratch / name, bytes(machine.root), _ROOT)
-        shutil.copytree(FIXED_BACKUP, scratch / "git1" / FIXED_BACKUP.name)
-    _archive(scratch, expected, target / "timer.tar.xz")
-
-
 @contextmanager
-def unpacked(release, folder, state="setup", python=sys.executable):
+def unpacked(release, folder, state="setup"):
     """Yields the stopped machines, the laptop and the release's description of its data."""
     expected = extract(release, state, folder)
-    with _machines(python) as machines:
+    with _machines(sys.executable) as machines:
         for name, machine in machines.items():
             _copy(folder / name, machine.root, _ROOT, bytes(machine.root))
             if name in URLS:
@@ -175,7 +146,7 @@ def wait_for_read(machine):
 
 def finalize(machine):
     wait(
-        lambda: machine.run("upgrade", "finalize").code == 0,
+        lambda: machine.run("upgrade", "finalize", "--yes").code == 0,
         TIMEOUT_S,
         "the cluster is finalized",
         1,

@@ -20,23 +20,18 @@ from tests.compatibility.fixtures import (
     STATES,
     Installation,
     having,
-    richest,
     unpack,
 )
 
-LATER_STATES = (
-    ("grown", "node", data.record_grown),
-    ("listed", "ca", data.record_listed),
-    ("deferred", "schedule-backup", data.record_deferred),
-    ("mirrored", "push-mirror", data.record_mirrored),
-    ("restored", "take-over", data.record_restored),
-    ("archived", "manual", data.record_archived),
-    ("reviewed", "repo reviews", data.record_reviewed),
-    ("unfinalized", "repo reviews", data.record_unfinalized),
-    ("listless", "repo reviews", data.record_listless),
-    ("listing", "repo reviews", data.record_listing),
-)
-"""Each state, a command that came with the first release that has the state, and its recorder."""
+LATER_STATES = {
+    "grown": data.record_grown,
+    "deferred": data.record_deferred,
+    "mirrored": data.record_mirrored,
+    "restored": data.record_restored,
+    "archived": data.record_archived,
+    "reviewed": data.record_reviewed,
+    "unfinalized": data.record_unfinalized,
+}
 
 
 def record(release, checkout, scratch):
@@ -51,21 +46,19 @@ def record(release, checkout, scratch):
             closing(Installation(scratch, python=python, settings=receiver.SETTINGS)) as cluster,
         ):
             data.record(cluster, target)
-    for state, command, record_state in LATER_STATES:
+    for state, record_state in LATER_STATES.items():
         (scratch / state).mkdir()
         cluster = Installation(scratch / state, python=python, settings=receiver.SETTINGS)
-        if data.has_command(cluster, command) and release not in having(state):
+        if release not in having(state):
             with receiver.receiving(), closing(cluster):
                 record_state(cluster, target)
-    if data.has_command(cluster, "setup") and release not in having("setup"):
+    if release not in having("setup"):
         machines.record(python, target, scratch / "setup")
-    if data.has_command(cluster, "repo reviews") and release not in having("timer"):
-        machines.record_timer(python, target, scratch / "timer")
     _write(
         target / "declared.txt",
         interface.declared(python, checkout) | interface.documented_events(checkout),
     )
-    cluster = unpack(release, richest(release), scratch / "interface")
+    cluster = unpack(release, "grown", scratch / "interface")
     cluster.python = python
     _write(target / "observed.txt", interface.observed(cluster, release, interface.CALLS))
 

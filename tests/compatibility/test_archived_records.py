@@ -35,7 +35,7 @@ def test_archives_are_read_before_and_after_the_cluster_is_finalized_and_a_disk_
         check_audit_trail(cluster, 1)
         check_records(cluster)
 
-        assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
+        cluster.finalize()
         check_audit_trail(cluster, 2)
         check_records(cluster)
         check_push_is_announced_and_mirrored(cluster, deliveries)

@@ -3,9 +3,10 @@
 import hashlib
 import hmac
 import json
+import os
 import shutil
 import tomllib
-from contextlib import closing, contextmanager
+from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import product
 from operator import itemgetter
@@ -13,20 +14,22 @@ from operator import itemgetter
 import pytest
 from standardwebhooks import Webhook
 
+from node.deploy.local import processes
+from node.deploy.local.home import Home
+from node.protocol.levels import HIGHEST, LOWEST
 from tests.compatibility import (
     deferred,
-    interface,
     level_4,
     level_5,
-    lists,
     machines,
     metadata,
     receiver,
 )
-from tests.compatibility.checks import check_no_data_was_given_up, clone
+from tests.compatibility.checks import check_no_data_was_given_up, check_proofs, clone
 from tests.compatibility.fixtures import (
     FAR_NODE,
     FOLDER,
+    LATEST,
     NODES,
     RELEASES,
     TIMEOUT_S,
@@ -41,11 +44,7 @@ from tests.support.cluster.harness import free_port_range, git, refs_of
 from tests.support.values.ssh import need
 from tests.support.waiting import wait
 
-WITH_BACKUPS = [
-    release
-    for release in RELEASES
-    if "command gitquorum backup" in interface.recorded(release, "declared")
-]
+WITH_BACKUPS = RELEASES[1:]
 
 pytestmark = pytest.mark.cluster
 
@@ -62,11 +61,13 @@ def test_a_stopped_cluster_has_all_its_data_before_and_after_it_is_finalized(rel
         cluster.settings = receiver.SETTINGS
         cluster.up()
         cluster.wait_ready()
-        check_node(cluster, 1)
-        check_logins(cluster, 2)
-        write_metadata(cluster, "before")
+        assert levels(cluster) == {LOWEST if release == LATEST else HIGHEST}
+        if release == LATEST:
+            check_node(cluster, 1)
+            write_metadata(cluster, "before")
+            cluster.finalize()
 
-        assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
+        check_logins(cluster, 2)
         check_metadata(cluster, 2)
         write_metadata(cluster, "after")
         check_node(cluster, 3)
@@ -75,6 +76,7 @@ def test_a_stopped_cluster_has_all_its_data_before_and_after_it_is_finalized(rel
         check_undelete(cluster)
         check_new_reports(cluster)
         check_wiki_follows(cluster)
+        check_proofs(cluster)
 
 
 @pytest.mark.long
@@ -89,11 +91,11 @@ def test_pushes_whose_sync_was_deferred_survive_with_and_without_their_files(rel
         for node, name in replicas:
             cluster.read(node, f"/repos/{name}")
             assert clone(cluster, node, name, "--mirror").refs() == cluster.expected["refs"]
-        assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
+        cluster.finalize()
         work = clone(cluster, 2, deferred.LOST)
         work.commit()
         work.git("push")
-        cluster.cli("verify")
+        check_proofs(cluster)
         check_no_data_was_given_up(cluster)
         cluster.cli("down")
         for node, name in replicas:
@@ -126,12 +128,7 @@ def test_the_machines_of_setup_start_are_finalized_and_accept_the_old_login(rele
         work = machines.clone(laptop, servers[1], tmp_path / "work")
         assert work.tip() == expected["main"]
 
-        wait(
-            lambda: servers[0].run("upgrade", "finalize").code == 0,
-            TIMEOUT_S,
-            "the cluster is finalized",
-            1,
-        )
+        machines.finalize(servers[0])
         commit = work.commit()
         work.git("push", **machines.login_of(laptop))
         assert machines.clone(laptop, servers[2], tmp_path / "copy").tip() == commit
@@ -154,7 +151,7 @@ def test_a_list_on_disk_is_read_and_edited_before_and_after_the_cluster_is_final
         )
         start(cluster)
         cluster.cli("repo", "create", "alice/before")
-        assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
+        cluster.finalize()
         cluster.cli("repo", "rename", "alice/before", "alice/after")
         cluster.cli("down")
         start(cluster)
@@ -164,41 +161,25 @@ def test_a_list_on_disk_is_read_and_edited_before_and_after_the_cluster_is_final
             assert listed == {*cluster.expected["repositories"], "alice/after"}
             assert cluster.read(node, "/repos/alice/listed")["repo_id"] == "alice/indexed"
         check_undelete(cluster)
-        cluster.cli("verify")
+        check_proofs(cluster)
         cluster.cli("backup", "backup")
         cluster.cli("backup", "verify", "backup")
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", having("unfinalized"))
+@pytest.mark.parametrize("state", ["unfinalized", "listless", "listing"])
 @pytest.mark.xdist_group("webhook port")
-def test_a_cluster_that_was_never_finalized_has_all_its_data(release, tmp_path):
-    with opened(release, "unfinalized", tmp_path) as (cluster, deliveries):
-        assert cluster.read(1, "/health")["level"] == cluster.expected["level"]
-        check_finalization(cluster, deliveries)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("release", having("listless"))
-@pytest.mark.xdist_group("webhook port")
-def test_a_cluster_without_lists_has_all_its_data_and_can_build_them(release, tmp_path):
-    with opened(release, "listless", tmp_path) as (cluster, deliveries):
-        assert lists.steps(cluster) == []
-        cluster.cli("repo", "trash", "--days", "7")
+def test_a_cluster_of_0_9_0_that_cannot_be_upgraded_node_by_node_is_converted(state, tmp_path):
+    with (
+        receiver.receiving() as deliveries,
+        closing(unpack("304b2fc5", state, tmp_path)) as cluster,
+    ):
+        cluster.settings = receiver.SETTINGS
+        start_without_node_1(cluster)
+        assert levels(cluster) == {HIGHEST}
         check_lists(cluster)
-        check_finalization(cluster, deliveries)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("release", having("listing"))
-@pytest.mark.xdist_group("webhook port")
-def test_a_cluster_that_was_building_its_lists_has_all_its_data_and_completes_them(
-    release, tmp_path
-):
-    with opened(release, "listing", tmp_path) as (cluster, deliveries):
-        assert cluster.expected["list_steps"] == lists.INTERRUPTED
-        check_lists(cluster)
-        check_finalization(cluster, deliveries)
+        check_webhooks(cluster, deliveries, push(cluster))
+        check_proofs(cluster)
 
 
 @pytest.mark.slow
@@ -213,11 +194,12 @@ def test_a_grown_cluster_is_upgraded_and_finalized_without_data_loss(release, tm
         cluster.up()
         cluster.wait_ready()
         wait_until_home_has(cluster, expected["alice/far"]["refs"])
-        for node in (1, FAR_NODE):
-            check_node(cluster, node)
-        check_regions(cluster, "before")
+        if release == LATEST:
+            for node in (1, FAR_NODE):
+                check_node(cluster, node)
+            check_regions(cluster, "before")
+            cluster.finalize()
 
-        assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
         cluster.cli("down")
         cluster.up()
         cluster.wait_ready()
@@ -227,8 +209,7 @@ def test_a_grown_cluster_is_upgraded_and_finalized_without_data_loss(release, tm
         write_metadata(cluster, "after")
         check_webhooks(cluster, deliveries, push(cluster))
         check_undelete(cluster)
-        cluster.cli("verify")
-        cluster.cli("audit")
+        check_proofs(cluster)
         cluster.cli("backup", "backup")
         cluster.cli("backup", "verify", "backup")
 
@@ -238,8 +219,10 @@ def test_a_grown_cluster_is_upgraded_and_finalized_without_data_loss(release, tm
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_killed_cluster_recovers_and_supports_the_maintenance_commands(release, tmp_path):
     with closing(unpack(release, "killed", tmp_path)) as cluster:
-        start(cluster)
-        assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
+        start_without_node_1(cluster)
+        check_lists(cluster)
+        cluster.cli("selfcheck")
+        cluster.finalize()
         cluster.cli("verify")
         cluster.cli("audit", "--node", "3")
         cluster.cli("backup", "backup")
@@ -311,32 +294,34 @@ def check_restore(old, folder):
         check_chosen_secret(cluster, deliveries, push(cluster))
 
 
-@contextmanager
-def opened(release, state, folder):
-    """Yields the running cluster, whose data has been checked, and its hooks' deliveries."""
-    with receiver.receiving() as deliveries, closing(unpack(release, state, folder)) as cluster:
-        cluster.settings = receiver.SETTINGS
-        cluster.up()
-        cluster.wait_ready()
-        check_node(cluster, 1)
-        yield cluster, deliveries
-
-
-def check_finalization(cluster, deliveries):
-    assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
-    check_node(cluster, 3)
-    check_no_data_was_given_up(cluster)
-    check_webhooks(cluster, deliveries, push(cluster))
-    cluster.cli("verify")
-    cluster.cli("audit")
+def levels(cluster):
+    return {cluster.read(node, "/health")["level"] for node in cluster.nodes}
 
 
 def check_lists(cluster):
-    wait(lambda: "complete" in lists.steps(cluster), TIMEOUT_S, "the lists are complete", 0.5)
     for node in cluster.nodes:
         names = (each["repo_id"] for each in cluster.read(node, "/repos")["repositories"])
         listed = {name for name in names if not name.startswith("gitquorum/")}
         assert listed == cluster.expected["repositories"].keys()
+
+
+def start_without_node_1(cluster):
+    """Checks that the other two nodes have all data, and then starts node-1.
+    Some fixtures' node-3 has missed repositories."""
+
+    def is_ready(node):
+        with suppress(OSError):
+            return cluster.http(node, "GET", "/readyz?role=write").status == 200
+
+    # The command "start" would wait for each node, which may need the other one.
+    for node in Home(cluster.home).load().nodes[1:]:
+        processes.start(node, environ={**os.environ, **cluster.settings})
+    wait(lambda: is_ready(2) and is_ready(3), TIMEOUT_S, "two nodes are ready", 0.2)
+    check_node(cluster, 3)
+    cluster.cli("start", "1")
+    cluster.wait_ready()
+    check_node(cluster, 1)
+    check_no_data_was_given_up(cluster)
 
 
 def start(cluster):

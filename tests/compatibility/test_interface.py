@@ -1,4 +1,5 @@
-"""A program that was written against a release keeps working, except for the intended breaks."""
+"""A program that was written against the latest release keeps working, except for the intended
+breaks."""
 
 import ast
 import json
@@ -15,11 +16,7 @@ from tests.compatibility import checkout, interface, machines
 from tests.compatibility.checkout import PACKAGES, ROOT
 from tests.compatibility.fixtures import (
     LATEST,
-    RELEASES,
     extract,
-    having,
-    long_unless_latest,
-    richest,
     unpack,
 )
 from tests.support.values.ssh import need
@@ -44,7 +41,7 @@ INTENDED_BREAKS = {
         "$URL/alice copies --jobs 2 --json => $.left_behind.pull_requests.uncounted_in[]",
     ],
 }
-"""Maps what users gain to the facts that are given up for it, in every release.
+"""Maps what users gain to the facts that are given up for it.
 
 A failing test prints one lost fact in each line. To give it up, copy the line, or a part of it. An
 entry covers every fact that contains its text. The changelog must give the upgrade step.
@@ -57,10 +54,10 @@ def assert_only_intended(gone):
     assert not unintended, "\n".join(["These facts no longer hold:", *unintended])
 
 
-def declared_by(release, kind):
+def declared(kind):
     found = {
         fact.removeprefix(f"{kind} ")
-        for fact in interface.recorded(release, "declared")
+        for fact in interface.recorded(LATEST, "declared")
         if fact.startswith(f"{kind} ")
     }
     assert found
@@ -69,34 +66,27 @@ def declared_by(release, kind):
 
 @pytest.mark.slow
 def test_every_intended_break_names_a_recorded_fact(tmp_path):
-    facts = set()
-    for release in RELEASES:
-        facts |= interface.recorded(release, "declared") | interface.recorded(release, "observed")
-    for release in having("setup"):
-        facts |= facts_of(extract(release, "setup", tmp_path / release).get("calls", {}))
+    facts = interface.recorded(LATEST, "declared") | interface.recorded(LATEST, "observed")
+    facts |= facts_of(extract(LATEST, "setup", tmp_path)["calls"])
     recorded = "\n".join(facts)
     assert [text for text in BROKEN_TEXTS if text not in recorded] == []
 
 
 @pytest.mark.slow
-def test_every_declared_interface_of_earlier_releases_still_exists():
+def test_every_declared_interface_of_the_latest_release_still_exists():
     present = interface.declared(sys.executable, ROOT)
-    gone = set()
-    for release in RELEASES:
-        earlier = {
-            fact
-            for fact in interface.recorded(release, "declared")
-            if not fact.startswith(("event ", "value "))
-        }
-        gone.update(interface.missing(earlier, present))
-    assert_only_intended(gone)
+    earlier = {
+        fact
+        for fact in interface.recorded(LATEST, "declared")
+        if not fact.startswith(("event ", "value "))
+    }
+    assert_only_intended(interface.missing(earlier, present))
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_all_old_defaults_are_accepted_as_explicit_settings(release, tmp_path):
-    path = unpack(release, "clean", tmp_path).home / "node-1" / "node.toml"
+def test_all_old_defaults_are_accepted_as_explicit_settings(tmp_path):
+    path = unpack(LATEST, "clean", tmp_path).home / "node-1" / "node.toml"
     text = path.read_text()
-    values = dict(line.split(" = ", 1) for line in declared_by(release, "value"))
+    values = dict(line.split(" = ", 1) for line in declared("value"))
     added = {name: value for name, value in values.items() if f"\n{name} = " not in text}
     path.write_text("".join(f"{name} = {value}\n" for name, value in added.items()) + text)
     loaded = Config.from_file(path).model_dump(mode="json", include=set(added))
@@ -115,16 +105,14 @@ def test_the_name_of_every_log_event_is_still_in_the_source():
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Constant) and isinstance(node.value, str)
     }
-    events = {event for release in RELEASES for event in declared_by(release, "event")}
-    assert_only_intended(f"event {event}" for event in events - strings)
+    assert_only_intended(f"event {event}" for event in declared("event") - strings)
 
 
 @pytest.mark.slow
 @pytest.mark.cluster
 @pytest.mark.xdist_group("webhook port")
-@pytest.mark.parametrize("release", long_unless_latest(RELEASES))
-def test_requests_commands_and_webhooks_behave_as_in_earlier_releases(release):
-    assert_unchanged(release)
+def test_requests_commands_and_webhooks_behave_as_in_the_latest_release():
+    assert_unchanged()
 
 
 @pytest.mark.slow
@@ -135,33 +123,28 @@ def test_the_command_works_with_nodes_of_the_latest_release(tmp_path):
     reason = checkout.why_unavailable(LATEST)
     if reason:
         pytest.skip(reason)
-    assert_unchanged(
-        LATEST, str(checkout.extract(LATEST, tmp_path / "release") / ".venv/bin/python")
-    )
+    assert_unchanged(str(checkout.extract(LATEST, tmp_path / "release") / ".venv/bin/python"))
 
 
 @pytest.mark.long
 @pytest.mark.cluster
 @pytest.mark.xdist_group("webhook port")
-@pytest.mark.parametrize("release", machines.WITH_SCHEDULE)
-def test_the_commands_of_a_machine_answer_as_in_earlier_releases(release, tmp_path):
-    with machines.unpacked(release, tmp_path) as ((first, second, _), _, expected):
+def test_the_commands_of_a_machine_answer_as_in_the_latest_release(tmp_path):
+    with machines.unpacked(LATEST, tmp_path) as ((first, second, _), _, expected):
         machines.start(first, second)
         present = machines.observed(first, expected["calls"])
     assert_only_intended(interface.missing(facts_of(expected["calls"]), facts_of(present)))
 
 
-def assert_unchanged(release, nodes_python=""):
+def assert_unchanged(nodes_python=""):
     need("ssh-keygen", "git-lfs")
-    earlier = interface.recorded(release, "observed")
+    earlier = interface.recorded(LATEST, "observed")
     made = {fact.partition(" => ")[0] for fact in earlier}
     calls = [call for call in interface.CALLS if call in made]
     # Avoids tmpfs, where a node cannot tell whether the disk is encrypted.
     with tempfile.TemporaryDirectory() as folder:
-        cluster = replace(
-            unpack(release, richest(release), Path(folder)), nodes_python=nodes_python
-        )
-        gone = interface.missing(earlier, interface.observed(cluster, release, calls))
+        cluster = replace(unpack(LATEST, "grown", Path(folder)), nodes_python=nodes_python)
+        gone = interface.missing(earlier, interface.observed(cluster, LATEST, calls))
     assert_only_intended(gone)
 
 

@@ -35,7 +35,7 @@ def test_the_mirror_and_the_schedule_continue_before_and_after_the_cluster_is_fi
         check_data(cluster)
         check_schedule_runs(cluster)
 
-        finalize(cluster)
+        cluster.finalize()
         cluster.cli("down")
         start(cluster)
         check_audit_trail(cluster)
@@ -50,7 +50,7 @@ def test_a_restored_cluster_is_held_back_until_it_takes_over(release, tmp_path):
         mirrored = level_6.mirrored_refs(cluster)
         start(cluster)
         check_held_back(cluster)
-        finalize(cluster)
+        cluster.finalize()
         check_held_back(cluster)
         check_audit_trail(cluster)
         check_data(cluster)
@@ -61,6 +61,7 @@ def test_a_restored_cluster_is_held_back_until_it_takes_over(release, tmp_path):
         check_schedule_runs(cluster)
         cluster.write(1, "POST", f"{level_6.MIRROR}/resume")
         check_push_is_mirrored(cluster)
+        cluster.cli("verify")
 
 
 @pytest.mark.parametrize("source", [BUCKET, FOLDER], ids=["bucket", "folder"])
@@ -87,10 +88,6 @@ def start(cluster):
     cluster.up()
     cluster.wait_ready()
     check_no_data_was_given_up(cluster)
-
-
-def finalize(cluster):
-    assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
 
 
 def check_data(cluster):

@@ -34,7 +34,7 @@ def test_pull_requests_are_whole_before_and_after_the_cluster_is_finalized(relea
         check_data(cluster, 1)
         check_heads(cluster, 1, cluster.expected["pulls"].values())
 
-        assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
+        cluster.finalize()
         check_data(cluster, 3)
         check_heads(cluster, 3, cluster.expected["pulls"].values())
         receiver.announcement(deliveries, "dave", check_work_continues(cluster))
@@ -78,7 +78,7 @@ def test_stored_data_gets_the_safe_defaults(release, tmp_path):
             is_clean = partial(has_none_of, cluster, name, fork["unreached_objects"])
             wait(is_clean, TIMEOUT_S, f"{name} is cleaned", 1.0)
 
-        cluster.cli("upgrade", "finalize")
+        cluster.finalize()
         cluster.cli("repo", "sweep", APP, "--now", "--yes")
         check_heads(cluster, 1, expected["pulls"].values())
         cluster.cli("verify")

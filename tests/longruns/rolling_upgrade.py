@@ -1,11 +1,10 @@
-"""``python -m tests.longruns.rolling_upgrade [RELEASE]``: a rolling upgrade from an older release,
-under load.
+"""``python -m tests.longruns.rolling_upgrade [CHECKOUT]``: a rolling upgrade from the latest
+release, under load.
 
-``RELEASE`` is the commit of bc91165 or a later release, or a checkout with its own ``.venv``. The
-default is the latest release. That release creates the cluster. Node by node, the cluster is
-upgraded, downgraded, and upgraded again; then it is finalized, which may skip a level. Disks are
-lost and rolled back on the way. Clients push all the time. From level 3, they also write, edit and
-delete statuses, releases and assets.
+``CHECKOUT`` has that release with its own ``.venv``. By default it is taken from the history. The
+release creates the cluster. Node by node, the cluster is upgraded, downgraded, and upgraded again;
+then it is finalized. Disks are lost and rolled back on the way. Clients push all the time, and
+write, edit and delete statuses, releases and assets.
 
 After every stage, each node must show exactly what was acknowledged, and upgraded nodes must agree
 on the cluster's ID. CI runs the plan ``SHORT`` (``tests/compatibility/test_rolling_upgrade.py``).
@@ -28,14 +27,12 @@ from functools import partial
 from pathlib import Path
 
 from node import __version__
-from node.backup.folder.backup_set import format_at
 from node.client.rest import acting_with
 from node.common import timeline
 from node.deploy.credential_store import CredentialStore
 from node.deploy.local import processes
 from node.deploy.local.home import Home
 from node.diagnose.drill.push import ZERO, Fate, commit
-from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST, LOWEST
 from node.storage.journal.levels import FORMATS
 from tests.compatibility import checkout
@@ -162,7 +159,7 @@ class Load:
             counts = Counter(
                 each.node for _, each in self.pushes[start:] if each.fate is Fate.ACKNOWLEDGED
             )
-            published = not self.publishers or set(self.published("nodes") - before) >= set(self.up)
+            published = set(self.published("nodes") - before) >= set(self.up)
             return published and all(
                 counts[f"node-{number}"] >= self._plan.progress for number in self.up
             )
@@ -172,7 +169,7 @@ class Load:
     def wait_for_every_step(self):
         before = self.published("steps")
         self._wait(
-            lambda: not self.publishers or set(self.published("steps") - before) == set(STEPS),
+            lambda: set(self.published("steps") - before) == set(STEPS),
             "every step is taken",
         )
 
@@ -219,7 +216,6 @@ class RollingUpgrade:
         self.old = old
         self.plan = plan
         self.home = cluster.home
-        self.old_level = level_of(cluster)
         self.old_version = cluster.local(1, "/health").get("version")
         self.upgraded = set()
         self.cluster_id = ""
@@ -262,24 +258,13 @@ class RollingUpgrade:
 
     def upgrade(self):
         self.roll(NEW, sorted(set(NODES) - self.upgraded, reverse=True))
-        assert self.levels() == {self.old_level}
-        if self.old_level == LOWEST:
-            assert "upgrade finalize" in self.push_custom_ref().reason
-            assert "upgrade finalize" in gitquorum(
-                NEW, self.home, "repo", "create", "ada/.github", code=2
-            )
-        if not Feature.PULL_REQUESTS.allowed_at(self.old_level):
-            assert "upgrade finalize" in self.require_approval(REPOSITORIES[0], code=2)
-            refused = self.admin.served(
-                1, f"/api/v3/repos/{REPOSITORIES[0]}/pulls", method="POST", body=PULL_REQUEST
-            )
-            assert refused.status == 409, refused
-            assert "upgrade finalize" in refused.body["message"]
+        assert self.levels() == {LOWEST}
         gitquorum(NEW, self.home, "backup", self.backups)
         gitquorum(self.old, self.home, "backup", "verify", self.backups)
 
     def go_back(self):
         self.roll(self.old, self.plan.going_back)
+        assert self.levels() == {LOWEST}
 
     def upgrade_again(self):
         *others, last = self.plan.going_back
@@ -295,16 +280,8 @@ class RollingUpgrade:
                 == "finalized"
             )
         assert self.levels() == {HIGHEST}
-        assert self.push_custom_ref().fate is Fate.ACKNOWLEDGED
-        self.cluster.create("ada/.github")
         self.open_pull_request()
         gitquorum(NEW, self.home, "backup", self.backups)
-        if self.old_level == LOWEST:
-            assert "`format`" in gitquorum(
-                self.old, self.home, "backup", "verify", self.backups, code=1
-            )
-        elif format_at(self.old_level) == format_at(HIGHEST):
-            gitquorum(self.old, self.home, "backup", "verify", self.backups)
         gitquorum(NEW, self.home, "backup", "verify", self.backups)
 
     def old_program(self):
@@ -386,19 +363,11 @@ class RollingUpgrade:
         self.cluster_id = found[0]
         return self.cluster_id
 
-    def push_custom_ref(self):
-        with closing(self.cluster.client(1, REPOSITORIES[0])) as client:
-            return client.push("refs/bugs/1", ZERO, *commit(ZERO, "a bug"))
-
-    def require_approval(self, repository, code=0):
-        arguments = ("repo", "protect", repository, "main", "--approvals", 1)
-        return gitquorum(NEW, self.home, *arguments, code=code)
-
     def open_pull_request(self):
         write = partial(self.admin.write, 1)
         path = "/api/v3/repos/ada/reviewed"
         write("POST", "/api/v3/user/repos", {"name": "reviewed", "auto_init": True})
-        self.require_approval("ada/reviewed")
+        gitquorum(NEW, self.home, "repo", "protect", "ada/reviewed", "main", "--approvals", 1)
         main = self.admin.read(1, f"{path}/branches/main")["commit"]["sha"]
         write("POST", f"{path}/git/refs", {"ref": "refs/heads/topic", "sha": main})
         write("PUT", f"{path}/contents/a", {"message": "A", "content": "YQ==", "branch": "topic"})
@@ -426,10 +395,6 @@ class RollingUpgrade:
                 assert list(timeline.picture(shown)), "tx show draws it"
         for publisher in self.load.publishers:
             check_nodes(publisher, NODES)
-
-
-def level_of(cluster):
-    return cluster.local(1, "/health").get("level", LOWEST)
 
 
 def rows(data):
@@ -488,11 +453,7 @@ def upgrade_from(release, folder, plan):
             cluster.create(name)
         api = Installation(folder, base_port=port)
         api.token = api.cli("token", "create", "publisher", "--user", "ada").out.strip()
-        publishers = [
-            Publisher(api, name)
-            for name in REPOSITORIES
-            if Feature.METADATA.allowed_at(level_of(cluster))
-        ]
+        publishers = [Publisher(api, name) for name in REPOSITORIES]
         admin = api.cli("token", "create", "farm", "--user", "ada", "--may", "all").out.strip()
         client = Client(lambda: [node.url for node in cluster.nodes], admin)
         mirrored = REPOSITORIES[0]
@@ -518,12 +479,12 @@ def main():
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("release", nargs="?", default=LATEST)
+    parser.add_argument("checkout", nargs="?", type=Path)
     parser.add_argument("--broker", default="direct", choices=("direct", "local", "docker"))
     parser.add_argument(
         "--grown",
         action="store_true",
-        help="found the cluster with one node, and let it grow (needs 0.3.0)",
+        help="found the cluster with one node, and let it grow",
     )
     parser.add_argument(
         "--pause",
@@ -536,17 +497,15 @@ def main():
         type=int,
         default=0,
         metavar="CHANGES",
-        help="begin with a long history, a push mirror and a backup schedule (needs 0.7.0)",
+        help="begin with a long history, a push mirror and a backup schedule",
     )
     options = parser.parse_args()
-    release = Path(options.release).resolve()
-    if not release.is_dir():
-        reason = checkout.why_unavailable(options.release)
-        if reason:
-            parser.error(reason)
+    reason = "" if options.checkout else checkout.why_unavailable(LATEST)
+    if reason:
+        parser.error(reason)
     folder = Path(tempfile.mkdtemp(prefix="gitquorum-upgrade-"))
     sys.stderr.write(f"data, kept if the run fails: {folder}\n")
-    release = release if release.is_dir() else checkout.extract(options.release, folder / "release")
+    release = (options.checkout or checkout.extract(LATEST, folder / "release")).resolve()
     checkout.check_runs_own_source(release)
     for result in upgrade_from(
         release,
