@@ -46,10 +46,10 @@ from node.deploy.local import shared_keys
 from node.deploy.local.brokers import passwords
 from node.deploy.local.home import SSH_ABOVE, BrokerChoice, Cluster, Home
 from node.deploy.local.init import check_name
-from node.deploy.local.migration import missing_in_compose
 from node.deploy.local.settings_file import NEW_CLUSTER, settings_toml
 from node.deploy.observability import containers as watchers
 from node.deploy.observability.receiver import Receiver
+from node.migrations.first_local_cluster import missing_in_compose
 from node.protocol.model.ids import NodeId
 from node.storage.files import write_private_text
 

@@ -40,7 +40,6 @@ from node.diagnose.doctor import (
     expiries,
     founding,
     incomplete,
-    journals,
     leftovers,
     lfs,
     mirrors,
@@ -58,6 +57,7 @@ from node.diagnose.doctor import (
 from node.diagnose.doctor.links import LinkTests
 from node.diagnose.doctor.statuses import Statuses
 from node.migrations.backup_timer import installed_timer
+from node.migrations.journals_moved_aside import journals_moved_aside
 
 LIMIT_S = 25.0
 RECHECK_S = 2.0
@@ -193,7 +193,7 @@ def _of_files(home: Home, cluster: Cluster) -> list[Check]:
         *settings.copies_of_messages(cluster),
         *alerts.alerts_delivered(home),
         *lfs.large_bodies(home, cluster),
-        *journals.journals_moved_aside(cluster),
+        *journals_moved_aside(cluster),
         *founding.data_kept_aside(cluster),
     ]
 

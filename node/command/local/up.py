@@ -43,9 +43,9 @@ from node.deploy.local import (
 )
 from node.deploy.local.home import FOLDER, SSH_ABOVE, Cluster, ClusterNode, Home
 from node.deploy.local.init import NODES_MAX, PORT, check_numbers, init, port_offset
-from node.deploy.local.migration import prepare_migration
 from node.deploy.observability.programs import for_prometheus
 from node.deploy.running.waiting import WRITE_PROBE, why_not_ready
+from node.migrations.first_local_cluster import prepare_migration
 from node.ports.errors import UnsupportedEnvironment
 from node.storage.environment import check_environment
 

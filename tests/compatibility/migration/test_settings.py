@@ -12,7 +12,7 @@ from node.checks.health import open_to_network
 from node.client.errors import CommandError
 from node.config import Config
 from node.deploy.local.home import BrokerChoice, Cluster, ClusterNode
-from node.deploy.local.migration import missing_in_compose, prepare_migration
+from node.migrations.first_local_cluster import missing_in_compose, prepare_migration
 from node.migrations.first_settings import STAYS_OPEN, migrate_settings
 from node.peers.partition import Isolation
 from node.ports.errors import JournalRefused

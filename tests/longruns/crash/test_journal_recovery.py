@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from node.diagnose.doctor.journals import sound_journals
+from node.migrations.journals_moved_aside import sound_journals
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal.journal import SqliteJournal
 from tests.longruns.crash import watch
