@@ -147,10 +147,10 @@ from node.service.read.shared_fetches import Fetches
 from node.service.read.upload_pack import FetchService
 from node.service.records.access_edits import AccessEdits
 from node.service.records.access_log import AccessLogReader
-from node.service.records.lists import ListWriter
 from node.service.records.part_removal import PartRemoval
 from node.service.records.restorations import Restorations
 from node.service.records.token_removal import TokenRemoval
+from node.service.records.writer import RecordWriter
 from node.service.repositories.fork import Forks
 from node.service.repositories.names import NameService
 from node.service.repositories.owner_renames import OwnerRenames
@@ -825,10 +825,8 @@ class Administration:
         reads = git.reads
         writes = git.writes
 
-        self.writer = writer = ListWriter(
+        self.writer = writer = RecordWriter(
             env=env,
-            storage=storage,
-            cluster=cluster,
             replicas=replicas,
             access=access,
             writes=writes,
@@ -911,7 +909,7 @@ class Housekeeping:
         replication: Replication,
         git: GitServices,
         access: Access,
-        writer: ListWriter,
+        writer: RecordWriter,
     ) -> None:
         env, storage, cluster, activity = base.parts
         replicas = replication.replicas

@@ -37,7 +37,7 @@ log = structlog.get_logger()
 
 
 class Writer(Protocol):
-    """Writes the lists. ``service/records/lists.py``, in a higher layer, implements it."""
+    """Writes the lists. ``service/records/writer.py``, in a higher layer, implements it."""
 
     async def update(self, actor: str, edit: Edit) -> None: ...
 

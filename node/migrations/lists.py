@@ -44,7 +44,7 @@ from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.service.list_gate import ListGate
 from node.service.read.reads import Consistency, Reads
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 
 PAGE = 1000
 """How many journal rows are added to the list in one write."""
@@ -69,7 +69,7 @@ class ListBuilder:
         replicas: Replicas,
         upgrade: Upgrade,
         reads: Reads,
-        writer: ListWriter,
+        writer: RecordWriter,
         gate: ListGate,
     ) -> None:
         self._env = env

@@ -1,7 +1,7 @@
 """A node's shared view of the lists in ``gitquorum/access``: repository ids, names, first voters
 and cluster records.
 
-``service/access/authorizer.py`` keeps this view current, and ``service/records/lists.py`` performs
+``service/access/authorizer.py`` keeps this view current, and ``service/records/writer.py`` performs
 its writes. A node serves no client until its lists are complete. Until then, the founders vote on
 every unlisted repository.
 

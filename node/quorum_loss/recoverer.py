@@ -52,7 +52,7 @@ from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 from node.service.write.request import WriteRequest, always
 from node.service.write.writes import Writes
 
@@ -90,7 +90,7 @@ class RecoveryService:
         access: Access,
         reads: Reads,
         writes: Writes,
-        writer: ListWriter,
+        writer: RecordWriter,
         carrier: Carrier,
     ) -> None:
         self._env = env

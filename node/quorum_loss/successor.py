@@ -27,7 +27,7 @@ from node.protocol.unset import UNSET
 from node.quorum_loss.reports import RecoveryRefused
 from node.replica.parts import ClusterView, Environment
 from node.replica.replicas import Replicas
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 from node.service.repositories.fork import portions
 from node.service.write.request import WriteRequest, always
 from node.service.write.writes import Writes
@@ -42,7 +42,7 @@ class Successors:
         cluster: ClusterView,
         replicas: Replicas,
         writes: Writes,
-        writer: ListWriter,
+        writer: RecordWriter,
     ) -> None:
         self._env = env
         self._locator = cluster.locator

@@ -40,7 +40,7 @@ from node.replica.history import HistoryReader
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.replica.transfer.relay import Relays
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 from node.service.write.push import as_stream
 
 IDLE_S = 60.0
@@ -69,7 +69,7 @@ class Archiver:
         replicas: Replicas,
         relays: Relays,
         replacing: PackReplacement,
-        writer: ListWriter,
+        writer: RecordWriter,
     ) -> None:
         self._env = env
         self._storage = storage

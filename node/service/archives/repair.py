@@ -30,7 +30,7 @@ from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
 from node.service.archives.archiver import IDLE_S, READ_BLOBS, Archiver
 from node.service.read.reads import Consistency, Reads
-from node.service.records.lists import NotWritten
+from node.service.records.writer import NotWritten
 from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes
 

@@ -30,7 +30,7 @@ from node.ports.journal import LevelStore
 from node.protocol.features import Feature
 from node.replica.parts import ClusterView, Environment
 from node.service.backups.report import report
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 
 Edit = Callable[[Schedule | None], Schedule | None]
 
@@ -42,7 +42,7 @@ class BackupSchedules:
     ``NodeError``."""
 
     def __init__(
-        self, env: Environment, levels: LevelStore, cluster: ClusterView, writer: ListWriter
+        self, env: Environment, levels: LevelStore, cluster: ClusterView, writer: RecordWriter
     ) -> None:
         self._env = env
         self._levels = levels

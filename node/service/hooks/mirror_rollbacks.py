@@ -27,7 +27,7 @@ from node.ports.journal import Journal
 from node.ports.mirrors import DataStamp, DataStampFile
 from node.protocol.features import Feature
 from node.service.access.authorizer import Access
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 
 ROUND_S = 5.0
 """How soon the stamp follows a new level or incarnation."""
@@ -44,7 +44,7 @@ class MirrorRollbacks:
         journal: Journal,
         peers: Peers,
         access: Access,
-        writer: ListWriter,
+        writer: RecordWriter,
         delivery: MirrorDelivery,
         file: DataStampFile,
     ) -> None:

@@ -23,7 +23,7 @@ from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
 from node.service.access.authorizer import Access
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 
 ROUND_S = 5.0
 EXPIRY_ROUNDS = 720
@@ -46,7 +46,7 @@ class HookUpkeep:
         clock: ClusterClock,
         peers: Peers,
         access: Access,
-        writer: ListWriter,
+        writer: RecordWriter,
         migrate: Edit,
     ) -> None:
         self._me = me

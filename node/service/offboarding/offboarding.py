@@ -43,7 +43,7 @@ from node.service.offboarding.held_locks import held_locks
 from node.service.offboarding.patches import trash_changes, trash_patched, write_in_steps
 from node.service.read.directory import Directory
 from node.service.records.access_edits import AccessEdits
-from node.service.records.lists import ListWriter, NotWritten
+from node.service.records.writer import NotWritten, RecordWriter
 
 EXAMINED_MAX = 1000
 SETTLED_MAX = 100
@@ -95,7 +95,7 @@ class Offboarding:
         cluster: ClusterView,
         access: Access,
         edits: AccessEdits,
-        writer: ListWriter,
+        writer: RecordWriter,
         directory: Directory,
         locks: LockService,
         cleanup: Cleanup,

@@ -20,7 +20,7 @@ from node.ports.errors import Busy
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import RepoId
 from node.service.records.access_edits import AccessEdits
-from node.service.records.lists import NotWritten
+from node.service.records.writer import NotWritten
 
 STEP_RECORDS_MAX = 50
 

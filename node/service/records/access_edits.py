@@ -58,8 +58,8 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.refs import Ref
 from node.service.access.authorizer import Access, undecided
 from node.service.read.reads import Consistency, Reads
-from node.service.records.lists import ListWriter
 from node.service.records.notes import with_notes
+from node.service.records.writer import RecordWriter
 from node.service.routing import Elsewhere
 from node.service.write.races import Races
 
@@ -121,7 +121,7 @@ class AccessEdits:
         self,
         access: Access,
         reads: Reads,
-        writer: ListWriter,
+        writer: RecordWriter,
         issuers: Sequence[str],
         levels: LevelStore,
         tasks: Tasks,

@@ -14,7 +14,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 
 IDLE_S = 30.0
 PAUSE_S = 0.5
@@ -25,7 +25,7 @@ log = structlog.get_logger()
 
 class PartRemoval:
     def __init__(
-        self, me: NodeId, cluster: ClusterView, access: Access, writer: ListWriter
+        self, me: NodeId, cluster: ClusterView, access: Access, writer: RecordWriter
     ) -> None:
         self._me = me
         self._peers = cluster.peers

@@ -7,14 +7,14 @@ from node.membership.upgrade import UpgradeRefused
 from node.protocol.features import Feature
 from node.replica.parts import Environment, Storage
 from node.service.access.authorizer import Access
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 
 
 class Restorations:
     """Methods raise ``NodeError``, and those that write need a cluster admin."""
 
     def __init__(
-        self, env: Environment, storage: Storage, access: Access, writer: ListWriter
+        self, env: Environment, storage: Storage, access: Access, writer: RecordWriter
     ) -> None:
         self._clock = env.clock
         self._levels = storage.journal.levels

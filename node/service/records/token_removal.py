@@ -21,8 +21,8 @@ from node.catalog.repository_edits import Tags, touched
 from node.ports.errors import NodeError
 from node.replica.parts import ClusterView, Environment
 from node.service.access.authorizer import Access
-from node.service.records.lists import ListWriter
 from node.service.records.part_removal import PAUSE_S, is_responsible
+from node.service.records.writer import RecordWriter
 
 IDLE_S = 3600.0
 KEPT = timedelta(days=7)
@@ -37,7 +37,7 @@ class TokenRemoval:
         env: Environment,
         cluster: ClusterView,
         access: Access,
-        writer: ListWriter,
+        writer: RecordWriter,
     ) -> None:
         self._env = env
         self._peers = cluster.peers

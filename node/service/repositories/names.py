@@ -52,8 +52,8 @@ from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
-from node.service.records.lists import ListWriter, NotWritten
 from node.service.records.notes import with_notes
+from node.service.records.writer import NotWritten, RecordWriter
 from node.service.repositories.transitions import Transitions
 from node.service.routing import require_local
 from node.service.write.quotas import QuotaService
@@ -87,7 +87,7 @@ class NameService:
         access: Access,
         reads: Reads,
         writes: Writes,
-        writer: ListWriter,
+        writer: RecordWriter,
         quotas: QuotaService,
     ) -> None:
         self.transitions = Transitions(env, cluster, writes, writer)

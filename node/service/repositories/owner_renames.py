@@ -24,7 +24,7 @@ from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.replica.parts import Environment
 from node.service.access.authorizer import Access
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 from node.service.repositories.transitions import Transitions
 from node.service.write.request import Admit
 
@@ -57,7 +57,7 @@ class OwnerRenames:
         env: Environment,
         catalog: Catalog,
         access: Access,
-        writer: ListWriter,
+        writer: RecordWriter,
         transitions: Transitions,
     ) -> None:
         self._env = env

@@ -31,7 +31,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
 from node.protocol.model.times import AGREE_MS, UNDECIDED, Now
 from node.replica.parts import ClusterView, Environment
-from node.service.records.lists import TRIES, ListWriter
+from node.service.records.writer import TRIES, RecordWriter
 from node.service.write.request import Admit, WriteRequest, always
 from node.service.write.unused_key import UnusedKey
 from node.service.write.writes import Writes
@@ -49,7 +49,7 @@ class Transitions:
     """Finishes this node's transitions, and any transitions abandoned by other nodes."""
 
     def __init__(
-        self, env: Environment, cluster: ClusterView, writes: Writes, writer: ListWriter
+        self, env: Environment, cluster: ClusterView, writes: Writes, writer: RecordWriter
     ) -> None:
         self._env = env
         self._cluster = cluster
@@ -83,7 +83,7 @@ class Transitions:
         admit: Admit = always,
         unused: UnusedKey | None = None,
     ) -> Outcome | None:
-        """Calls ``ListWriter.change``.
+        """Calls ``RecordWriter.change``.
         If an earlier transition blocks the change, finishes that transition first."""
         for _ in range(TRIES):
             try:

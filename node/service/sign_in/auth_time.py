@@ -17,13 +17,13 @@ from node.config import Issuer
 from node.ports.errors import NodeError
 from node.service.access.authorizer import Access
 from node.service.access.code_flow import Fields, SignInUnavailable, advertises_auth_time
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 
 
 class AuthTimeSenders:
     """The issuers that have sent ``auth_time`` to this cluster."""
 
-    def __init__(self, access: Access, writer: ListWriter) -> None:
+    def __init__(self, access: Access, writer: RecordWriter) -> None:
         self._access = access
         self._writer = writer
         self._seen: set[str] = set()

@@ -28,7 +28,7 @@ from node.service.access.authorizer import Access
 from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavailable
 from node.service.read.directory import Directory
 from node.service.records.access_edits import AccessEdits, Patch
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 from node.service.sign_in.auth_time import AuthTimeSenders
 
 REDEEMING_MAX = 32
@@ -46,7 +46,7 @@ class SignIns:
         access: Access,
         edits: AccessEdits,
         directory: Directory,
-        writer: ListWriter,
+        writer: RecordWriter,
     ) -> None:
         self._config = config
         self._access = access

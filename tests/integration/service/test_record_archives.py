@@ -19,7 +19,7 @@ from node.replica.host import ReplicaHost
 from node.service.archives import archiver
 from node.service.read.reads import Consistency
 from node.service.records.access_log import LOST_RECORDS
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 from node.storage.lfs.disk import FOLDER
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster
@@ -181,7 +181,7 @@ async def test_no_record_is_collected_before_it_is_archived(tmp_path, monkeypatc
 
         monkeypatch.setattr(archiver, "BYTES_MAX", 200)
         with (
-            patch.object(ListWriter, "change", side_effect=StorageError("killed")),
+            patch.object(RecordWriter, "change", side_effect=StorageError("killed")),
             pytest.raises(StorageError, match="killed"),
         ):
             await archive(cluster)

@@ -99,7 +99,7 @@ async def test_a_deletion_is_aborted_if_the_trash_is_configured_but_not_yet_enab
     async def stalled(*_):
         raise ReadUnavailable("not yet")
 
-    monkeypatch.setattr("node.service.records.lists.ListWriter._begin", stalled)
+    monkeypatch.setattr("node.service.records.writer.RecordWriter._begin", stalled)
     async with InProcessCluster(**NEW) as cluster:
         await cluster[C].crash()
         await cluster.settle(10)

@@ -17,7 +17,7 @@ from node.protocol.messages import Commit, Prepare
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 from node.service.write.request import always
 from tests.support.asgi import ask
 from tests.support.fakes.fakes import LATENCY_S
@@ -138,7 +138,7 @@ async def test_a_minority_does_not_complete_the_lists_and_says_what_it_waits_for
 @simulated
 async def test_a_crash_before_or_after_any_write_only_delays_the_lists(step, written, everyone):
     """The four writes are two pages, and the records of two founders."""
-    change = ListWriter.change
+    change = RecordWriter.change
     writers = []
     reached = asyncio.Event()
 
@@ -152,7 +152,7 @@ async def test_a_crash_before_or_after_any_write_only_delays_the_lists(step, wri
         return outcome
 
     async with stopped_without_lists() as cluster:
-        with patch.object(ListWriter, "change", interrupted), patch.object(lists, "PAGE", 2):
+        with patch.object(RecordWriter, "change", interrupted), patch.object(lists, "PAGE", 2):
             await start(cluster, A, B, C)
             await asyncio.wait_for(reached.wait(), 60)
             (victim,) = (

@@ -11,7 +11,7 @@ from node.protocol.messages import Delegate
 from node.protocol.recovery import snapshot
 from node.replica.host import ReplicaHost
 from node.service.cluster import delegated
-from node.service.records.lists import ListWriter
+from node.service.records.writer import RecordWriter
 from node.service.write.writes import Writes
 from tests.support.in_process.moves import Placed, hand_over
 from tests.support.in_process.names import Client, committed
@@ -20,7 +20,7 @@ from tests.support.stalls import Stall
 
 APP = "ada/app"
 STEPS = {
-    "editing the list": (7, ListWriter, "change"),
+    "editing the list": (7, RecordWriter, "change"),
     "ordering the list": (7, ReplicaHost, "submit"),
     "ordering without lists": (0, ReplicaHost, "submit"),
 }
@@ -107,7 +107,7 @@ async def test_a_copy_is_dropped_if_its_node_was_replaced_while_it_stalled(monke
             committed(await other.delete(NAME.key, permanent=True))
         cluster[cluster.leaver].runtime.cluster.locator.pins[NAME.key] += 1
         stall = Stall()
-        stall.before(monkeypatch, ListWriter, "change")
+        stall.before(monkeypatch, RecordWriter, "change")
         send = getattr(Client(cluster, cluster.leaver), operation)
         late = asyncio.create_task(send(NAME.key, key="once"))
         await stall.wait()

@@ -6,9 +6,7 @@ from node.access.packs import packed
 from node.access.records import ACCESS_REPOSITORY
 from node.access.state import AccessState
 from node.catalog.dropped_parts import dropped_by
-from node.catalog.repositories import (
-    cluster_tag,
-)
+from node.catalog.repositories import cluster_tag
 from node.catalog.repository_edits import Tags
 from node.peers.catalog import Edit
 from node.ports.errors import Busy, NodeError, ReadUnavailable
@@ -18,7 +16,7 @@ from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
-from node.replica.parts import ClusterView, Environment, Storage
+from node.replica.parts import Environment
 from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
 from node.service.write.command import Command, PushRequest
@@ -44,22 +42,18 @@ class NotWritten(ReadUnavailable):
         self.outcome = outcome
 
 
-class ListWriter:
+class RecordWriter:
     """Writes this node's updates to ``gitquorum/access``."""
 
     def __init__(
         self,
         env: Environment,
-        storage: Storage,
-        cluster: ClusterView,
         replicas: Replicas,
         access: Access,
         writes: Writes,
         pushes: Pushes,
     ) -> None:
         self._env = env
-        self._storage = storage
-        self._catalog = cluster.catalog
         self._replicas = replicas
         self._access = access
         self._writes = writes
@@ -181,14 +175,3 @@ class ListWriter:
             actor,
             lambda access: {cluster_tag(key): blob for key, blob in edit(access.lists).items()},
         )
-
-    async def prepare(self) -> None:
-        await self.enable("")
-
-    async def enable(self, actor: str) -> None:
-        """Waits until the lists are complete. Raises ``NodeError``."""
-        give_up_at = self._env.clock.now() + self._env.config.timing.limit_s
-        while not self._catalog.complete:
-            if self._env.clock.now() >= give_up_at:
-                raise ReadUnavailable("the list of repositories is still being built; try again")
-            await self._catalog.refresh()
