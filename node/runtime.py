@@ -42,6 +42,7 @@ from node.membership.addresses import AddressFinder, Probe
 from node.membership.membership import Membership
 from node.membership.node_list import NodeListKeeper
 from node.membership.rejoin_source import RejoinSource
+from node.migrations.first_changes import add_value
 from node.migrations.hooks import migrated
 from node.migrations.lists import ListBuilder
 from node.outposts.carrier import Carrier
@@ -1062,7 +1063,7 @@ class RepositoryServices:
             transfers=activity.transfers,
             replicas=replication.replicas,
             reads=git.reads,
-            writes=git.writes,
+            make_provable=partial(add_value, env, storage.journal, git.writes),
         )
 
 

@@ -1,13 +1,12 @@
 """Serves the data that a backup reads.
 It holds no lock or slot while it streams, so no push waits for it."""
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import suppress
 
-from node.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.access.records import ACCESS_REPOSITORY
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, StorageError, TransportError
 from node.ports.journal import Held
-from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import (
     SUMMARY_PAGE,
     History,
@@ -15,7 +14,7 @@ from node.protocol.messages import (
     Summary,
     SummaryPage,
 )
-from node.protocol.model.change import ChangeKind, PackRef, Request
+from node.protocol.model.change import PackRef
 from node.protocol.model.ids import ORIGIN, NodeId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
@@ -26,8 +25,6 @@ from node.replica.transfer.moves import Transfers
 from node.service.read.directory import just_before
 from node.service.read.reads import Consistency, Reads
 from node.service.repositories.snapshot_reports import LISTED, Copy, CopyPage, Signers
-from node.service.write.request import WriteRequest, always
-from node.service.write.writes import Writes
 
 QUERY_TIMEOUT_S = 2.0
 COPIES_PAGE = 1000
@@ -44,15 +41,16 @@ class NodeSnapshots:
         transfers: Transfers,
         replicas: Replicas,
         reads: Reads,
-        writes: Writes,
+        make_provable: Callable[[Register], Awaitable[bool]],
     ) -> None:
+        """``make_provable`` returns true if it has written a new version to that end."""
         self._env = env
         self._storage = storage
         self._cluster = cluster
         self._transfers = transfers
         self._replicas = replicas
         self._reads = reads
-        self._writes = writes
+        self._make_provable = make_provable
 
     @property
     def signers(self) -> Signers:
@@ -140,7 +138,8 @@ class NodeSnapshots:
     async def proof(self, register: Register) -> Snapshot:
         """Returns a certified snapshot.
         A missing certificate (V2) is fetched from the node that decided the change."""
-        register = await self._with_value(register)
+        if await self._make_provable(register):
+            register = await self.present(register.repository)
         repository = register.repository
         version = register.position.version
         for node in (self._env.config.me, *register.voters.others(self._env.config.me)):
@@ -152,28 +151,6 @@ class NodeSnapshots:
         raise ReadUnavailable(
             f"no reachable node has the certificate of version {version}; {advice}"
         )
-
-    async def _with_value(self, register: Register) -> Register:
-        """Commits an empty update if the last change lacks the ``value`` field that a proof needs
-        (release c5eb477)."""
-        last = await self._entries(
-            self._env.config.me, register.repository, register.position.version
-        )
-        if not last or last[0].change.value:
-            return register
-
-        request = Request(
-            self._env.entropy.txn_id(), SYSTEM, self._env.config.me, self._env.clock.wall_ms()
-        )
-        outcome = await self._writes.submit(
-            WriteRequest(ChangeKind.UPDATE, RepositoryName.parse(register.name), request, always)
-        )
-        if outcome.kind is not OutcomeKind.COMMITTED:
-            raise ReadUnavailable(
-                "cannot prepare the repository for its first backup since the upgrade: "
-                f"{outcome.reason}"
-            )
-        return await self.present(register.repository)
 
     async def _entries(
         self, node: NodeId, repository: RepoId, version: int
