@@ -17,6 +17,7 @@ from node.service.access.record_history import RecordHistory
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.advice import Advice
+from node.service.pulls.events import PullEvents
 from node.service.pulls.former_bases import FormerBases
 from node.service.pulls.inbox import Inbox
 from node.service.pulls.keeper import CommitKeeper
@@ -50,6 +51,7 @@ def without_workers(*_: object) -> NoReturn:
 @dataclass(frozen=True, slots=True)
 class PullService:
     reader: PullReader
+    events: PullEvents
     advice: Advice
     requests: Requests
     reviews: Reviews
@@ -87,6 +89,7 @@ def pull_service(
     open_pulls = OpenPulls(env, storage, cluster, replicas, reads, reader, access, tasks)
     return PullService(
         reader=reader,
+        events=PullEvents(history),
         advice=Advice(reader, access),
         requests=Requests(storage.journal.levels, reader, writer, pushers, access),
         reviews=Reviews(reader, writer, FormerBases(history), access),

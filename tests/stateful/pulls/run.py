@@ -5,6 +5,7 @@ import time
 
 from tests.stateful.pulls import steps
 from tests.stateful.pulls.commits import Commits
+from tests.stateful.pulls.events import check_events
 from tests.stateful.pulls.forms import Forms
 from tests.stateful.pulls.model import GROUP
 from tests.stateful.pulls.scenario import Scenario
@@ -64,6 +65,7 @@ async def run(folder, seed, count, ends_at=math.inf, favored=""):
                 await (_take_a_step(scenario, favored) if number > 1 else steps.begin(scenario))
                 await forms.take_a_step()
                 await scenario.check()
+                await check_events(scenario)
             except Exception as error:
                 error.add_note("\n".join(scenario.trace[-TRACE_SHOWN:]))
                 options = f"--seed {seed} --steps {number}" + (favored and f" --favor {favored}")
