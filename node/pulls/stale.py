@@ -6,15 +6,6 @@ from hashlib import sha256
 from node.ports.errors import EditRefused
 
 
-class StaleEdit(EditRefused):
-    """The edit would replace texts that its author has not seen."""
-
-    def __init__(self, present: Mapping[str, str]) -> None:
-        super().__init__("another edit was saved after you had begun yours")
-        self.present = present
-        """Those texts, by the names of their fields."""
-
-
 def fingerprint(text: str) -> str:
     """A browser sends a text back with its own kind of line break."""
     lines = text.replace("\r\n", "\n").replace("\r", "\n")
@@ -23,14 +14,10 @@ def fingerprint(text: str) -> str:
 
 def check_seen(seen: Mapping[str, str], present: Mapping[str, str], new: Mapping[str, str]) -> None:
     """``seen`` has the fingerprints of the fields that the editor wants to replace.
-    Raises ``StaleEdit`` if one of them has changed, unless it has the new value already."""
-    unseen = {
-        name: present[name]
-        for name, shown in seen.items()
-        if fingerprint(present[name]) not in (shown, fingerprint(new[name]))
-    }
-    if unseen:
-        raise StaleEdit(unseen)
+    Raises ``EditRefused`` if one of them has changed, unless it has the new value already."""
+    for name, shown in seen.items():
+        if fingerprint(present[name]) not in (shown, fingerprint(new[name])):
+            raise EditRefused("another edit was saved after you had begun yours")
 
 
 def check_text_seen(seen: str | None, present: str, new: str) -> None:

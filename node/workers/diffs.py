@@ -33,6 +33,16 @@ class ChangedFile:
         old = _side(self.old_oid, self.old_mode == SUBMODULE)
         return old, _side(self.oid, self.mode == SUBMODULE)
 
+    def patch_command(self, old: str, new: str, *options: str) -> tuple[str, ...]:
+        """Returns the arguments with which git prints only this file's patch between two trees.
+        A path alone also selects the files of a folder that has had, or has taken, that name."""
+        options = ("-p", "--full-index", "--no-ext-diff", "--no-textconv", *options)
+        if self.old_path != self.path and self.old_oid != self.oid:
+            return ("diff", *options, self.old_oid, self.oid)
+        status = "A" if self.old_mode == NO_MODE else "D" if self.mode == NO_MODE else "MT"
+        selection = ("--no-renames", f"--diff-filter={status}", old, new, "--", self.path)
+        return ("diff-tree", "-r", *options, *selection)
+
     @classmethod
     def parse(cls, output: bytes) -> list[Self]:
         """Parses the output of ``-z --raw --numstat``.

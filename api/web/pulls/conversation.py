@@ -1,20 +1,23 @@
 """A request's conversation, with its merge box, and the forms that are on that page."""
 
 import asyncio
+import heapq
 from collections.abc import Sequence
 from functools import partial
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from starlette.responses import Response
 
 from api.web.forms import UNSENT, SubmittedForm, redirect
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import forms as pull_forms
-from api.web.pulls import merge_box
+from api.web.pulls import merge_box, repeats
+from api.web.pulls.events import events_of
 from api.web.pulls.forms import PullForm
 from api.web.pulls.texts import rendered
 from api.web.pulls.threads import Thread, threads_of
 from api.web.pulls.viewed import number_of, pull_page, viewed
+from node.pulls.events import Event
 from node.pulls.records import Comment, Pull, Review
 from node.service.pulls.requests import Changes
 
@@ -26,11 +29,13 @@ class Entry(NamedTuple):
     """One step of the conversation."""
 
     id: int
+    at_ms: int
     comment: Comment | None = None
     """A comment, the text of ``review``, or the reason why ``dismissed`` was dismissed."""
     review: Review | None = None
     dismissed: Review | None = None
     thread: Thread | None = None
+    event: Event | None = None
 
 
 async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
@@ -39,6 +44,9 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     ids = {entry.id for entry in pull.comments}
     comments = await req.service.pulls.reader.store.comments(req.register, view.stored, ids)
     texts = await rendered(req, {0: pull.body or "", **{each.id: each.body for each in comments}})
+    happened = await events_of(req, pull)
+    written = _entries(pull, comments, await threads_of(req, view, comments))
+    entries = _with_events(written, happened.events)
     render = partial(
         pull_page,
         req,
@@ -46,27 +54,38 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         "pull_conversation.html",
         "conversation",
         status=typed.status,
-        entries=_entries(pull, comments, await threads_of(req, view, comments)),
+        entries=entries,
+        happened=happened,
         texts=texts,
         box=await merge_box.box_of(req, view),
         typed=typed,
     )
-    return render() if len(comments) <= LOOP_COMMENTS_MAX else await asyncio.to_thread(render)
+    is_short = len(comments) + len(happened.events) <= LOOP_COMMENTS_MAX
+    return render() if is_short else await asyncio.to_thread(render)
 
 
 def _entries(pull: Pull, comments: Sequence[Comment], threads: Sequence[Thread]) -> list[Entry]:
     """IDs grow with every write, so they give the order whatever the nodes' clocks say."""
     by_id = {each.id: each for each in comments}
-    dismissed = {each.dismissal.comment: each for each in pull.reviews if each.dismissal}
-    entries = [Entry(each.id, by_id.get(each.id), review=each) for each in pull.reviews]
-    entries += [Entry(at, by_id.get(at), dismissed=each) for at, each in dismissed.items()]
-    entries += [Entry(each.id, thread=each) for each in threads]
+    dismissed = {each.dismissal.comment for each in pull.reviews if each.dismissal}
+    entries = [Entry(each.id, each.at_ms, by_id.get(each.id), review=each) for each in pull.reviews]
+    for review in pull.reviews:
+        if done := review.dismissal:
+            reason = by_id.get(done.comment)
+            entries.append(Entry(done.comment, done.at_ms, reason, dismissed=review))
+    entries += [Entry(each.id, each.created_ms, thread=each) for each in threads]
     entries += [
-        Entry(each.id, each)
+        Entry(each.id, each.created_ms, each)
         for each in comments
         if each.kind == "conversation" and each.id not in dismissed
     ]
     return sorted(entries, key=lambda entry: entry.id)
+
+
+def _with_events(entries: Sequence[Entry], events: Sequence[Event]) -> list[Entry]:
+    """Events have no IDs. Each list keeps its own order, and only their times interleave them."""
+    others = (Entry(0, each.at_ms, event=each) for each in events)
+    return list(heapq.merge(others, entries, key=lambda entry: entry.at_ms))
 
 
 async def change(req: PageRequest) -> Page | Response:
@@ -82,20 +101,35 @@ async def _show_refusal(req: PageRequest, typed: SubmittedForm) -> Page:
 
 
 async def _comment(req: PageRequest, form: PullForm) -> Response:
+    await repeats.check_texts(form, {repeats.CONVERSATION: form.get("body")})
+    return await _write_comment(req, form)
+
+
+async def _write_comment(req: PageRequest, form: PullForm) -> Response:
     reviews = req.service.pulls.reviews
     number = number_of(req)
     done = await form.write(lambda caller: reviews.comment(caller, number, form.get("body")))
     return redirect(f"{req.links.pull(number)}#issuecomment-{done.id}")
 
 
-async def _set_state(
-    state: Literal["open", "closed"], req: PageRequest, form: PullForm
-) -> Response:
+async def _close(req: PageRequest, form: PullForm) -> Response:
+    return await _set_state(req, form, Changes(state="closed"))
+
+
+async def _reopen(req: PageRequest, form: PullForm) -> Response:
+    """The form names a head if the branch was deleted, and another base if the base was."""
+    if form.get("head"):
+        await merge_box.restore_branch(req, form)
+    return await _set_state(req, form, Changes(state="open", base=form.get("base") or None))
+
+
+async def _set_state(req: PageRequest, form: PullForm, changes: Changes) -> Response:
     """The state changes first, because it is the likelier write to be refused."""
     requests = req.service.pulls.requests
-    await form.write(lambda caller: requests.edit(caller, number_of(req), Changes(state=state)))
+    await repeats.check_texts(form, {repeats.CONVERSATION: form.get("body")})
+    await form.write(lambda caller: requests.edit(caller, number_of(req), changes))
     if form.get("body").strip():
-        await _comment(req, form)
+        await _write_comment(req, form)
     return merge_box.back(req)
 
 
@@ -110,8 +144,8 @@ async def _dismiss(req: PageRequest, form: PullForm) -> Response:
 
 _CHANGES: dict[str, pull_forms.Change] = {
     "comment": _comment,
-    "close": partial(_set_state, "closed"),
-    "reopen": partial(_set_state, "open"),
+    "close": _close,
+    "reopen": _reopen,
     "dismiss": _dismiss,
     **merge_box.CHANGES,
 }

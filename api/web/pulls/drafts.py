@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from urllib.parse import quote, unquote
 
 from api.web.forms import Fields
+from api.web.pulls import repeats
 from api.web.pulls.diff_view import diff_in
 from node.pulls.commits import Diff, Place
 from node.pulls.records import Side
@@ -34,6 +35,10 @@ class Draft:
     @property
     def lines(self) -> str:
         return f"old line {self.line}" if self.side == "LEFT" else f"line {self.line}"
+
+    @property
+    def where(self) -> repeats.Where:
+        return repeats.on_line(self.diff.head, self.path, self.side, self.line)
 
     @property
     def comment(self) -> LineComment:

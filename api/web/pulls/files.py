@@ -16,7 +16,7 @@ from api.web.pulls.diff_view import DiffView, diff_in
 from api.web.pulls.drafts import Draft, begun_at, drafts_in
 from api.web.pulls.threads import Thread, threads_of
 from api.web.pulls.viewed import Viewed, pull_page, viewed
-from node.ports.errors import Busy, EditRefused
+from node.ports.errors import Busy, EditRefused, HistorySkipped
 from node.pulls.commits import Diff
 from node.pulls.records import Review, Side
 from node.workers.pulls.jobs import Changes, PullResult, ShownFile
@@ -82,8 +82,11 @@ class Layout:
         ]
 
 
-async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
-    """Shows the page with every text of ``typed``, at the commits that its form has shown."""
+async def show(
+    req: PageRequest, typed: SubmittedForm = UNSENT, *, has_written: bool = False
+) -> Page:
+    """Shows the page with every text of ``typed``, at the commits that its form has shown.
+    ``has_written`` says that the form's other texts were written."""
     view = await viewed(req)
     pull = view.pull
     fields = typed.fields
@@ -106,6 +109,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         drafts.setdefault(begun.name, begun)
 
     of_forks = await _omitted_forks(req, view) if shown.diff == present else ""
+    why_not_counted = await _why_not_counted(req, view)
     printed = {"body", *drafts}
     if view.viewer.may_comment:
         printed |= {thread.field for thread in threads}
@@ -124,6 +128,8 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
             "files",
             status=typed.status,
             typed=typed,
+            has_written=has_written,
+            why_not_counted=why_not_counted,
             shown=shown,
             present=present,
             # A refusal has named the present base.
@@ -146,6 +152,19 @@ async def _threads(req: PageRequest, view: Viewed, shown: DiffView) -> list[Thre
     ids = {each.id for each in view.pull.comments if each.kind == "line"}
     comments = await req.service.pulls.reader.store.comments(req.register, view.stored, ids)
     return await threads_of(req, view, comments, shown.diff)
+
+
+async def _why_not_counted(req: PageRequest, view: Viewed) -> str:
+    """Returns why an approval by the viewer would not count, if the page offers one."""
+    viewer = view.viewer
+    pull = view.pull
+    if req.is_open or not (pull.is_open and viewer.may_write) or viewer.wrote(pull.author):
+        return ""
+    try:
+        barred = await req.service.pulls.reader.barred(req.register, pull, req.who, [viewer.login])
+    except HistorySkipped:  # the diff is still worth showing
+        return ""
+    return barred.get(viewer.login, "")
 
 
 async def _omitted_forks(req: PageRequest, view: Viewed) -> str:
@@ -190,6 +209,7 @@ def _omissions(
 
     files = [file for file in changes.shown if file.oid != file.old_oid]
     kinds = {
+        "the lines of files that are too large": [file.path for file in files if file.excess],
         "the content of binary files": [file.path for file in files if file.binary],
         "the content of submodules and of files in LFS": [
             file.path for file in files if file.is_pointer

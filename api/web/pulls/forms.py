@@ -18,13 +18,21 @@ from starlette.responses import Response
 
 from api.problems import Problem, problem, shortened
 from api.server.middleware import noted
-from api.web.forms import MESSAGE_LENGTH_MAX, Fields, NotDone, SubmittedForm, check, refusals
+from api.web.forms import (
+    MESSAGE_LENGTH_MAX,
+    Fields,
+    NotDone,
+    SubmittedForm,
+    Unconfirmed,
+    check,
+    refusals,
+)
 from api.web.page_request import Page, PageRequest, invalid_form
 from api.web.pulls.calls import caller_of
 from node.ports.errors import EditRefused, PackRefused, PreReceiveFailed
 from node.pulls.errors import AlreadyWritten, HeadMoved, NotMergeable, PullAbsent
 from node.pulls.people import login_of
-from node.pulls.records import Receipt
+from node.pulls.records import Pull, Receipt
 from node.service.pulls.writes import Caller, Written
 
 KEY_LENGTH = 16
@@ -50,21 +58,27 @@ class PullForm:
         """Makes a write, unless an earlier POST of this form has made it.
         Raises unless it is committed."""
         req = self.req
+        key = self._next_key()
         self.writes += 1
         try:
-            written = await write(caller_of(req, req.name, self._key()))
+            written = await write(caller_of(req, req.name, key))
         except AlreadyWritten as earlier:
             return earlier.receipt
         check(req, written.outcome, "Send it again.")
         assert written.receipt is not None
         return written.receipt
 
-    def _key(self) -> str:
+    def has_written(self, pull: Pull) -> bool:
+        """Whether an earlier POST of this form has made its next write."""
+        key = self._next_key()
+        return any(receipt.key == key for receipt in pull.receipts)
+
+    def _next_key(self) -> str:
         if "key" not in self.fields:
             raise invalid()
         # The page that gives a form back leaves out its empty texts.
         filled = sorted(each for each in self.fields.items() if each[1] and each[0] != "draft")
-        named = (login_of(self.req.who), _place(self.req), self.writes, filled)
+        named = (login_of(self.req.who), _place(self.req), self.writes + 1, filled)
         return sha256(msgspec.json.encode(named)).hexdigest()[:KEY_LENGTH]
 
 
@@ -82,20 +96,21 @@ async def submit(
         raise invalid()
     try:
         answer = await _run(changes[form.get("do")], form)
+    except Unconfirmed as question:
+        return question.page
     except NotDone as why:
         if show is None or not 400 <= why.status < 500:
             raise
         return await show(req, SubmittedForm(form.fields, why))
-    if form.writes and _DRAFT.fullmatch(form.get("draft")):
+    # A page, unlike a redirect, has unwritten texts, and names the draft itself.
+    if form.writes and _DRAFT.fullmatch(form.get("draft")) and not isinstance(answer, Page):
         _release_draft(req, form.get("draft"), answer)
     return answer
 
 
-def _release_draft(req: PageRequest, draft: str, answer: Page | Response) -> None:
-    """A page, unlike a redirect, prints those texts of the form that were not written."""
-    value = f"{draft}.partly" if isinstance(answer, Page) else draft
+def _release_draft(req: PageRequest, draft: str, answer: Response) -> None:
     attributes = f"Max-Age={WRITTEN_S}; Path={req.root or '/'}; SameSite=Lax"
-    answer.headers["set-cookie"] = f"{WRITTEN_COOKIE}={value}; {attributes}"
+    answer.headers["set-cookie"] = f"{WRITTEN_COOKIE}={draft}; {attributes}"
 
 
 async def _run(change: Change, form: PullForm) -> Page | Response:

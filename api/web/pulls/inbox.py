@@ -5,12 +5,13 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from api.web.page_request import Page, PageRequest
-from api.web.pulls.listing import UNCHECKED, approval_state
+from api.web.pulls.listing import UNCHECKED, approval_state, obstacle
 from node.access.rules import SELF, Right
 from node.ports.errors import NodeError
 from node.protocol.model.names import RepositoryName
 from node.protocol.queries import PULLS_MAX, OpenPull
 from node.pulls import people
+from node.pulls.records import Pull
 from node.pulls.waiting import Item, Reason
 from node.service.read.reads import Consistency
 from node.workers.links import Links
@@ -61,6 +62,11 @@ async def _row(req: PageRequest, item: Item) -> Row:
 async def _review_of(req: PageRequest, item: Item) -> tuple[str, str]:
     state = req.service.access.state
     pull = item.pull
+    local = await _local_copy(req, item)
+    with suppress(NodeError):
+        if local and (found := await obstacle(*local)):
+            tone, note = found
+            return note, tone
     if not all(verdict.approves for verdict in pull.verdicts):
         return "Changes requested", "bad"
     if pull.reviewers:
@@ -71,12 +77,15 @@ async def _review_of(req: PageRequest, item: Item) -> tuple[str, str]:
         return f"Waiting for {', '.join(names)}", ""
     if not pull.verdicts:
         return "No review yet", ""
-    tone, note = await _judged(req, item)
+    tone, note = UNCHECKED
+    with suppress(NodeError):
+        if local:
+            tone, note = await approval_state(*local)
     return note, tone
 
 
-async def _judged(req: PageRequest, item: Item) -> tuple[str, str]:
-    """Only a node with a current copy of the repository can tell whether an approval counts."""
+async def _local_copy(req: PageRequest, item: Item) -> tuple[PageRequest, Pull] | None:
+    """Only a node with a current copy of the repository can judge a pull request."""
     pulls = req.service.pulls
     if pulls.inbox.local.has(item.repository):
         with suppress(NodeError):
@@ -84,5 +93,5 @@ async def _judged(req: PageRequest, item: Item) -> tuple[str, str]:
             register = await req.service.reads.read(name, Consistency.LOCAL)
             pull = (await pulls.reader.get(register, item.pull.number)).pull
             if (pull.updated_ms, pull.head_oid) == (item.pull.updated_ms, item.pull.head_oid):
-                return await approval_state(replace(req, found=register), pull)
-    return UNCHECKED
+                return replace(req, found=register), pull
+    return None

@@ -6,19 +6,21 @@ from typing import NamedTuple
 
 from api.web.page_request import Page, PageRequest
 from api.web.pulls.calls import commits_of
+from api.web.pulls.stacks import merged_base
 from api.web.pulls.viewed import Viewer
 from node.ports.errors import Busy, EditRefused
 from node.pulls.decision import review_decision
 from node.pulls.records import NUMBER_MAX, Pull
-from node.pulls.requirements import Requirement, needs_squash, standing_verdicts
+from node.pulls.requirements import approved_diffs, needs_squash, standing_verdicts
 from node.pulls.search import ALL_STATES, PullSearch
 from node.service.pulls.reads import Selection
 from node.service.pulls.search import search
 
 SHOWN = 25
 JUDGING_S = 1.0
-"""After workers have spent this long on a page, its other approvals are shown as unchecked."""
+"""After workers have spent this long on a page, its other requests are shown as unchecked."""
 UNCHECKED = "", "Approval not checked"
+_NOT_COMPARED = "Conflicts not checked"
 
 _TABS = {"open": frozenset({"open"}), "closed": frozenset({"closed", "merged"}), "all": ALL_STATES}
 _STATE_TERM = re.compile(r"(?<!\S)(is|states?):(open|closed|merged|unmerged)\S*", re.IGNORECASE)
@@ -70,9 +72,38 @@ async def index(req: PageRequest) -> Page:
 
 
 async def _review_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
-    """Returns a tone and words. Only a request with approvals needs git."""
+    """Returns a tone and words. What keeps any review from leading to a merge comes first."""
     if not pull.is_open:
         return "", ""
+    try:
+        if found := await obstacle(req, pull):
+            return found
+    except Busy:
+        tone, words = await _verdict_state(req, pull)
+        return tone, f"{words} · {_NOT_COMPARED}" if words else _NOT_COMPARED
+    return await _verdict_state(req, pull)
+
+
+async def obstacle(req: PageRequest, pull: Pull) -> tuple[str, str] | None:
+    """Returns a tone and words if the open request cannot land as it is. Raises ``Busy``."""
+    if not req.service.pulls.reader.has_branches(req.register, pull):
+        return "warn", "A branch was deleted"
+    if req.spent.running_s >= JUDGING_S:
+        raise Busy("the page has used its time")
+    # With these diffs, the judgment of the approvals finds the result in the cache.
+    diffs = approved_diffs(req.service.access.state, pull)
+    try:
+        found = await commits_of(req).assess(req.register, pull.base_oid, pull.head_oid, diffs)
+    except EditRefused:
+        return "warn", "Cannot be merged"
+    if pull.head_oid in found.forks:
+        return "warn", "Nothing to merge"
+    if not found.tree:
+        return "bad", "Has conflicts" if found.forks else "Cannot be merged"
+    return ("warn", "Its base has landed") if await merged_base(req, pull) else None
+
+
+async def _verdict_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
     reader = req.service.pulls.reader
     access = req.service.access.state
     verdicts = {each.verdict for each in standing_verdicts(access, pull)}
@@ -98,9 +129,6 @@ async def approval_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
     except Busy:
         return UNCHECKED
     facts, judgment = judged
-    unmet = {each.requirement for each in judgment.unmet}
-    if unmet & {Requirement.BRANCH, Requirement.NOTHING_TO_MERGE, Requirement.CONFLICT}:
-        return "warn", "Cannot be merged"
     if not judgment.approvers:
         return "warn", "Approval does not count"
     if review_decision(access, pull, judged) != "approved":

@@ -5,28 +5,36 @@ never act on a change that the viewer has not seen.
 """
 
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple, cast, get_args
 
 from starlette.responses import Response
 
+from api.git.exchange import take_txn
 from api.web.forms import NotDone, check, redirect
 from api.web.page_request import PageRequest
 from api.web.pulls import forms as pull_forms
 from api.web.pulls.calls import caller_of, commits_of
 from api.web.pulls.forms import PullForm
+from api.web.pulls.stacks import MergedBase, merged_base
 from api.web.pulls.viewed import Viewed, number_of
+from api.web.revisions import default_branch
 from node.access.rules import client_of
-from node.ports.errors import Busy
-from node.pulls.people import disqualification, may_be_asked
+from node.ports.errors import Busy, HistorySkipped
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID
+from node.pulls.people import may_be_asked
 from node.pulls.records import Method, Pull, Review
 from node.pulls.requirements import Requirement, Unmet, needs_squash, standing_verdicts
+from node.pulls.stale import fingerprint
 from node.service.pulls import branches
 from node.service.pulls.merging import MergeOptions
-from node.service.pulls.reads import Judged
+from node.service.pulls.reads import Judged, tip_of
 from node.service.pulls.requests import Changes
+from node.service.write.undo import NotRestored, restore_ref
 
 
 class Reviewer(NamedTuple):
@@ -38,8 +46,8 @@ class Reviewer(NamedTuple):
     counts: bool = False
     why_not: str = ""
     """Why an approval does not count. It is empty too while there is no result to approve."""
-    is_barred: bool = False
-    """Whether another approval by this reviewer would not count either."""
+    why_never: str = ""
+    """Why no approval by this reviewer would count."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +72,9 @@ class Box:
     shows_rules: bool = False
     """A guest does not learn whom a rule exempts."""
     can_delete: bool = False
+    merged_base: MergedBase | None = None
+    other_base: str = ""
+    """The base with which a closed request can be reopened, if its own was deleted."""
 
     @property
     def is_ready(self) -> bool:
@@ -90,16 +101,17 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         )
         merged_by = view.viewer.present(client_of(credential) or credential)
         return Box(
-            reviewers=list(_reviewers(req, view, None)),
+            reviewers=await _reviewers(req, view, None),
             merged_by=merged_by,
             shows_rules=req.has_role(req.register.repository),
             can_delete=can_delete,
+            other_base=await _other_base(req, pull),
         )
 
     try:
         judged = await reader.judged(req.register, pull, req.who, commits_of(req))
     except Busy:  # the conversation is still worth showing
-        return Box(list(_reviewers(req, view, None)))
+        return Box(await _reviewers(req, view, None))
     facts, judgment = judged
     forks = facts.assessment.forks if facts.assessment else ()
     merges = bool(facts.assessment and facts.assessment.tree)
@@ -107,8 +119,9 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         each.requirement is Requirement.CONFLICT for each in judgment.unmet
     )
     return Box(
-        reviewers=list(_reviewers(req, view, judged)),
+        reviewers=await _reviewers(req, view, judged),
         is_judged=True,
+        merged_base=await merged_base(req, pull),
         unmet=judgment.unmet,
         is_exempt=judgment.is_exempt,
         is_passing=judgment.is_passing,
@@ -121,28 +134,45 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
     )
 
 
-def _reviewers(req: PageRequest, view: Viewed, judged: Judged | None) -> Iterator[Reviewer]:
+async def _reviewers(req: PageRequest, view: Viewed, judged: Judged | None) -> list[Reviewer]:
     access = req.service.access.state
+    pull = view.pull
     present = view.viewer.present
-    asked = [present(each) for each in view.pull.reviewers]
-    verdicts = {present(each.author): each for each in standing_verdicts(access, view.pull)}
-    evidence = view.pull.evidence
-    counted_at_merge = [present(each) for each in evidence.approvers] if evidence else []
-    for name in dict.fromkeys([*verdicts, *asked]):
+    asked = [present(each) for each in pull.reviewers]
+    verdicts = {present(each.author): each for each in standing_verdicts(access, pull)}
+    names = list(dict.fromkeys([*verdicts, *asked]))
+    counted = [present(each) for each in pull.evidence.approvers] if pull.evidence else []
+    ignored: Mapping[int, str] = {}
+    barred = {}
+    if judged:
+        counted = list(judged.judgment.approvers)
+        ignored = judged.judgment.ignored
+    if judged and names and req.has_role(req.register.repository):
+        with suppress(HistorySkipped):
+            barred = await req.service.pulls.reader.barred(req.register, pull, req.who, names)
+
+    reviewers = []
+    for name in names:
         review = verdicts.get(name)
-        has_access = may_be_asked(access, name, req.register.repository)
-        reviewer = Reviewer(name, review, name in asked, has_access)
-        if review and judged:
-            facts, judgment = judged
-            why_not = judgment.ignored.get(review.id, "")
-            bar = why_not and disqualification(
-                access, facts.pull, name, facts.repository, facts.makers
-            )
-            yield reviewer._replace(
-                counts=name in judgment.approvers, why_not=why_not, is_barred=bool(bar)
-            )
-        else:
-            yield reviewer._replace(counts=name in counted_at_merge)
+        reviewer = Reviewer(
+            name,
+            review,
+            is_asked=name in asked,
+            has_access=may_be_asked(access, name, req.register.repository),
+            counts=name in counted,
+            why_not=ignored.get(review.id, "") if review else "",
+            why_never=barred.get(name, ""),
+        )
+        reviewers.append(reviewer)
+    return reviewers
+
+
+async def _other_base(req: PageRequest, pull: Pull) -> str:
+    if pull.state != "closed" or tip_of(req.register, pull.base):
+        return ""
+    successor = await req.service.pulls.reader.base_of(req.register, pull.base)
+    bases = successor, default_branch(req.register)
+    return next((each for each in bases if each != pull.head and tip_of(req.register, each)), "")
 
 
 def _conflict_commands(pull: Pull) -> str:
@@ -209,6 +239,29 @@ async def _delete_branch(req: PageRequest, form: PullForm) -> Response:
     return back(req)
 
 
+async def restore_branch(req: PageRequest, form: PullForm) -> Response:
+    """Creates the deleted branch again, at the head that the page has shown."""
+    pull = (await req.service.pulls.reader.get(req.register, number_of(req))).pull
+    tip = tip_of(req.register, pull.head)
+    if form.get("head") != (tip or pull.head_oid):
+        raise NotDone(f"Not done: the branch {pull.head} has changed meanwhile.", 409)
+    if tip is None:
+        update = RefUpdate(pull.head_ref, ZERO_OID, pull.head_oid)
+        txn = take_txn(req.request.scope)
+        try:
+            check(req, await restore_ref(req.service.pushes, req.name, update, req.by, txn))
+        except NotRestored as error:
+            raise NotDone(f"The branch {pull.head} was not restored: {error}.", 409) from error
+    return back(req)
+
+
+async def _change_base(req: PageRequest, form: PullForm) -> Response:
+    requests = req.service.pulls.requests
+    changes = Changes(base=form.get("to"), seen={"base": fingerprint(form.get("base"))})
+    await form.write(lambda caller: requests.edit(caller, number_of(req), changes))
+    return back(req)
+
+
 CHANGES: dict[str, pull_forms.Change] = {
     "merge": _merge,
     "update": _update,
@@ -217,4 +270,6 @@ CHANGES: dict[str, pull_forms.Change] = {
     "ask": _ask,
     "stop-asking": _stop_asking,
     "delete-branch": _delete_branch,
+    "restore-branch": restore_branch,
+    "change-base": _change_base,
 }

@@ -12,11 +12,11 @@ from starlette.responses import Response
 
 from api.web.forms import SubmittedForm, redirect
 from api.web.page_request import Page, PageRequest
-from api.web.pulls import diff_view, files, threads
+from api.web.pulls import diff_view, files, repeats, threads
 from api.web.pulls import forms as pull_forms
 from api.web.pulls.drafts import drafts_in
 from api.web.pulls.forms import PullForm
-from api.web.pulls.viewed import viewed
+from api.web.pulls.viewed import Viewer, number_of, viewed
 from node.ports.errors import EditRefused
 from node.pulls.commits import Diff
 from node.pulls.records import Verdict
@@ -53,13 +53,24 @@ async def _review(req: PageRequest, form: PullForm) -> Page | Response:
         base=form.get("base"),
         comments=[draft.comment for draft in drafts.values()],
     )
-    number = int(req.parts["number"])
-    reviews = req.service.pulls.reviews
-    done = await form.write(partial(reviews.review, number=number, new=new))
+    texts = {draft.where: draft.body for draft in drafts.values()}
+    await repeats.check_texts(form, {repeats.of_review(diff.head): new.body, **texts})
+    review = await _sent(req, form, new, diff)
     left = _without(form, "body", *drafts)
     if _has_text(left):
         return await _show_again(req, left)
-    return redirect(f"{req.links.pull(number)}#pullrequestreview-{done.id}")
+    return redirect(f"{req.links.pull(number_of(req))}#pullrequestreview-{review}")
+
+
+async def _sent(req: PageRequest, form: PullForm, new: NewReview, diff: Diff) -> int:
+    """Returns the review's ID. A bare verdict that stands already is not written again."""
+    number = number_of(req)
+    if not (new.body.strip() or new.comments):
+        pull = (await req.service.pulls.reader.get(req.register, number)).pull
+        if same := repeats.same_review(Viewer(req), pull, new.verdict, diff, form.get("base")):
+            return same.id
+    reviews = req.service.pulls.reviews
+    return (await form.write(partial(reviews.review, number=number, new=new))).id
 
 
 async def _comment(req: PageRequest, form: PullForm) -> int:
@@ -67,6 +78,7 @@ async def _comment(req: PageRequest, form: PullForm) -> int:
     draft = drafts_in(form.fields).get(form.get("single"))
     if draft is None:
         raise EditRefused("a comment needs a text")
+    await repeats.check_texts(form, {draft.where: draft.body})
     comment = partial(
         req.service.pulls.reviews.comment_on_line,
         number=int(req.parts["number"]),
@@ -89,7 +101,7 @@ async def _after_write(
 
 async def _show_again(req: PageRequest, left: SubmittedForm) -> Page:
     req.found = await req.service.reads.read(req.name, Consistency.LINEARIZABLE)
-    return await files.show(req, left)
+    return await files.show(req, left, has_written=True)
 
 
 def _has_text(typed: SubmittedForm) -> bool:

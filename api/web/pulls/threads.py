@@ -11,7 +11,7 @@ from starlette.responses import Response
 from api.web.forms import redirect
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import forms as pull_forms
-from api.web.pulls import texts
+from api.web.pulls import repeats, texts
 from api.web.pulls.calls import commits_of
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewed
@@ -146,6 +146,7 @@ async def answer(req: PageRequest, form: PullForm) -> int:
 
     body = form.get(REPLY_FIELD + thread)
     if body.strip() or button == "reply":
+        await repeats.check_texts(form, {repeats.in_thread(int(thread)): body})
         await form.write(partial(reviews.reply, number=number, to=int(last), body=body))
     if button != "reply":
         is_resolved = button == "resolve"

@@ -1,15 +1,56 @@
-// Keeps the texts of each form[data-draft] in this browser until the form is written, so that they outlast a closed tab or a dead node.
+// Keeps what is typed into each form[data-draft] in this browser until it is written, so that it outlasts a closed tab or a dead node.
+// The storage has the only copy that counts: every tab, and a page that Back restores, shows what is stored.
 // Drafts belong to one account. They are deleted when it signs out, when another signs in, and after a week.
+//
+// A draft has:
+//   texts   the value of each field that was changed
+//   shown   for an edit, the fingerprint of the text that each change began with (the hidden field shown-NAME, or shown)
+//   id      the name of the last attempt to send it, which the node repeats once that is written
+//   sent    the key and the texts of that attempt
 
 const KEPT_MS = 7 * 24 * 3600 * 1000;
-const WRITTEN = /(?:^|; )gitquorum-written=(\w+)(\.partly)?/;
+const WRITTEN = /(?:^|; )gitquorum-written=(\w+)/;
 
 const script = document.querySelector("script[data-account]");
 const { account, root } = script.dataset;
 const prefix = `draft ${root} `;
+const path = location.pathname.slice(root.length);
+const [pull] = path.match(/^\/[^/]+\/[^/]+\/pull\/(\d+|new\/.*)/) ?? [];
+const forms = [...document.querySelectorAll("form[data-draft]")];
 
-const isText = (field) => field.name === "title" || Boolean(field.name?.startsWith("body"));
-const textsOf = (form) => [...form.elements].filter((field) => isText(field) && field.type !== "hidden");
+// ---- fields
+
+const isKept = (field) => Boolean(field.name) && field.matches("textarea, select, input:not([hidden], [type=hidden], [type=password], [type=radio])");
+const fieldsOf = (form) => [...form.elements].filter(isKept);
+const shownOf = (field) => field.form.elements.namedItem(`shown-${field.name}`) ?? field.form.elements.namedItem("shown");
+const valueOf = (field) => (field.type === "checkbox" && !field.checked ? "" : field.value);
+
+/** Returns the value that the node has printed. */
+function printedIn(field) {
+  if (field.type === "checkbox") return field.defaultChecked ? field.value : "";
+  if (field.options) return ([...field.options].find((option) => option.defaultSelected) ?? field.options[0]).value;
+  return field.defaultValue;
+}
+
+function setValue(field, value) {
+  if (field.type === "checkbox") field.checked = Boolean(value);
+  else if (!field.options || [...field.options].some((option) => option.value === value)) field.value = value;
+}
+
+function setHidden(form, name, value) {
+  const field = form.elements.namedItem(name) ?? form.appendChild(Object.assign(document.createElement("input"), { type: "hidden", name }));
+  field.value = value;
+}
+
+/** For each field: the stored value that it has last taken, and the value and fingerprint that it has without a draft. */
+const states = new WeakMap();
+
+function stateOf(field) {
+  if (!states.has(field)) states.set(field, { stored: undefined, blank: printedIn(field), shown: shownOf(field)?.value });
+  return states.get(field);
+}
+
+// ---- the storage
 
 /** Returns each stored draft with its name in the storage. */
 function stored() {
@@ -21,49 +62,50 @@ function remove(isGone) {
   for (const [name, draft] of stored()) if (isGone(draft)) localStorage.removeItem(name);
 }
 
-/** All pages of a request share its drafts. */
+/** All pages of a pull request share its drafts. */
 function nameOf(form) {
-  return `${prefix}${location.pathname.replace(/(\/pull\/\d+)\/.*/, "$1")} ${form.dataset.draft}`;
+  return `${prefix}${root}${pull ?? path} ${form.dataset.draft}`;
 }
 
 function load(form) {
-  const id = crypto.getRandomValues(new BigUint64Array(1))[0].toString(16);
-  return JSON.parse(localStorage.getItem(nameOf(form))) ?? { id, account, texts: {} };
+  return { account, texts: {}, shown: {}, ...JSON.parse(localStorage.getItem(nameOf(form))) };
 }
 
-function save(form, draft) {
-  if (Object.keys(draft.texts).length) localStorage.setItem(nameOf(form), JSON.stringify({ ...draft, at: Date.now() }));
-  else localStorage.removeItem(nameOf(form));
-}
-
-function setHidden(form, name, value) {
-  const field = form.elements.namedItem(name) ?? form.appendChild(Object.assign(document.createElement("input"), { type: "hidden", name }));
-  field.value = value;
+function save(name, draft) {
+  if (Object.keys(draft.texts).length) localStorage.setItem(name, JSON.stringify({ ...draft, at: Date.now() }));
+  else localStorage.removeItem(name);
 }
 
 // ---- saving
 
 let isSignedOut = false;
 
-document.addEventListener("input", ({ target }) => {
-  const form = target.form;
-  if (!form?.dataset.draft || !isText(target) || isSignedOut) return;
-  const draft = load(form);
-  if (target.value) draft.texts[target.name] = target.value;
-  else delete draft.texts[target.name];
-  save(form, draft);
+document.addEventListener("input", ({ target: field }) => {
+  if (!field.form?.dataset.draft || !isKept(field) || isSignedOut) return;
+  const draft = load(field.form);
+  const state = stateOf(field);
+  const value = valueOf(field) === state.blank ? undefined : valueOf(field);
+  if (value === undefined) delete draft.texts[field.name];
+  else draft.texts[field.name] = value;
+  draft.shown[field.name] = shownOf(field)?.value;
+  save(nameOf(field.form), draft);
+  state.stored = value;
 });
 
 document.addEventListener("submit", ({ target: form }) => {
   if (form.getAttribute("action") === `${root}/-/sign-out`) return signOut();
   if (!form.dataset.draft || isSignedOut) return;
+  if (!pull) return forget(form);
+
+  const { key } = form.elements;
   const draft = load(form);
+  const fields = fieldsOf(form).filter((field) => valueOf(field) || field.name in draft.texts);
+  const texts = JSON.stringify(fields.map((field) => [field.name, valueOf(field)]).sort());
   // The first attempt may have been written although no answer arrived. With its key, a second one writes nothing.
-  const texts = JSON.stringify(textsOf(form).filter((field) => field.value).map((field) => [field.name, field.value]).sort());
-  const key = draft.sent?.texts === texts ? draft.sent.key : form.elements.namedItem("key").defaultValue;
-  setHidden(form, "key", key);
+  if (draft.sent?.texts === texts) key.value = draft.sent.key;
+  else draft.id = crypto.getRandomValues(new BigUint64Array(1))[0].toString(16);
   setHidden(form, "draft", draft.id);
-  save(form, { ...draft, sent: { key, texts } });
+  save(nameOf(form), { ...draft, sent: { key: key.value, texts } });
 });
 
 // ---- deleting
@@ -76,27 +118,90 @@ function signOut() {
   remove(() => true);
 }
 
-function removeWritten() {
-  const [, id, partly] = document.cookie.match(WRITTEN) ?? [];
-  if (!id) return;
-  document.cookie = `gitquorum-written=; Max-Age=0; Path=${root || "/"}`;
-  const form = partly && forms.find((each) => load(each).id === id);
-  remove((draft) => draft.id === id);
-  if (!form) return;
-  const left = textsOf(form).filter((field) => field.defaultValue);
-  save(form, { ...load(form), texts: Object.fromEntries(left.map((field) => [field.name, field.defaultValue])) });
+/** The node reports the success only of a pull request's forms. If it refuses another, its answer has the fields. */
+function forget(form) {
+  localStorage.removeItem(nameOf(form));
+  for (const field of fieldsOf(form)) stateOf(field).stored = undefined;
 }
 
-// ---- restoring
+document.addEventListener("click", ({ target }) => {
+  const form = target.closest("[data-discard]")?.closest("form[data-draft]");
+  if (!form) return;
+  localStorage.removeItem(nameOf(form));
+  show(form);
+});
 
-function restore(form) {
-  for (const [name, value] of Object.entries(load(form).texts)) {
-    const isPlaced = () => !form.dispatchEvent(new CustomEvent("draft", { bubbles: true, cancelable: true, detail: { name, value } }));
-    const field = form.elements.namedItem(name) ?? (isPlaced() ? null : addField(form, name));
-    if (!field || field.value === value) continue;
-    field.value = value;
-    for (let fold = field.closest("details"); fold; fold = fold.parentElement.closest("details")) fold.open = true;
+/** Removes only the texts that this attempt has sent, and that have not changed since. The node has given "unwritten" back. */
+function removeSent(id, unwritten = []) {
+  for (const [name, draft] of stored().filter(([, each]) => each.id === id && each.sent)) {
+    for (const [field, text] of JSON.parse(draft.sent.texts)) {
+      if (draft.texts[field] === text && !unwritten.includes(field)) delete draft.texts[field];
+    }
+    save(name, { ...draft, id: undefined, sent: undefined });
   }
+}
+
+function removeWritten() {
+  const [, id] = document.cookie.match(WRITTEN) ?? [];
+  if (id) {
+    document.cookie = `gitquorum-written=; Max-Age=0; Path=${root || "/"}`;
+    removeSent(id);
+  }
+  for (const form of forms.filter((each) => each.dataset.written)) {
+    removeSent(form.dataset.written, fieldsOf(form).filter(printedIn).map((field) => field.name));
+    delete form.dataset.written;
+  }
+}
+
+// ---- showing. The event "draft" lets a page place a text for which it has no field, and "drafts" follows every change.
+
+function show(form) {
+  const draft = load(form);
+  for (const name of Object.keys(draft.texts)) {
+    if (form.elements.namedItem(name)) continue;
+    const isPlaced = !form.dispatchEvent(new CustomEvent("draft", { cancelable: true, detail: name }));
+    if (!isPlaced && name.startsWith("body")) addField(form, name);
+  }
+  for (const field of fieldsOf(form)) showIn(field, draft);
+  announce(form, draft);
+  form.dispatchEvent(new Event("drafts"));
+}
+
+function showIn(field, draft) {
+  const state = stateOf(field);
+  const value = draft.texts[field.name];
+  if (value === state.stored) return;
+  state.stored = value;
+  setValue(field, value ?? state.blank ?? valueOf(field));
+  // An edit that returns keeps its fingerprint, so the node refuses it if the text has changed since.
+  const shown = shownOf(field);
+  if (shown) shown.value = value === undefined ? state.shown : (draft.shown[field.name] ?? "");
+  if (value === undefined) return;
+  for (let fold = field.closest("details"); fold; fold = fold.parentElement.closest("details")) fold.open = true;
+}
+
+/** A page that answers a form prints the draft itself. For an edit, it has also shown what that would replace. */
+function adoptPrinted(form) {
+  const draft = load(form);
+  const fields = fieldsOf(form).filter((field) => draft.texts[field.name] === printedIn(field));
+  for (const field of fields) {
+    const isNewText = field.matches("textarea") && !shownOf(field);
+    Object.assign(stateOf(field), { stored: printedIn(field), blank: isNewText ? "" : null });
+    draft.shown[field.name] = shownOf(field)?.value;
+  }
+  if (fields.length) save(nameOf(form), draft);
+}
+
+/** Says so if the draft hides something that the node has printed. */
+function announce(form, draft) {
+  const hides = (field) => field.name in draft.texts && stateOf(field).blank && valueOf(field) !== stateOf(field).blank;
+  form.querySelector(".restored")?.remove();
+  if (!fieldsOf(form).some(hides)) return;
+  const notice = Object.assign(document.createElement("p"), { className: "restored warn", role: "status" });
+  const discard = Object.assign(document.createElement("button"), { type: "button", className: "word", textContent: "Discard them" });
+  discard.dataset.discard = "";
+  notice.append("! This form has changes that you have not sent. ", discard);
+  form.prepend(notice);
 }
 
 function addField(form, name) {
@@ -104,11 +209,21 @@ function addField(form, name) {
   const label = Object.assign(document.createElement("label"), { className: "fields", textContent: "Unsent text" });
   label.append(field);
   form.append(label);
-  return field;
 }
 
-const forms = [...document.querySelectorAll("form[data-draft]")];
+function showAll() {
+  removeWritten();
+  if (account) forms.forEach(show);
+}
+
 remove((draft) => Date.now() - draft.at > KEPT_MS || (account && draft.account !== account));
 removeWritten();
-// By then, the page's other modules listen for the event "draft".
-if (account) addEventListener("DOMContentLoaded", () => forms.forEach(restore));
+for (const form of forms) {
+  // After Back, the browser would otherwise fill in texts that are written already.
+  form.setAttribute("autocomplete", "off");
+  if (account) adoptPrinted(form);
+}
+// By then, the page's other modules listen for the events.
+addEventListener("DOMContentLoaded", showAll);
+addEventListener("pageshow", ({ persisted }) => persisted && showAll());
+addEventListener("storage", showAll);

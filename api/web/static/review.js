@@ -65,14 +65,23 @@ form.addEventListener("click", (event) => {
 });
 
 form.addEventListener("draft", (event) => {
-  if (!event.detail.name.startsWith("body:")) return;
+  if (!event.detail.startsWith("body:")) return;
   event.preventDefault();
-  addDraft(event.detail.name).value = event.detail.value;
+  addDraft(event.detail);
+});
+
+// A comment is empty now if another tab, or a page before Back, has sent or discarded it.
+form.addEventListener("drafts", () => {
+  for (const text of filled) if (!text.value) text.closest(".draft").remove();
   countDrafts();
 });
 
+/** The fields of the comments that had a text when they were last counted. */
+let filled = new Set();
+
 function countDrafts() {
-  const count = all(".draft [name^='body:']").filter((text) => text.value.trim()).length;
+  filled = new Set(all(".draft [name^='body:']").filter((text) => text.value.trim()));
+  const count = filled.size;
   const words = `${count} pending comment${count === 1 ? "" : "s"}`;
   form.querySelector("#pending").textContent = count ? `${words} will be sent with it.` : "To comment on a line, click its number.";
   form.querySelector("a.filled[href='#review']").textContent = count ? `Finish your review (${count})` : "Review changes";

@@ -97,6 +97,7 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
         whole=whole,
         diff=diff,
         new=commit.oid,
+        command=git.advice,
     )
     git.budget.preview = lambda: PageResult(
         title, rendered(having=None, line=()), commit=commit.oid

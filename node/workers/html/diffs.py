@@ -55,6 +55,8 @@ class File(ChangedFile):
     Other files are shown as UTF-8, with invalid bytes as escapes."""
     syntax: Sequence[Tokens] = ()
     """The tokens of each row, if the file is highlighted."""
+    excess: str = ""
+    """The limit that keeps even the file's own page from showing its rows."""
 
     @property
     def encoding(self) -> str:
@@ -70,7 +72,7 @@ class File(ChangedFile):
     def lines(self) -> Iterator[tuple[Row, Markup]]:
         """Yields each row together with its text as HTML."""
         signs = "".join(row.sign for row in self.rows)
-        texts = [row.text for row in self.rows]
+        texts = [_with_visible_mark(row) for row in self.rows]
         return zip(self.rows, marked(signs, texts, self.syntax), strict=True)
 
     @property
@@ -139,17 +141,22 @@ def between(git: Git, job: Options, old: str, new: str) -> Diff:
     lines = sum(file.added + file.removed for file in shown)
     lines_max = FILE_LINES_MAX if job.file else LINES_MAX
     too_many_files = len(files) > FILES_MAX and not job.file
+    excess = f"{FILE_LINES_MAX:,} lines"
     if too_many_files or lines > lines_max:
         patch = b""
         complete = False
     else:
-        paths = (shown[0].old_path, shown[0].path) if job.file else ()
-        patch, complete = git.limited_output(
-            *words, "-p", "--full-index", "--", *paths, bytes_max=BYTES_MAX
-        )
+        whole = (*words, "-p", "--full-index")
+        command = shown[0].patch_command(old, new, *spaces) if job.file else whole
+        patch, complete = git.limited_output(*command, bytes_max=BYTES_MAX)
+        if not complete:
+            if job.file and len(patch) < BYTES_MAX:  # the time has run out
+                raise TooMuch
+            excess = f"{BYTES_MAX >> 20} MiB"
         complete = complete and patch.count(b"\n") <= FILE_LINES_MAX + 1000
     if job.file and not complete:
-        raise TooMuch
+        shown[0].excess = excess
+        return Diff(files, shown, rows=True, hurried=False)
 
     hunks = dict(_hunks(text_of(patch))) if complete else {}
     for file in shown:  # if a file became a symlink, git shows a deletion followed by an addition
@@ -195,6 +202,13 @@ def _highlight(git: Git, files: Sequence[File]) -> bool:
             old.get(row.old, []) if row.sign == "-" else new.get(row.new, []) for row in file.rows
         ]
     return hurried
+
+
+def _with_visible_mark(row: Row) -> str:
+    """Browsers draw no byte order mark, so a line that gains one would look unchanged."""
+    if row.sign != " " and row.text.startswith("\ufeff"):
+        return f"\\ufeff{row.text[1:]}"
+    return row.text
 
 
 def _compare_as_text(git: Git, job: Options, file: File, rows_max: int) -> None:

@@ -8,6 +8,7 @@ from markupsafe import escape
 
 _TAGS = {"+": "ins", "-": "del", " ": "span"}
 _HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
+_CR = '<span class="cr" title="carriage return">CR</span>'
 
 
 class Row(NamedTuple):
@@ -18,6 +19,8 @@ class Row(NamedTuple):
     old: int
     new: int
     text: str
+    has_cr: bool = False
+    """Whether the line ends with a carriage return, which ``text`` leaves out."""
 
 
 def rows_of(lines: list[str]) -> Iterator[Row]:
@@ -26,20 +29,21 @@ def rows_of(lines: list[str]) -> Iterator[Row]:
     for line in lines:
         sign = line[:1]
         text = line[1:].removesuffix("\r")
+        has_cr = line.endswith("\r")
         if hunk := _HUNK.match(line):
             old = int(hunk[1])
             new = int(hunk[2])
             yield Row("@", 0, 0, line)
         elif sign == "+":
-            yield Row("+", 0, new, text)
+            yield Row("+", 0, new, text, has_cr)
             new += 1
         elif sign == "-":
-            yield Row("-", old, 0, text)
+            yield Row("-", old, 0, text, has_cr)
             old += 1
         elif sign == "\\":
             yield Row("@", 0, 0, text.strip())
         else:
-            yield Row(" ", old, new, text)
+            yield Row(" ", old, new, text, has_cr)
             old += 1
             new += 1
 
@@ -51,4 +55,5 @@ def row_html(row: Row, text: str, button: str = "") -> str:
         return f'<span class="hunk">{escape(text)}\n</span>'
     tag = _TAGS[row.sign]
     numbers = f'data-o="{row.old or ""}" data-n="{row.new or ""}"'
-    return f"<{tag} {numbers}>{button}{escape(text)}\n</{tag}>"
+    ending = _CR if row.has_cr else ""
+    return f"<{tag} {numbers}>{button}{escape(text)}{ending}\n</{tag}>"

@@ -135,6 +135,7 @@ def _file(file: diffs.File, with_buttons: bool, has_left: bool) -> ShownFile:
         remark=file.remark,
         encoding=file.encoding,
         folded=file.folded,
+        excess=file.excess,
         is_pointer=is_in_lfs or SUBMODULE in (file.old_mode, file.mode),
         rows=[row_html(row, text, button(row)) for row, text in file.lines],
         left=[row.old if has_left else 0 for row in file.rows],

@@ -4,6 +4,7 @@ from typing import ClassVar, Literal
 
 from msgspec import Struct
 
+from node.protocol.model.ids import Oid
 from node.pulls.commits import CommitOptions, Comparison, Diff, Landing, Moved, Place
 from node.pulls.records import Anchor
 from node.workers.jobs import LIMITS, Job, Result
@@ -24,6 +25,7 @@ class ShownFile(Struct, frozen=True):
     remark: str
     encoding: str
     folded: bool
+    excess: str
     is_pointer: bool
     """Whether the rows only name the content, as for a submodule or a large file in LFS."""
     rows: list[str]
@@ -58,6 +60,8 @@ class PullResult(Result):
     anchors: tuple[Anchor, ...] = ()
     moved: tuple[Moved | None, ...] = ()
     changes: Changes | None = None
+    forced: tuple[bool | None, ...] = ()
+    """Whether each of the job's ``pushes`` has dropped commits, or ``None`` if that is unknown."""
     refusal: str = ""
 
 
@@ -65,13 +69,15 @@ class PullJob(Job[PullResult], frozen=True, kw_only=True):
     """``oid`` is the head. For ``anchor`` and ``show``, ``base`` is the merge base."""
 
     result_type: ClassVar = PullResult
-    operation: Literal["compare", "fork", "merge", "anchor", "follow", "show"]
+    operation: Literal["compare", "fork", "merge", "anchor", "follow", "show", "forced"]
     base: str
     diffs: tuple[Diff, ...] = ()
     options: CommitOptions | None = None
     """Without options, ``merge`` only assesses."""
     places: tuple[Place, ...] = ()
     anchors: tuple[Anchor, ...] = ()
+    pushes: tuple[tuple[Oid, Oid], ...] = ()
+    """The old and the new tip of each push that ``forced`` examines."""
     since: Diff | None = None
     """``show`` leaves out what this reviewed diff already had."""
     with_buttons: bool = False

@@ -64,8 +64,7 @@ class _Diff:
         """Returns the lines of a file's patch, from its first hunk on."""
         if preloaded := self._patches.get((context, *file.patch_key)):
             return preloaded.split("\n")
-        paths = dict.fromkeys((file.old_path, file.path))
-        output = self._git.output(*_DIFF, "-p", f"-U{context}", *self._commits, "--", *paths)
+        output = self._git.output(*file.patch_command(*self._commits, f"-U{context}"))
         _, begins, rest = output.decode(errors="replace").partition("\n@@ ")
         # A change of the file's type is printed as two patches.
         first = rest.partition("\ndiff --git ")[0].removesuffix("\n")

@@ -72,7 +72,7 @@ def of_git(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:
             while (before, after) != end:
                 line = next(lines)
                 sign = line[0]
-                text = visible(line[1:].removesuffix("\r"))
+                text = visible(re.sub("\r$", "CR", line[1:]))
                 if sign != "\\":
                     found.append(
                         (sign, 0 if sign == "+" else before, 0 if sign == "-" else after, text)

@@ -240,7 +240,9 @@ async def test_the_file_page_handles_every_kind_of_file(here: WebSite, you: Visi
     ).items():
         assert wanted in await you.reads(f"/{WEB}/files/main:{name}")
     assert "Each file has a page of its own" in await you.reads(f"/{WEB}/commit/main")
-    assert "git show main" in await you.reads(f"/{WEB}/commit/main?file=5", 422)
+    too_large = await you.reads(f"/{WEB}/commit/main?file=5")
+    assert "a page shows at most 1 MiB. In a clone, run: git show main" in too_large
+    assert "Next file" in too_large
     assert len((await you.get(f"/{WEB}/raw/main:line")).body) > 0
     assert "was not uploaded here" in await you.reads(f"/{WEB}/raw/main:big", 404), (
         "a pointer is not the file"

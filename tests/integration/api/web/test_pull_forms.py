@@ -78,9 +78,9 @@ async def test_a_form_that_reaches_three_nodes_is_written_once(tmp_path):
         await everywhere(PULL, COMMENT)
         assert await comments(t.ada) == [TEXT.replace("\r\n", "\n")]
 
-        # Another text from the same page, the same text from a later page, and another author.
+        # Another text from the same page, the same text again on request, and another author.
         await everywhere(PULL, COMMENT | {"body": "+1"})
-        await everywhere(PULL, COMMENT | {"body": "+1", "key": "2"})
+        await everywhere(PULL, COMMENT | {"body": "+1", "key": "2", "again": "yes"})
         await (await browser(t, "rita")).post(PULL, COMMENT | {"body": "+1"})
         assert (await comments(t.ada))[1:] == ["+1"] * 3
 

@@ -177,7 +177,7 @@ async def test_an_edit_keeps_what_others_have_changed_meanwhile(t):
     await t.dave("PATCH", "pulls/1", {"body": "New text", "base": "stable"})
     page.type("title", " ")
     page = await page.press("Save")
-    assert (page.status, page.fields["body"]) == (422, "Old\ntext")
+    assert (page.status, page.fields["body"]) == (422, "New text")
     page.type("title", "Better")
     page = await page.press("Save")
     assert re.search("Better #1 .* into stable .* New text", page.words)
@@ -190,10 +190,7 @@ async def test_an_edit_keeps_what_others_have_changed_meanwhile(t):
     assert re.search("Closed .* into main .* Not now. Closed without a merge", page.words)
     page = await page.press("Delete branch")
     page.type("body", "Again.")
-    refused = await page.press("Reopen pull request")
-    assert (refused.status, refused.fields["body"]) == (422, "Again.")
-    await (await page.press("Restore branch")).press("Restore")
-    assert "Again. Not ready to merge" in (await page.press("Reopen pull request")).words
+    assert "Again. Not ready to merge" in (await page.press("Restore branch and reopen")).words
 
 
 async def test_a_new_comment_renders_only_itself(t, monkeypatch):
@@ -243,6 +240,7 @@ async def test_a_cluster_without_accounts_has_requests_too(tmp_path):
         page = await page.press("Create pull request")
         page.type("body", "Fine")
         page = await (await page.press("Comment")).press("Edit", 1)
+        page = await page.press("Delete comment")
         for label in ("Delete comment", "Merge pull request", "Delete branch"):
             page = await page.press(label)
         assert "The branch topic was deleted" in page.words

@@ -1,0 +1,173 @@
+"""What is typed into a pull request is neither lost nor written twice."""
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.browser.chromium import back
+from tests.browser.colleagues import REPOSITORY, colleagues, press
+from tests.browser.examination import examine
+
+pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("browser")]
+
+
+@pytest.fixture(scope="module")
+def team(browser, scene, tmp_path_factory):
+    return colleagues(browser, scene, tmp_path_factory.mktemp("colleagues"))
+
+
+def comment_on_line(page, line, text):
+    page.get_by_role("button", name=f"Comment on line {line}", exact=True).click()
+    page.keyboard.type(text)
+
+
+def test_a_comment_from_another_file_is_sent_after_back(team):
+    number, pull = team.propose("back", {"a": "1\n", "b": "2\n"})
+    with team.tab(team.rob) as page:
+        page.goto(f"{pull}/files?file=1")
+        page.get_by_role("link", name="Next file").click()
+        page.wait_for_url("**file=2")
+        comment_on_line(page, 1, "About b")
+        assert back(page)
+        expect(page.locator("#other-drafts textarea")).to_have_value("About b")
+        press(page, "Comment")
+    assert team.texts(f"pulls/{number}/comments") == ["About b"]
+
+
+def test_two_tabs_share_their_pending_comments(team):
+    number, pull = team.propose("tabs")
+    with team.tab(team.rob) as page:
+        other = page.context.new_page()
+        page.goto(f"{pull}/files")
+        other.goto(f"{pull}/files")
+        comment_on_line(page, 1, "First")
+        expect(other.locator(".draft textarea")).to_have_value("First")
+        comment_on_line(other, 2, "Second")
+        expect(page.locator(".draft textarea").last).to_have_value("Second")
+
+        press(page, "Send it now")
+        expect(other.locator(".draft textarea")).to_have_count(1)
+        other.reload()
+        expect(other.locator(".draft textarea")).to_have_value("Second")
+        press(other, "Comment")
+        expect(page.locator(".draft")).to_have_count(0)
+    assert team.texts(f"pulls/{number}/comments") == ["First", "Second"]
+
+
+def test_a_text_that_is_typed_while_another_is_being_sent_stays(team):
+    number, pull = team.propose("meanwhile")
+    with team.tab(team.rob) as page:
+        other = page.context.new_page()
+        page.goto(f"{pull}/files")
+        other.goto(f"{pull}/files")
+
+        def type_meanwhile(route):
+            comment_on_line(other, 2, "Second")
+            route.continue_()
+
+        comment_on_line(page, 1, "First")
+        page.route(f"**{pull}/files", type_meanwhile, times=1)
+        press(page, "Comment")
+        other.reload()
+        expect(other.locator(".draft textarea")).to_have_value("Second")
+    assert team.texts(f"pulls/{number}/comments") == ["First"]
+
+
+def test_a_cancelled_edit_does_not_return(team):
+    number, pull = team.propose("cancel", body="Original")
+    with team.tab(team.pia) as page:
+        page.goto(f"{pull}/edit")
+        page.get_by_label("Description").fill("Cancelled")
+        page.get_by_role("link", name="Cancel", exact=True).click()
+        team.call(team.rob, "PATCH", f"pulls/{number}", {"body": "By Rob"})
+        page.goto(f"{pull}/edit")
+        expect(page.get_by_label("Description")).to_have_value("By Rob")
+        page.get_by_label("Title").fill("Renamed")
+        press(page, "Save")
+    saved = team.call(team.pia, "GET", f"pulls/{number}")
+    assert (saved["title"], saved["body"]) == ("Renamed", "By Rob")
+
+
+@pytest.mark.parametrize("leaves", [False, True], ids=["open", "left"])
+def test_the_second_of_two_editors_is_told(team, leaves):
+    number, pull = team.propose(f"editors-{leaves}", body="Original")
+    with team.tab(team.pia) as page:
+        page.goto(f"{pull}/edit")
+        page.get_by_label("Description").fill("By Pia")
+        team.call(team.rob, "PATCH", f"pulls/{number}", {"title": "Rob's", "body": "By Rob"})
+        if leaves:
+            page.reload()
+            expect(page.get_by_role("status")).to_contain_text("changes that you have not sent")
+        press(page, "Save")
+        expect(page.get_by_role("alert")).to_contain_text("another edit was saved")
+        expect(page.locator("pre.plain")).to_have_text("By Rob")
+        expect(page.get_by_label("Description")).to_have_value("By Pia")
+        assert team.call(team.pia, "GET", f"pulls/{number}")["body"] == "By Rob"
+        press(page, "Save")
+    saved = team.call(team.pia, "GET", f"pulls/{number}")
+    assert (saved["title"], saved["body"]) == ("Rob's", "By Pia")
+
+
+def test_a_comment_and_a_review_are_written_once_after_back(team):
+    number, pull = team.propose("twice")
+    with team.tab(team.rob) as page:
+        page.goto(f"{pull}?from=mail")
+        page.get_by_label("Add a comment").fill("Once")
+        press(page, "Comment")
+        back(page)
+        expect(page.get_by_label("Add a comment")).to_have_value("")
+
+        page.goto(f"{pull}/files")
+        comment_on_line(page, 1, "On a line")
+        page.get_by_label("Summary of your review").fill("Good")
+        press(page, "Approve")
+        back(page)
+        expect(page.locator(".draft")).to_have_count(0)
+        press(page, "Approve")
+    assert team.texts(f"issues/{number}/comments") == ["Once"]
+    assert team.texts(f"pulls/{number}/reviews") == ["Good"]
+    assert team.texts(f"pulls/{number}/comments") == ["On a line"]
+
+
+def test_a_text_from_a_fresh_page_is_repeated_only_on_request(team):
+    number, pull = team.propose("again")
+    with team.tab(team.rob, java_script_enabled=False) as page:
+        for _ in range(2):
+            page.goto(pull)
+            page.get_by_label("Add a comment").fill("Retest")
+            with page.expect_navigation():
+                page.get_by_role("button", name="Comment", exact=True).click()
+        expect(page.get_by_text("You have already sent this text")).to_be_visible()
+        assert team.texts(f"issues/{number}/comments") == ["Retest"]
+        page.get_by_role("button", name="Send it a second time").click()
+        expect(page.locator(".prose", has_text="Retest")).to_have_count(2)
+
+
+def test_the_choices_for_a_new_pull_request_outlast_a_reload(team):
+    team.push("refs/heads/stable")
+    team.push("refs/heads/choices", {"choices": "1\n"})
+    with team.tab(team.pia) as page:
+        page.goto(f"/{REPOSITORY}/pull/new/choices")
+        page.locator("#base").select_option("stable")
+        page.get_by_label("As a draft").check()
+        page.reload()
+        expect(page.locator("#base")).to_have_value("stable")
+        expect(page.get_by_label("As a draft")).to_be_checked()
+        examine(page)
+        press(page, "Create pull request")
+        expect(page.locator(".pull-facts")).to_have_text(
+            "Draft pia wants to merge choices into stable"
+        )
+        assert page.evaluate("localStorage.length") == 0
+
+
+def test_a_comment_is_deleted_only_after_a_question(team):
+    number, pull = team.propose("delete")
+    team.call(team.rob, "POST", f"issues/{number}/comments", {"body": "Long thought"})
+    with team.tab(team.rob) as page:
+        page.goto(pull)
+        page.locator(".comment").get_by_role("link", name="Edit").click()
+        page.get_by_role("link", name="Delete comment").click()
+        expect(page.get_by_text("Delete this comment by rob?")).to_be_visible()
+        assert team.texts(f"issues/{number}/comments") == ["Long thought"]
+        press(page, "Delete comment")
+    assert team.texts(f"issues/{number}/comments") == []

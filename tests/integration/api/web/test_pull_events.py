@@ -1,0 +1,116 @@
+"""The conversation says who has closed, reopened, force-pushed or changed the base."""
+
+import re
+
+import pytest
+
+from node.pulls import events as timelines
+from node.service.pulls import events as searches
+from node.workers.git import Git
+from node.workers.pulls.jobs import PullJob
+from node.workers.pulls.pushes import forced
+from tests.integration.api.web.test_pull_forms import browser
+from tests.integration.workers.test_file_diffs import commits_of
+from tests.support.github import WEB
+from tests.support.pulls import team
+
+pytestmark = pytest.mark.usefixtures("unpaced_queries")
+
+PULL = f"/{WEB}/pull/1"
+
+
+@pytest.fixture
+async def t(tmp_path):
+    async with team(tmp_path) as made:
+        await made.propose("topic")
+        yield made
+
+
+async def events(visitor, address=PULL):
+    html = (await visitor.get(address)).body.decode()
+    found = re.findall(r'<div class="comment event">(.*?)(?:<time|</div>)', html, re.DOTALL)
+    return [" ".join(re.sub("<[^>]*>", " ", each).split()).replace(" ,", ",") for each in found]
+
+
+async def set_state(t, *states):
+    for state in states:
+        await t.carol("PATCH", "pulls/1", {"state": state})
+
+
+async def test_events_follow_a_renamed_account_and_a_guest_learns_no_pusher(t):
+    old = await t.tip("topic")
+    await t.branch("other")
+    new = await t.write("other", "other", "2\n")
+    await t.carol("PATCH", "git/refs/heads/topic", {"sha": new, "force": True})
+    await t.write("topic", "more", "3\n")
+    await set_state(t, "closed")
+    await t.site.edit({"ada": {"admin": True}, WEB: {"public": True}})
+    await t.ada("PATCH", "/api/v3/admin/users/carol", {"login": "caro"})
+
+    assert await events(await browser(t, "rita")) == [
+        f"caro force-pushed from {old[:7]} to {new[:7]}",
+        "caro closed this pull request",
+    ]
+    assert await events(t.site.stranger()) == [
+        "Somebody force-pushed to the branch",
+        "caro closed this pull request",
+    ]
+
+
+async def test_a_replaced_branch_is_shown_once_the_pull_request_is_reopened(t):
+    bob = await browser(t, "bob")
+    await set_state(t, "closed")
+    await t.dave("DELETE", "git/refs/heads/topic")
+    await t.branch("topic")
+    await t.write("topic", "other", "2\n")
+    assert await events(bob) == ["carol closed this pull request"]
+    await set_state(t, "open")
+    assert (await events(bob))[1:] == [
+        "dave deleted the branch",
+        f"bob created the branch again at {(await t.tip())[:7]}",
+        "carol reopened this pull request",
+    ]
+
+
+async def test_a_base_that_gives_way_names_who_has_deleted_it(t):
+    bob = await browser(t, "bob")
+    upper = await t.propose("upper", base="topic")
+    await t.land(1)
+    await t.dave("DELETE", "git/refs/heads/topic")
+    expected = ["dave deleted the base topic, so main became the base"]
+    assert await events(bob, f"/{WEB}/pull/{upper}") == expected
+    await t.land(upper)
+    assert await events(bob, f"/{WEB}/pull/{upper}") == expected
+    assert await events(bob) == []
+
+
+async def test_a_page_says_which_events_it_lacks(t, monkeypatch):
+    bob = await browser(t, "bob")
+    assert await events(bob) == []
+    monkeypatch.setattr(searches, "CHANGES_MAX", 2)
+    monkeypatch.setattr(timelines, "EVENTS_MAX", 2)
+    await set_state(t, "closed", "open", "closed", "open")
+    assert (await events(bob))[-1].startswith("Later events")
+    assert await events(bob) == [
+        "Early events, such as force-pushes, are no longer known.",
+        "carol closed this pull request",
+        "carol reopened this pull request",
+    ]
+
+
+async def test_the_search_ends_soon_after_a_pull_request_was_closed(t, monkeypatch):
+    bob = await browser(t, "bob")
+    await set_state(t, "closed")
+    assert await events(bob) == ["carol closed this pull request"]
+    monkeypatch.setattr(searches, "CHANGES_MAX", 1)
+    monkeypatch.setattr(searches, "CLOCK_MARGIN_MS", 0)
+    await t.propose("later")
+    assert await events(bob) == ["carol closed this pull request"]
+
+
+def test_a_push_whose_old_commit_was_collected_was_forced(tmp_path):
+    first, second = commits_of(tmp_path, {"a": "1\n"}, {"a": "2\n"})
+    gone = "1" * 40
+    pushes = (first, second), (second, first), (gone, second), (first, gone)
+    job = PullJob(str(tmp_path), (0, 0), "HEAD", "", operation="forced", base="", pushes=pushes)
+    assert forced(Git(str(tmp_path)), job).forced == (False, True, True, None)
