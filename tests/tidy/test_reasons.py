@@ -25,7 +25,7 @@ ADAPTERS = {
     ),
     "a bucket's refusal, only to quote the permission that it names": "node/storage/s3/refusals.py",
     "sentences that releases send or store without a code": (
-        "node/client/push_report.py node/backup/restore/protection.py broker/http_peer.py "
+        "node/client/push_report.py node/backup/restore/protection.py "
         "node/protocol/model/released_text.py"
     ),
     "the format of a file, a Git commit or a line of output": (

@@ -52,7 +52,7 @@ EXCEPTIONS = {
     ),
     "the order of two clusters' takeovers, which share no clock": "node/backup/save/succession.py",
     "this machine's time zone": "node/command/schedule/options.py",
-    "a pause that another server requests": "node/hooks/receivers.py node/importing/hosts/api.py",
+    "a pause that another server requests": "node/importing/hosts/api.py",
 }
 
 
