@@ -181,7 +181,11 @@ class Role(TypedDict):
 
 
 @example(
-    {"repo_id": "alice/project", "access": [{"who": "bob", "may": "write", "because": "granted"}]}
+    {
+        "repo_id": "alice/project",
+        "access": [{"who": "bob", "may": "write", "because": "granted"}],
+        "next": None,
+    }
 )
 class RepositoryAccess(TypedDict):
     """Everybody who may use a repository."""
@@ -193,9 +197,7 @@ class RepositoryAccess(TypedDict):
             str | None, Default(None), "The present name of the account that the query selects."
         ]
     ]
-    next: NotRequired[
-        Annotated[str | None, Default(None), "Cursor of the next page; the Link header has it too."]
-    ]
+    next: Annotated[str | None, "Cursor of the next page; the Link header has it too."]
 
 
 _USE = {"name": "ci", "kind": "token", "last_used": "2027-03-17", "unused_after": "2027-03-17"}

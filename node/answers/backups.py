@@ -72,5 +72,5 @@ class BucketLocation(TypedDict, total=False):
 
 class ScheduledBackups(TypedDict):
     schedules: list[ScheduledBackup]
-    plans: NotRequired[Annotated[list[dict[str, Any]], "As they are stored."]]
+    plans: Annotated[list[dict[str, Any]], "As they are stored."]
     bucket: NotRequired[Annotated[BucketLocation, "If this node can decrypt it."]]

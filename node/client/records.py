@@ -4,7 +4,7 @@
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 from urllib.parse import quote
 
 from node.access.basis import basis_of
@@ -15,7 +15,7 @@ from node.answers.records import ShownJob, ShownKey, ShownRecord, ShownToken
 from node.client.errors import CommandError, Exit
 from node.client.progress import request_reporter
 from node.client.repositories import each_listed, parsed_name, repository_name
-from node.client.rest import NodeSilent, get, linearizable_reads
+from node.client.rest import NodeSilent, get, get_pages, linearizable_reads
 from node.client.writes import Outdated, redone, settled, write
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import check_owner
@@ -33,8 +33,6 @@ TOUCHED_BYTES_MAX = 128 * 1024
 Patch = dict[str, Any]
 """A merge patch (RFC 7396) of records, or of a part of one. ``None`` removes a field."""
 
-Listing = TypeVar("Listing", AccessPage, RepositoryAccess)
-
 
 def owner_name(text: str) -> OwnerId:
     """Parses the name of an account or a group. Raises ``CommandError`` (USAGE)."""
@@ -48,12 +46,13 @@ def repository_key(text: str) -> RepoId:
 
 
 def records(url: str, only: str = "", *, entries: bool = True) -> dict[str, ShownRecord]:
-    """Returns all records that the caller may edit, by name. The node may omit the records other
-    than ``only``, and without ``entries`` also the members, grants and tokens."""
+    """Returns all records that the caller may edit, by name. ``only`` selects one of them.
+    Without ``entries``, the members, grants and tokens are left out."""
     query = f"entries={ENTRIES_PER_PAGE if entries else 0}"
     if only:
         query += f"&name={quote(only)}"
-    pages = _pages(url, f"/access?limit={PAGE}", query, "access records cannot be read", AccessPage)
+    path = f"/access?limit={PAGE}&{query}"
+    pages = get_pages(url, path, "access records cannot be read", AccessPage)
     found: dict[str, ShownRecord] = {}
     for page in pages:
         for name, each in page["records"].items():
@@ -71,32 +70,18 @@ def _prepend_entries(begun: dict[str, Any], rest: dict[str, Any]) -> None:
 
 
 def roles(url: str, repository: str, account: str = "") -> RepositoryAccess:
-    """Returns who has access to a repository.
-    The node may omit the accounts other than ``account``."""
+    """Returns who has access to a repository, or only the access of ``account``."""
     query = f"account={quote(account)}" if account else f"limit={PAGE}"
-    pages = list(_pages(url, f"/repos/{repository}/access", query, repository, RepositoryAccess))
+    path = f"/repos/{repository}/access?{query}"
+    pages = list(get_pages(url, path, repository, RepositoryAccess))
     found = RepositoryAccess(
-        repo_id=pages[0].get("repo_id", repository),
+        repo_id=pages[0]["repo_id"],
         access=[role for page in pages for role in page["access"]],
+        next=None,
     )
     if account:
         found["account"] = pages[0].get("account") or account
     return found
-
-
-def _pages(url: str, path: str, query: str, what: str, shape: type[Listing]) -> Iterator[Listing]:
-    """Yields the pages of a listing.
-    Nodes before 0.5.0 refuse ``query``, and are asked without it."""
-    longer = f"{path}{'&' if '?' in path else '?'}{query}"
-    answer = get(url, longer)
-    if answer.problem.get("type") == "/problems/invalid-request":
-        longer = path
-        answer = get(url, longer)
-    page = answer.require(what, shape)
-    yield page
-    while (cursor := page.get("next")) is not None:
-        page = get(url, f"{longer}&cursor={quote(cursor)}").require(what, shape)
-        yield page
 
 
 def record(url: str, name: str, *, entries: bool = True) -> ShownRecord:
@@ -319,7 +304,7 @@ def applied(
     """Like ``change``, but returns the answer. With ``settles_later``, an account is disabled or
     removed although others may depend on what it has created.
 
-    The answer lacks ``changes`` if the node is old, or the outcome had to be looked up."""
+    The answer lacks ``changes`` if the outcome had to be looked up."""
     attempt = partial(
         write,
         url,
@@ -337,10 +322,9 @@ def applied(
         answer = attempt(_with_query(options))
     except Outdated as error:
         raise Outdated(f"{failed}: {error}") from error
-    # Nodes up to 0.9.0 refuse ``settle_later``, and those up to 0.5.0 also ``wikis``.
-    while options and answer.problem.get("type") == "/problems/invalid-request":
-        options.pop()
-        answer = attempt(_with_query(options))
+    # Nodes of 0.9.0 refuse ``settle_later``.
+    if settles_later and answer.problem.get("type") == "/problems/invalid-request":
+        answer = attempt(_with_query(options[:-1]))
     if answer.status == 404:
         raise CommandError(
             f"{failed}: there is no such repository, or you may not read it", Exit.NOT_FOUND

@@ -5,11 +5,10 @@ from collections.abc import Callable, Iterator
 from typing import TypeVar
 from urllib.parse import quote, urlencode
 
-from node.answers.common import Page
 from node.answers.names import Trashed, TrashPage
 from node.answers.repositories import Listed, Repository, RepositoryPage
 from node.client.errors import CommandError, Exit
-from node.client.rest import Body, get
+from node.client.rest import get, get_pages
 from node.protocol.model.names import NameRefused, RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 
@@ -21,56 +20,29 @@ Name = TypeVar("Name")
 
 
 def format_field(object_format: ObjectFormat | None) -> dict[str, str]:
-    """Returns the request field for a new repository's format.
-    It is sent only if needed, as nodes up to 0.3.0 reject it."""
+    """Returns the request field for a new repository's format, if one was chosen."""
     return {"object_format": object_format.value} if object_format else {}
 
 
 def format_in(repository: Repository) -> ObjectFormat:
-    """Returns the object format in a node's description of a repository.
-    Nodes up to 0.3.0 have only SHA-1 repositories."""
-    return ObjectFormat(repository.get("object_format", ObjectFormat.SHA1.value))
+    return ObjectFormat(repository["object_format"])
 
 
 def each_listed(url: str, owner: str = "", cursor: str = "") -> Iterator[Listed]:
     """Yields repositories, with one page in memory. ``owner`` is lower case.
     Raises ``CommandError`` and ``NodeSilent``."""
-    for page, prefix in pages_of_owner(
-        url, "/repos", "repositories cannot be listed", RepositoryPage, owner, cursor
-    ):
-        yield from (
-            each
-            for each in page.get("repositories", ())
-            if each["repo_id"].lower().startswith(prefix)
-        )
+    path = f"/repos?{_query(owner)}"
+    for page in get_pages(url, path, "repositories cannot be listed", RepositoryPage, after=cursor):
+        yield from page["repositories"]
 
 
 def trashed(url: str, owner: str = "") -> Iterator[Trashed]:
-    for page, prefix in pages_of_owner(url, TRASH, "the trash cannot be listed", TrashPage, owner):
-        yield from (
-            each
-            for each in page.get("repositories", ())
-            if each["repo_id"].lower().startswith(prefix)
-        )
+    for page in get_pages(url, f"{TRASH}?{_query(owner)}", "the trash cannot be listed", TrashPage):
+        yield from page["repositories"]
 
 
-def pages_of_owner(
-    url: str, path: str, failed: str, shape: type[Body], owner: str, cursor: str | None = ""
-) -> Iterator[tuple[Body, str]]:
-    """Yields each page with the prefix by which its names must still be filtered.
-    The node's own filter follows a rename."""
-    query: dict[str, object] = (
-        {"limit": LONG_PAGE, "owner": owner} if owner else {"limit": LONG_PAGE}
-    )
-    while True:
-        answer = get(url, f"{path}?{urlencode(query | ({'cursor': cursor} if cursor else {}))}")
-        # Releases before 0.4.0 cannot filter by owner.
-        if answer.status == 422 and query.pop("owner", None):
-            continue
-        yield answer.require(failed, shape), f"{owner}/" if owner and "owner" not in query else ""
-        cursor = answer.body_as(Page).get("next")
-        if not cursor:
-            return
+def _query(owner: str) -> str:
+    return urlencode({"limit": LONG_PAGE, "owner": owner} if owner else {"limit": LONG_PAGE})
 
 
 def next_page(link: str | None) -> str | None:

@@ -433,23 +433,22 @@ def get(
 
 
 def get_pages(
-    base_url: str, path: str, what: str, shape: type[Paged], cursor_query: str = "&cursor="
+    base_url: str,
+    path: str,
+    what: str,
+    shape: type[Paged],
+    cursor_query: str = "&cursor=",
+    *,
+    after: str = "",
 ) -> Iterator[Paged]:
-    """Yields the pages of a listing.
-    Each later page is requested with ``cursor_query`` and the cursor after ``path``."""
-    page = get(base_url, path).require(what, shape)
-    yield page
-    while page["next"] is not None:
-        page = get(base_url, path + cursor_query + quote(page["next"])).require(what, shape)
+    """Yields the pages of a listing, from its start or ``after`` a cursor.
+    A cursor is sent with ``cursor_query`` at the end of ``path``."""
+    cursor: str | None = after
+    while cursor is not None:
+        following = cursor_query + quote(cursor) if cursor else ""
+        page = get(base_url, path + following).require(what, shape)
         yield page
-
-
-def get_even_if_incomplete(base_url: str, path: str, *, local: bool = False) -> NodeAnswer:
-    """Like ``get``, but also works on a half-restored repository. ``path`` must have a query
-    string. Older nodes reject ``incomplete=true``, so that parameter is added only after a 409
-    response."""
-    answer = get(base_url, path, local=local)
-    return get(base_url, f"{path}&incomplete=true", local=local) if answer.status == 409 else answer
+        cursor = page["next"]
 
 
 def at_once(

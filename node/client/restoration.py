@@ -11,40 +11,30 @@ from node.client.rest import get, request
 PATH = "/-/restoration"
 
 
-def restoration_at(url: str) -> RestorationState | None:
-    """Returns ``None`` if the node's release is 0.6.0 or older."""
-    answer = get(url, PATH)
-    if answer.status == 404:
-        return None
-    return answer.require("cannot ask whether the cluster was restored", RestorationState)
+def restoration_at(url: str) -> RestorationState:
+    return get(url, PATH).require("cannot ask whether the cluster was restored", RestorationState)
 
 
 def awaits_takeover(url: str) -> bool:
-    state = restoration_at(url)
-    return state is not None and state["awaits_takeover"]
+    return restoration_at(url)["awaits_takeover"]
 
 
 def record_restoration(
     url: str, restoration: Restoration, failed: str = "nothing was restored"
-) -> bool:
-    """Returns false if the cluster's release or level is too old for the record."""
-    answer = request(url, "PUT", PATH, body=msgspec.to_builtins(restoration))
-    if answer.status == 404 or answer.problem.get("type") == "/problems/upgrade-blocked":
-        return False
-    answer.require(failed)
-    return True
+) -> None:
+    request(url, "PUT", PATH, body=msgspec.to_builtins(restoration)).require(failed)
 
 
 def record_revocation(url: str) -> bool:
     """Keeps a restore from bringing back further credentials. Returns false if one is unfinished,
     and the cluster's level is too low for that."""
     state = restoration_at(url)
-    if state is None or not (state["backup"] or state["awaits_takeover"]):
+    if not (state["backup"] or state["awaits_takeover"]):
         return True
     revoked = Restoration(credentials_revoked=True)
     is_finished = "run" in state and state["run"]["finished"]
     answer = request(url, "PUT", PATH, body=msgspec.to_builtins(revoked))
-    # Nodes up to 0.9.0 refuse the field.
+    # Nodes of 0.9.0 refuse the field.
     if answer.problem.get("type") in ("/problems/upgrade-blocked", "/problems/invalid-request"):
         return is_finished
     answer.require("nothing was revoked")

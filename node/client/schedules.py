@@ -16,11 +16,9 @@ PATH = "/-/backup-schedules"
 
 
 class PresentSchedule(NamedTuple):
-    """A node of 0.7.0 gives only the report, and accepts no basis."""
-
     report: ScheduledBackup | None
-    plan: Plan | None = None
-    basis: str = ""
+    plan: Plan | None
+    basis: str
 
 
 def schedules_at(url: str) -> list[ScheduledBackup]:
@@ -28,8 +26,8 @@ def schedules_at(url: str) -> list[ScheduledBackup]:
 
 
 def scheduled_bucket(url: str, name: str) -> BucketLocation | None:
-    """Returns ``None`` unless a backup to this bucket is scheduled, and the node says where it is.
-    A node of 0.8.0 never does."""
+    """Returns ``None`` unless a backup to this bucket is scheduled, and the node can decrypt its
+    location."""
     found = _read(url)
     if all(each["destination"] != name for each in found["schedules"]):
         return None
@@ -40,19 +38,13 @@ def present_schedule(url: str, node: str) -> PresentSchedule:
     """Reads the schedule of that node's folder, or of the bucket if ``node`` is empty."""
     found = _read(url)
     report = next((each for each in found["schedules"] if each["node_id"] == node), None)
-    if "plans" not in found:
-        return PresentSchedule(report)
     plans = msgspec.convert(found["plans"], list[Plan])
     plan = next((each for each in plans if each.node == node), None)
     return PresentSchedule(report, plan, basis_of_plan(plan))
 
 
 def _read(url: str) -> ScheduledBackups:
-    """A node of 0.6.0 or older has no schedules."""
-    answer = get(url, PATH)
-    if answer.status == 404:
-        return ScheduledBackups(schedules=[])
-    return answer.require("cannot read the backup schedules", ScheduledBackups)
+    return get(url, PATH).require("cannot read the backup schedules", ScheduledBackups)
 
 
 def set_schedule(
@@ -82,11 +74,14 @@ def set_schedule(
 
 
 def set_restored_schedule(url: str, plan: Plan, box: str, fallbacks: list[str], given: str) -> None:
-    """``box`` and ``fallbacks`` are the saved secrets, which are encrypted.
-    A node of 0.7.0 accepts neither ``fallbacks`` nor the ``given`` secrets."""
-    body = {"plan": msgspec.to_builtins(plan), "secrets": box, "restored": True}
-    if fallbacks or given:
-        body |= {"fallbacks": fallbacks, "given": given}
+    """``box`` and ``fallbacks`` are the saved secrets, which are encrypted."""
+    body = {
+        "plan": msgspec.to_builtins(plan),
+        "secrets": box,
+        "restored": True,
+        "fallbacks": fallbacks,
+        "given": given,
+    }
     request(url, "PUT", PATH, body=body).require("cannot set the schedule")
 
 

@@ -17,9 +17,8 @@ from node.access.unfinished import Kind, RemainingWork, UnfinishedRun
 from node.answers.history import Entry, HistoryAnswer, Submission
 from node.client.errors import CommandError
 from node.client.repositories import path_of
-from node.client.rest import get_even_if_incomplete
+from node.client.rest import get
 from node.client.sending.local import LocalRepository
-from node.client.sending.pieces import all_pages
 from node.common.import_source import source_digest
 from node.protocol.model.names import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES, RepositoryName
 from node.protocol.model.object_format import ObjectFormat
@@ -124,7 +123,7 @@ def came_from(url: str, repository: RepositoryName, sources: Iterable[str]) -> s
     """Returns the one of ``sources`` that the repository was imported from.
     Most others cost only one request."""
     by_digest = {source_digest(source): source for source in sources}
-    first = get_even_if_incomplete(url, f"{path_of(repository)}/history?limit={HISTORY_PAGE}")
+    first = get(url, f"{path_of(repository)}/history?limit={HISTORY_PAGE}")
     creations = (
         change
         for change in first.body_as(HistoryAnswer).get("changes", ())
@@ -151,10 +150,12 @@ def _changes(url: str, repository: RepositoryName) -> tuple[Submission | None, l
     """Returns the latest creation and all later changes.
     Earlier changes are handovers, or belong to an erased repository."""
     path = f"{path_of(repository)}/history?limit={HISTORY_PAGE}"
-    pages = all_pages(
-        url, path, "since", "the repository exists already, and cannot be read", HistoryAnswer
-    )
-    changes = [change for page in pages for change in page["changes"]]
+    failed = "the repository exists already, and cannot be read"
+    page = get(url, path).require(failed, HistoryAnswer)
+    changes = page["changes"]
+    while page["next"] is not None:
+        page = get(url, f"{path}&since={page['next']}").require(failed, HistoryAnswer)
+        changes += page["changes"]
     creations = [at for at, change in enumerate(changes) if change["kind"] == "create"]
     if not creations:
         return None, []

@@ -68,7 +68,7 @@ class MissingRights:
         """Returns the accounts and groups that no restore has created. They may only share their
         names with saved ones."""
         state = restoration_at(self._source.url)
-        is_restored = self._is_marked if state and "run" in state else self._began_as_saved
+        is_restored = self._is_marked if "run" in state else self._began_as_saved
         return {
             name
             for name, record in self._present.items()

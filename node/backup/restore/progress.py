@@ -19,8 +19,8 @@ def number_to_finish(source: Source, folder: BackupSet) -> int | None:
     """Returns the backup with which an unfinished restore of "the last backup" has begun. Once the
     cluster has added a backup of its own, that one comes first."""
     state = restoration_at(source.url)
-    run = state.get("run") if state else None
-    if not (state and run) or run["finished"] or run["chosen"]:
+    run = state.get("run")
+    if not run or run["finished"] or run["chosen"]:
         return None
     with suppress(Damaged):
         last = folder.manifest(backup_file(folder.numbers()[-1]))
@@ -35,13 +35,13 @@ def number_to_finish(source: Source, folder: BackupSet) -> int | None:
 def is_unfinished(source: Source, number: int | None) -> bool:
     """Whether a restore of this backup, or of any if ``number`` is ``None``, has yet to finish."""
     state = restoration_at(source.url)
-    run = state.get("run") if state else None
-    return bool(state and run and not run["finished"] and number in (None, state["backup"]))
+    run = state.get("run")
+    return bool(run and not run["finished"] and number in (None, state["backup"]))
 
 
-def is_recorded(state: RestorationState | None, number: int, backup: Backup) -> bool:
+def is_recorded(state: RestorationState, number: int, backup: Backup) -> bool:
     """The time alone does not decide, because two backups may begin in the same second."""
-    if state is None or state["backup"] != number:
+    if state["backup"] != number:
         return False
     return (state["cluster_id"], state["backup_at"]) == (backup.cluster_id, backup.at)
 
@@ -62,15 +62,15 @@ def record_start(
     rights: Rights,
     *,
     chosen: bool,
-) -> RestorationState | None:
+) -> RestorationState:
     """Holds a new cluster back before anything is restored to it, because this may be a rehearsal.
     Returns the record."""
     state = restoration_at(source.url)
     if rights.same_cluster or is_recorded(state, number, backup):
         return state
-    awaits_takeover = bool(state and state["awaits_takeover"])
-    is_first = not (state and state["backup"])
-    has_run = bool(state and "run" in state)
+    awaits_takeover = state["awaits_takeover"]
+    is_first = not state["backup"]
+    has_run = "run" in state
     is_announced = awaits_takeover and is_first  # by setup
     is_switch = awaits_takeover and has_run and follows_another(state, number, backup)
     if not (is_announced or is_switch or rights.replaces_another):

@@ -233,7 +233,7 @@ class Rights:
         admins = {name for name in namesakes if present[name].get("admin")}
         removed = {name for name, record in present.items() if record.get("kind") == "removed"}
         state = restoration_at(self._source.url)
-        revoked = _CREDENTIALS if state and state.get("credentials_revoked") else ()
+        revoked = _CREDENTIALS if state.get("credentials_revoked") else ()
 
         def due(without: AbstractSet[str]) -> Patch:
             wanted = self._restorable(restored, without)

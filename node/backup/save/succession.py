@@ -72,9 +72,9 @@ def succession_in(folder: BackupSet, source: Source, reporter: Reporter) -> Succ
     if source.cluster_id and source.cluster_id in earlier.predecessors:
         raise _replaced(folder)
     state = restoration_at(source.url)
-    origins = [state, *state.get("earlier", ())] if state and state["backup"] else []
+    origins = [state, *state.get("earlier", ())] if state["backup"] else []
     origin = next((each for each in origins if each["cluster_id"] in clusters), None)
-    if not (state and origin):
+    if not origin:
         raise CommandError(
             f"{folder} has repositories that this cluster never had. A new or different "
             "cluster needs a new folder for its backups. If it has lost data and is not "

@@ -6,18 +6,16 @@ protect the pieces from garbage collection, and let a rerun resume. They also ma
 incomplete until ``Sender.finish`` deletes them.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Literal, TypeVar
-from urllib.parse import quote
+from typing import Literal
 
-from node.answers.history import HistoryAnswer
 from node.answers.repositories import RefPage, Repository
 from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
 from node.client.repositories import path_of, repository_name
-from node.client.rest import get, get_even_if_incomplete
+from node.client.rest import get, get_pages
 from node.client.sending.local import LocalRepository
 from node.client.sending.push import MEGABYTE
 from node.client.sending.ref_batches import may_be_split, portions, written
@@ -29,10 +27,6 @@ from node.protocol.model.names import INCOMPLETE_PREFIXES, PIECES_PREFIXES, TEMP
 from node.protocol.model.object_format import ObjectFormat, is_zero
 
 REFS_PAGE = 1000
-PACK_BYTES_MAX = 2 * 1024**3
-"""The default pack size limit, used if an older node does not report its own limit."""
-
-Listing = TypeVar("Listing", RefPage, HistoryAnswer)
 
 
 class Sender:
@@ -54,7 +48,7 @@ class Sender:
         ``before_marking`` is called before each push of a ref that marks it as incomplete."""
         path = path_of(repository_name(name))
         found = get(url, path).require(name, Repository)
-        self.limits = found.get("limits", {})
+        self.limits = found["limits"]
         self.refs = refs_of(url, name)
         """The repository's refs, including the changes that this sender has made."""
         self.changes = 0
@@ -86,7 +80,7 @@ class Sender:
             changed = {ref: oid for ref, oid in changed.items() if self.refs.get(ref) != oid}
         tips = set(changed.values())
         scratch = self._local.path / "piece.pack"
-        pack_bytes_max = self.limits.get("pack_bytes_max", PACK_BYTES_MAX)
+        pack_bytes_max = self.limits["pack_bytes_max"]
         splitter = Splitter(
             self._local, self.refs.values(), pack_bytes_max, scratch, may_exceed=self._restores
         )
@@ -198,18 +192,6 @@ class Sender:
 
 
 def refs_of(url: str, name: str) -> dict[str, str]:
-    path = f"{path_of(repository_name(name))}/refs?limit={REFS_PAGE}"
-    pages = all_pages(url, path, "cursor", f"the refs of {name} cannot be read", RefPage)
+    path = f"{path_of(repository_name(name))}/refs?limit={REFS_PAGE}&incomplete=true"
+    pages = get_pages(url, path, f"the refs of {name} cannot be read", RefPage)
     return {each["name"]: each["oid"] for page in pages for each in page["refs"]}
-
-
-def all_pages(
-    url: str, path: str, parameter: str, failed: str, shape: type[Listing]
-) -> Iterator[Listing]:
-    following = ""
-    while True:
-        page = get_even_if_incomplete(url, path + following).require(failed, shape)
-        yield page
-        if page["next"] is None:
-            return
-        following = f"&{parameter}={quote(str(page['next']))}"

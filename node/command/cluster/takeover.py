@@ -1,7 +1,6 @@
 """``gitquorum take-over``."""
 
 from node.checks.restoration import restrictions
-from node.client.errors import CommandError, Exit
 from node.client.restoration import record_takeover, restoration_at
 from node.client.schedules import schedules_at
 from node.command.options import Confirm, NodeUrl
@@ -16,8 +15,6 @@ def take_over(url: NodeUrl, output: Output, confirm: Confirm) -> None:
     Never run this while the original is in use. It cannot be undone.
     """
     state = restoration_at(url)
-    if state is None:
-        raise CommandError("this node is too old for take-over: upgrade it", Exit.USAGE)
     if state["taken_over_at"]:
         output.result(state, f"this cluster has already taken over, at {state['taken_over_at']}")
         return

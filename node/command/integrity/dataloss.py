@@ -34,7 +34,7 @@ from node.catalog.references import reference
 from node.client.copies import TIMEOUT_S, all_copies
 from node.client.disk_map import DiskMap, disk_set
 from node.client.errors import CommandError
-from node.client.rest import Connection, NodeSilent, at_once, authorization, get_even_if_incomplete
+from node.client.rest import Connection, NodeSilent, at_once, authorization, get
 from node.command.options import WholeCluster
 from node.command.output import Output, table
 from node.command.repo.repositories import list_repos
@@ -292,16 +292,17 @@ def _received_refs(
 
 def _queried_refs(node: ClusterNode, names: Iterable[str]) -> Iterator[tuple[str, dict[str, str]]]:
     for name in names:
-        path: str | None = f"/repos/{quote(name)}/refs?limit={PAGE}"
+        first = f"/repos/{quote(name)}/refs?limit={PAGE}&incomplete=true"
+        path: str | None = first
         refs: dict[str, str] = {}
         while path is not None:
-            answer = get_even_if_incomplete(node.url, path, local=True)
+            answer = get(node.url, path, local=True)
             if not answer.ok:
                 raise CommandError(f"{name} on {node.id}: {answer.reason}")
             page = answer.body_as(RefPage)
             refs |= {ref["name"]: ref["oid"] for ref in page["refs"]}
             cursor = page["next"]
-            path = cursor and f"/repos/{quote(name)}/refs?limit={PAGE}&cursor={quote(cursor)}"
+            path = cursor and f"{first}&cursor={quote(cursor)}"
         yield name, refs
 
 

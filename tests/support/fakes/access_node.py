@@ -63,21 +63,17 @@ class AccessNode(Server):
                         for owner in parse_qs(urlsplit(asked.path).query).get("owner", ())
                     )
                     names = (name for name in self.repositories if name.lower().startswith(prefix))
-                    return 200, {"repositories": [{"repo_id": name} for name in names]}, {}
+                    listed = [{"repo_id": name} for name in names]
+                    return 200, {"repositories": listed, "next": None}, {}
+                case "GET", "/-/restoration":
+                    return 200, {"backup": 0, "awaits_takeover": False}, {}
                 case "GET", path if path.endswith("/access"):
-                    roles = roles_of(
-                        self.state, RepoId(path[len("/repos/") : -len("/access")]), NOW
-                    )
-                    return (
-                        200,
-                        {
-                            "access": [
-                                {"who": who, "may": str(may), "because": why}
-                                for _, (who, may, why) in roles
-                            ]
-                        },
-                        {},
-                    )
+                    name = RepoId(path[len("/repos/") : -len("/access")])
+                    roles = [
+                        {"who": who, "may": str(may), "because": why}
+                        for _, (who, may, why) in roles_of(self.state, name, NOW)
+                    ]
+                    return 200, {"repo_id": name, "access": roles, "next": None}, {}
         except (RecordRefused, NameRefused) as error:
             return 422, {"detail": f"{error}."}, {}
         return 404, {"detail": "No such path."}, {}

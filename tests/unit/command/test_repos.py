@@ -214,14 +214,3 @@ def test_the_proxy_in_the_environment_is_ignored(
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:9")
     server.answer("GET /livez", 200, {})
     assert rest.get(server.url, "/livez").ok
-
-
-def test_the_owner_filter_is_applied_locally_if_the_node_does_not_support_it(
-    server: Server,
-) -> None:
-    server.answer("GET /repos?limit=1000&owner=b", 422, {"title": "Invalid request"})
-    server.answer("GET /repos?limit=1000", 200, {"repositories": [{"repo_id": "a/a"}], "next": "c"})
-    server.answer(
-        "GET /repos?limit=1000&cursor=c", 200, {"repositories": [{"repo_id": "B/b"}], "next": None}
-    )
-    assert list(repos.each_listed(server.url, owner="b")) == [{"repo_id": "B/b"}]

@@ -142,14 +142,11 @@ class ClusterReleases:
                 return response.answer()
 
         try:
-            stored = self._written(send)
+            self._written(send)
         except NodeSilent as error:
             raise CommandError(
                 f"{error}; run the command again", Exit.UNKNOWN if error.sent else Exit.UNAVAILABLE
             ) from error
-        if stored["digest"] != query["digest"]:  # nodes before 0.5.0 do not check it
-            self._change("DELETE", f"/assets/{stored['id']}")
-            raise CommandError("the file was damaged on its way to the node; run the command again")
 
     def delete(self, stored: Stored | Asset) -> None:
         self._change(
