@@ -22,8 +22,8 @@ from pathlib import Path
 from threading import Event
 
 from bench.placement import PATIENCE_S, node_mib, settle
+from node.client import nodes
 from node.client.rest import request
-from node.command.cluster import nodes
 from node.config import Config
 from node.deploy.local import processes
 from node.diagnose.drill.push import ZERO, Fate, Pushed, commit

@@ -11,10 +11,10 @@ from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY
 from node.client.rest import acting_with
-from node.command.local.down import down
 from node.command.local.up import UpOptions, up
 from node.command.output import Output
 from node.deploy.credential_store import CredentialStore
+from node.deploy.local.down import down
 from node.deploy.local.home import Home
 from node.deploy.local.init import init
 from node.diagnose.journals import reading

@@ -12,6 +12,12 @@ from node.client.rest import get, get_pages
 from node.protocol.model.names import NameRefused, RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 
+PAGE = 100
+LIST_MAX = 10_000
+UPLOAD_ADVICE = (
+    "in a clone that has them, run git lfs push --all with this server's URL (with a "
+    ".lfsconfig, see: gitquorum manual use/migrate)"
+)
 LONG_PAGE = 1000
 TRASH = "/-/trash"
 SELFCHECK_REPOSITORY = "gitquorum/selfcheck"
@@ -78,3 +84,24 @@ def present_name(url: str, name: str) -> str:
 
 def path_of(repository: RepositoryName) -> str:
     return f"/repos/{quote(repository.owner)}/{quote(repository.name)}"
+
+
+def list_repos(url: str, count_max: int) -> tuple[list[Listed], bool]:
+    """Returns the repositories, and whether there are more than ``count_max``. Follows
+    ``Link: rel="next"``.
+
+    Raises:
+        NodeSilent: the node stopped answering.
+        CommandError: the node refused.
+    """
+    found: list[Listed] = []
+    path: str | None = f"/repos?limit={min(PAGE, count_max)}"
+    while path is not None and len(found) < count_max:
+        answer = get(url, path)
+        page = answer.require("repositories cannot be listed", RepositoryPage)
+        found += page.get("repositories", [])
+        # Use only the query: behind a proxy, the path would repeat the prefix in ``url``.
+        following = next_page(answer.link)
+        path = following and f"/repos?{following.partition('?')[2]}"
+    more = path is not None or len(found) > count_max
+    return found[:count_max], more

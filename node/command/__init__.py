@@ -5,6 +5,7 @@
     options      the options that many commands share
     output       progress on stderr, results on stdout
 
-They reach a cluster through ``node.client``.
+They reach a cluster through ``node.client``, and leave larger jobs to ``node.deploy``,
+``node.diagnose``, ``node.backup``, ``node.importing`` and ``node.exporting``.
 Everything here is synchronous: a command is a short-lived process of its own.
 """

@@ -37,7 +37,7 @@ from urllib.parse import quote
 
 from broker.topology import VHOST, definitions
 from node.client.errors import CommandError, Exit
-from node.command.output import Output
+from node.client.progress import Reporter
 from node.common.text.files import read_toml
 from node.config import Config
 from node.crypto.keys import KeyRefused, public_text, read_private, write_private
@@ -86,7 +86,9 @@ class ComposeOptions:
     receiver: Receiver | None = None
 
 
-def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict[str, list[str]]:
+def init_compose(
+    project: Path, options: ComposeOptions, reporter: Reporter
+) -> dict[str, list[str]]:
     """Creates the missing files in the folder of ``compose.yaml``. Prints and returns the files
     created or extended.
 
@@ -127,20 +129,20 @@ def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict
     except PermissionError as error:
         raise CommandError(_not_permitted(Path(error.filename or project))) from error
     for line in (*task.kept(), *task.notes):
-        output.progress(line)
+        reporter.progress(line)
     named = dict.fromkeys(re.sub(f"(?<=/{watchers.FOLDER}/).*", "", name) for name in made)
     if made:
-        output.progress(f"made {', '.join(named)}")
+        reporter.progress(f"made {', '.join(named)}")
     else:
-        output.progress(f"nothing is missing ({FOLDER}/ and .env); nothing was changed")
-    output.progress("next: docker compose up -d   (or: docker-compose up -d)")
+        reporter.progress(f"nothing is missing ({FOLDER}/ and .env); nothing was changed")
+    reporter.progress("next: docker compose up -d   (or: docker-compose up -d)")
     if options.access != "open":
-        output.progress(
+        reporter.progress(
             "then, for the first account: "
             "docker compose exec node-1 gitquorum user add NAME --admin"
         )
     if options.observability:
-        output.progress(f"graphs will be at {task.grafana_url()}")
+        reporter.progress(f"graphs will be at {task.grafana_url()}")
     return {"made": made}
 
 

@@ -21,12 +21,12 @@ from urllib.parse import urlsplit
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from node.client.errors import CommandError, Exit
-from node.command.local import authority
-from node.command.output import Output
+from node.client.progress import Reporter
 from node.common.text.files import read_text
 from node.common.text.shell import quoted
 from node.config import Member
 from node.crypto.keys import public_text, read_private, write_private
+from node.deploy import authority
 from node.deploy.local import shared_keys
 from node.deploy.local.init import check_name
 from node.storage.files import write_private_text
@@ -68,7 +68,7 @@ def init_helm(
     pods: int,
     urls: list[str],
     cluster: str,
-    output: Output,
+    reporter: Reporter,
     removed: Sequence[str] = (),
 ) -> dict[str, str]:
     """``target`` is NAMESPACE/RELEASE. ``urls`` is empty or contains the URL for clients.
@@ -104,12 +104,12 @@ def init_helm(
         for ordinal in vacated:
             pod = f"{release}-{ordinal}"
             _replace_node(values, folder, pod, ordinal)
-            output.progress(f"pod {pod} will run the new node {values.nodes_of(pod)[-1]}")
+            reporter.progress(f"pod {pod} will run the new node {values.nodes_of(pod)[-1]}")
         _write(values, folder, release, pods, hosts)
     needed = max([pods, *(ordinal + 1 for ordinal in vacated)])
     count = values.added("replicaCount")
     if count.isdecimal() and 0 < int(count) < needed:
-        output.warning(
+        reporter.warning(
             f"replicaCount in {folder.name}/values.json is {count}: raise it to run {needed} pods"
         )
     secret = (
@@ -120,17 +120,17 @@ def init_helm(
     options = f"-f {quoted(folder.name)}/values.json --reset-then-reuse-values"
     if is_new:
         options += " --set image.repository=YOUR_REGISTRY/gitquorum --wait"
-    output.progress(
+    reporter.progress(
         f"{folder.name} has the private keys of {len(values.public_keys)} pods: keep it safe. Next:"
     )
-    output.progress(f"  kubectl -n {namespace} {secret} | kubectl apply -f -")
-    output.progress(f"  helm -n {namespace} upgrade --install {release} ./chart {options}")
+    reporter.progress(f"  kubectl -n {namespace} {secret} | kubectl apply -f -")
+    reporter.progress(f"  helm -n {namespace} upgrade --install {release} ./chart {options}")
     for pod in (f"{release}-{ordinal}" for ordinal in vacated):
-        output.progress(
+        reporter.progress(
             f"Check that 'node list' does not show {values.nodes_of(pod)[-2]}, "
             "and erase its volume:"
         )
-        output.progress(
+        reporter.progress(
             f"  kubectl -n {namespace} delete --ignore-not-found pvc/data-{pod} pod/{pod}"
         )
     return {"values": str(file), "keys": str(keys)}

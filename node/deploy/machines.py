@@ -26,11 +26,11 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from node.client.errors import CommandError, Exit
-from node.command.local import authority
-from node.command.output import Output
+from node.client.progress import Reporter
 from node.common.platform.installation import NODE_FOLDER
 from node.config import Member
 from node.crypto.keys import write_private
+from node.deploy import authority
 from node.deploy.local import shared_keys
 from node.deploy.local.init import NODES_MAX, check_name
 from node.deploy.local.settings_file import NEW_CLUSTER, settings_toml
@@ -51,7 +51,7 @@ The file exists while the node folders are being written, and lists those folder
 
 
 def init_machines(
-    parent: Path, urls: Sequence[str], name: str, output: Output
+    parent: Path, urls: Sequence[str], name: str, reporter: Reporter
 ) -> dict[str, list[str]]:
     """Makes the folders in ``parent``, and prints what to do next.
 
@@ -88,8 +88,8 @@ def init_machines(
     for folder, member in zip(folders, members, strict=True):
         write_node(folder, member, members, name, {}, "gitquorum init --url")
     marker.unlink()
-    output.progress(f"made {', '.join(names)}: each has the private key of one node")
-    output.progress("next: copy them to their machines; see: gitquorum manual run/deploy")
+    reporter.progress(f"made {', '.join(names)}: each has the private key of one node")
+    reporter.progress("next: copy them to their machines; see: gitquorum manual run/deploy")
     return {"made": names}
 
 
@@ -170,7 +170,7 @@ def listen_host(url: str) -> str:
     return ALL_IPV4
 
 
-def make_node_folder(folder: Path, output: Output) -> None:
+def make_node_folder(folder: Path, reporter: Reporter) -> None:
     """Ensures that the current user can write to a joining node's folder.
     Raises ``CommandError``."""
     quoted = shlex.quote(str(folder))
@@ -183,7 +183,7 @@ def make_node_folder(folder: Path, output: Output) -> None:
         )
     owner = folder.stat().st_uid
     if owner != os.geteuid():
-        output.warning(
+        reporter.warning(
             f"{folder} belongs to another user. If the node runs as that user, first run: "
             f"chown -R {owner} {quoted}"
         )

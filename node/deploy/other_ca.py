@@ -7,12 +7,12 @@ before, if any. Otherwise it starts with one from the cluster's CA, and a file i
 
 from pathlib import Path
 
-from node.command.local import authority
-from node.command.output import Output
+from node.client.progress import Reporter
 from node.common.text.files import read_toml
 from node.crypto.acceptance import refusal_by
 from node.crypto.certificates import OTHER_CA, issued_by_cluster
 from node.crypto.tls import ServerCertificate
+from node.deploy import authority
 from node.net.tls import client_context
 from node.storage.files import write_private_text
 from node.storage.reset import FORMER
@@ -27,7 +27,7 @@ def had_other_ca(folder: Path) -> bool:
     return _former_pair(folder) is not None
 
 
-def keep_certificate(folder: Path, host: str, output: Output) -> None:
+def keep_certificate(folder: Path, host: str, reporter: Reporter) -> None:
     """If clients expect another CA, takes the former node's certificate, or else warns."""
     if not (folder / OTHER_CA).exists():
         return
@@ -38,9 +38,9 @@ def keep_certificate(folder: Path, host: str, output: Output) -> None:
         write_private_text(folder / authority.KEY, key.read_bytes())
         write_private_text(folder / authority.CERTIFICATE, certificate.read_bytes())
         (folder / OTHER_CA).unlink()
-        output.progress("kept this machine's certificate from another CA")
+        reporter.progress("kept this machine's certificate from another CA")
     else:
-        output.warning(
+        reporter.warning(
             "the cluster's clients expect a certificate from another CA; afterwards, run: "
             "gitquorum install-certificate FOLDER"
         )

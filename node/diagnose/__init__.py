@@ -1,1 +1,1 @@
-"""Examines a cluster: the checks of ``doctor``, the audit and the drill."""
+"""Examines a cluster and its data: ``doctor``, the audit, the drill and ``verify``."""

@@ -5,7 +5,7 @@ from pydantic import ValidationError
 
 from node.access.records import ACCESS_REPOSITORY
 from node.client.errors import CommandError
-from node.command.output import Output
+from node.client.progress import Reporter
 from node.common.text.files import read_toml
 from node.config import plain
 from node.deploy.local import processes
@@ -15,7 +15,7 @@ from node.migrations.first_settings import STAYS_OPEN, journal_format, keep_open
 from node.ports.errors import JournalRefused
 
 
-def prepare_migration(cluster: Cluster, output: Output) -> None:
+def prepare_migration(cluster: Cluster, reporter: Reporter) -> None:
     """Prepares the migration if any node's journal is still in format 4. Raises
     ``CommandError``."""
     formats = {node: journal_format(node.config) for node in cluster.nodes}
@@ -43,11 +43,11 @@ def prepare_migration(cluster: Cluster, output: Output) -> None:
         ]
     except (JournalRefused, ValidationError) as error:
         raise CommandError(plain(error)) from error
-    output.progress(
+    reporter.progress(
         f"migrating the data of {', '.join(node.id for node in old)} from an earlier release"
     )
     if any(opened):
-        output.warning(STAYS_OPEN)
+        reporter.warning(STAYS_OPEN)
 
 
 def missing_in_compose(cluster: Cluster) -> list[str]:

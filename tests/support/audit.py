@@ -8,9 +8,11 @@ from typing import Any
 
 import pytest
 
-from node.command.audit.audit import AuditFilter, write
-from node.command.audit.writers import Json, Writer
+from node.command.audit.writers import Json
+from node.command.output import Output
 from node.config import Config
+from node.diagnose.audit.audit import AuditFilter, write
+from node.diagnose.audit.lines import Writer
 from node.diagnose.audit.proof import Proofs
 from node.diagnose.journals import reading
 from node.protocol.consensus.acceptor import CommitOp
@@ -52,6 +54,7 @@ def run(recorded: Recorded, disk: Path, writer: Writer, **wanted: Any) -> int:
             AuditFilter(**wanted),
             writer,
             encryption,
+            Output(),
         )
 
 

@@ -14,9 +14,16 @@ from node.command.lazy import LazyGroup
 from node.common import manual
 
 ROOT = Path(__file__).parents[2]
-CLIENTS = ("node/command/", "node/client/", "node/backup/", "node/importing/")
+CLIENTS = (
+    "node/command/",
+    "node/deploy/",
+    "node/diagnose/",
+    "node/client/",
+    "node/backup/",
+    "node/importing/",
+)
 ADVICE = (
-    "node/command/doctor/*.py",
+    "node/diagnose/doctor/*.py",
     "node/checks/*.py",
     "node/crypto/validity.py",
     "docs/run/monitoring.md",

@@ -22,11 +22,11 @@ EXCEPTIONS = {
         "api/server/server.py api/web/frame.py api/web/streaming.py "
         "broker/codec.py node/common/logs.py "
         "node/common/platform/machine.py node/workers/html/formatting.py "
-        "node/command/audit/audit.py node/backup/save/backup.py node/diagnose/doctor/machine.py "
+        "node/diagnose/audit/audit.py node/backup/save/backup.py node/diagnose/doctor/machine.py "
         "node/command/schedule/schedule.py node/storage/journal/tables/epochs.py"
     ),
     "the default date of a Git commit": (
-        "node/workers/objects/builder.py node/command/cluster/selfcheck.py "
+        "node/workers/objects/builder.py node/diagnose/selfcheck.py "
         "node/diagnose/drill/load.py node/diagnose/drill/push.py"
     ),
     "the expiry of another host's address, which is then asked for again": (
@@ -37,15 +37,15 @@ EXCEPTIONS = {
     ),
     "a unique name": (
         "node/storage/git/repair/rescue.py node/storage/journal/startup/recovery.py "
-        "node/storage/reset.py node/command/drill/drill.py"
+        "node/storage/reset.py node/diagnose/drill/drill.py"
     ),
     "the age of a local file that holds no needed data": (
         "node/storage/git/packs/obsolete_packs.py node/storage/git/repair/cleanup.py"
     ),
     "a claim that a node checks against the cluster's time": (
-        "node/deploy/credential_store.py node/command/deploy/join.py"
+        "node/deploy/credential_store.py node/deploy/join.py"
     ),
-    "a comparison with the cluster's time": ("node/checks/clocks.py node/deploy/setup/checks.py"),
+    "a comparison with the cluster's time": ("node/checks/clocks.py node/diagnose/setup_checks.py"),
     "TLS, where each end checks dates by its own clock": (
         "node/crypto/certificates.py node/crypto/tls.py node/diagnose/doctor/settings.py "
         "node/command/local/authority.py node/command/setup/names.py"

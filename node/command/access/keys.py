@@ -17,8 +17,9 @@ from node.answers.records import ShownKey, ShownRecord
 from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change, change_record, record
 from node.client.rest import get, refuse
+from node.client.tokens import Holder
 from node.command.access.last_use import described, last_uses
-from node.command.access.tokens import Holder, Refs, whose
+from node.command.access.tokens import Refs, whose
 from node.command.options import Confirm, From, NodeUrl
 from node.command.output import Output, table
 from node.common.text.access_records import scope_of

@@ -9,9 +9,10 @@ from urllib.parse import quote
 
 import typer
 
-from node.access.offboarding.effects import HEADINGS, replacement_advice, revocation_costs
+from node.access.offboarding.effects import HEADINGS, replacement_advice
 from node.answers.access import SettingChange, WhoAmI
 from node.answers.offboarding import DeparturePage, Effect
+from node.client.departures import CREDENTIAL_KINDS, costs_of
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress
 from node.client.records import Patch, applied, owned_by, owner_name
@@ -28,7 +29,6 @@ PAGES_BEFORE_LOCKOUT = 10
 """Further effects are listed after the account is disabled, so that a long list does not delay
 that."""
 SETTLE_TIMEOUT_S = 120.0
-CREDENTIAL_KINDS = ("token", "key", "job")
 
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
 GroupName = Annotated[str, typer.Argument(help="Name of the group.", metavar="GROUP")]
@@ -373,17 +373,6 @@ class _Departure:
         self._output.result(
             result | more | {"dry_run": self.choices.dry_run, "effects": effects}, "\n".join(lines)
         )
-
-
-def costs_of(heading: str, effects: Iterable[Effect]) -> list[str]:
-    """Lists what it costs others if these effects are revoked."""
-    revocable = [each for each in effects if each["revocable"]]
-    holders = (each["record"] for each in revocable if each["kind"] in CREDENTIAL_KINDS)
-    costs = revocation_costs(
-        (holder for holder in holders if "/" not in holder),
-        ends_backups=any(each["kind"] == "setting" for each in revocable),
-    )
-    return [heading, *(f"  {each}" for each in costs)] if costs else []
 
 
 def _exposures(heading: str, effects: Iterable[Effect]) -> list[str]:

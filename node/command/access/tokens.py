@@ -7,22 +7,20 @@ works. The rest of the line goes to stderr.
 
 import os
 import sys
-from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Annotated, Literal
 
 import typer
 
 from node.access.basis import basis_of
-from node.access.protection.protect import full_pattern
 from node.answers.access import TokenMade, WhoAmI
 from node.answers.records import ShownToken
 from node.client import token_warning
 from node.client.errors import CommandError, Exit
 from node.client.records import change, made_by, owner_name, record, repository_key
 from node.client.rest import NodeSilent, authorization, request
-from node.client.writes import redone, settled, write
+from node.client.tokens import ACCOUNT_DAYS, Holder, issue
+from node.client.writes import redone
 from node.command.access.last_use import described, last_uses
 from node.command.access.revocations import revoke_all, revoke_everybodys
 from node.command.options import At, Confirm, Consent, From, NodeUrl, url_of
@@ -30,10 +28,6 @@ from node.command.output import Output, table
 from node.common.text.access_records import expiry_of, scope_of
 from node.deploy.credential_store import TOKEN_VARIABLE, CredentialStore
 from node.deploy.local.home import Home
-
-FIRST = "first"
-"""The name of the token that is created together with an account."""
-ACCOUNT_DAYS = 365
 
 Name = Annotated[str, typer.Argument(help="Name of the token, for example laptop.", metavar="NAME")]
 User = Annotated[
@@ -68,23 +62,6 @@ Refs = Annotated[
         metavar="PATTERN",
     ),
 ]
-
-
-@dataclass(frozen=True, slots=True)
-class Holder:
-    """The repository or account that a token belongs to."""
-
-    name: str
-    given: bool = True
-    """Whether the command line names the holder.
-    If not, the holder is the user who runs the command."""
-
-    @property
-    def option(self) -> str:
-        """The command-line option that selects this holder."""
-        if not self.given:
-            return ""
-        return f" --repo {self.name}" if "/" in self.name else f" --user {self.name}"
 
 
 def whose(url: str, user: str | None, repository: str | None, what: str = "token") -> Holder:
@@ -211,42 +188,6 @@ def _stay_signed_in(url: str, secret: str, wallet: CredentialStore, output: Outp
         output.warning(f"{TOKEN_VARIABLE} still has the old token: set it to the new one")
     else:
         output.warning(f"you still use the old token; enter the new one at: gitquorum login {url}")
-
-
-def issue(
-    url: str,
-    holder: str,
-    name: str,
-    may: str,
-    days: int | None,
-    *,
-    replace: bool = False,
-    minutes: int | None = None,
-    refs: Sequence[str] = (),
-    basis: str = "",
-) -> TokenMade:
-    """Sends ``POST /tokens``. With ``replace``, an existing token of that name is rotated.
-    If ``days`` is 0, the token does not expire, and if it is ``None``, the node decides."""
-    option = Holder(holder).option
-    body: dict[str, object] = {"for": holder, "name": name, "may": may, "rotate": replace}
-    if minutes:
-        body["minutes"] = minutes
-    elif days is not None:
-        body["days"] = days or None
-    if refs:
-        body["refs"] = list(map(full_pattern, refs))
-    again = f"gitquorum token rotate {name}{option}"
-    check_with = f"gitquorum token list{option}, and replace it with: {again}"
-    answer = write(url, "POST", "/tokens", body, check_with=check_with, basis=basis)
-    if answer.status == 409:
-        raise CommandError(f"{holder} has a token {name} already; to replace it: {again}")
-    if answer.status == 202:
-        raise CommandError(
-            f"outcome unknown: {holder} may have a token {name} now, "
-            f"but its secret was not received; to replace it: {again}",
-            Exit.UNKNOWN,
-        )
-    return settled(answer, f"{holder} has no new token", TokenMade)
 
 
 def end_of(token: TokenMade) -> str:

@@ -11,6 +11,7 @@ from node.client.errors import CommandError
 from node.client.progress import request_reporter
 from node.client.records import applied, change, owned_by, owner_name, records, renames_in
 from node.client.rest import NodeSilent
+from node.client.tokens import ACCOUNT_DAYS, FIRST, issue
 from node.client.writes import show_notes
 from node.command.access import tokens
 from node.command.options import NodeUrl
@@ -54,7 +55,7 @@ def add(
 
     # Of several runs at once, only one gets the first token, and only that one may make the account
     # an admin.
-    token = tokens.issue(url, account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS)
+    token = issue(url, account, FIRST, "all", ACCOUNT_DAYS)
     failure = None
     try:
         if admin:

@@ -1,31 +1,15 @@
 """The three output formats of an audit. Each line is written immediately, so years of history need
-not fit into memory.
-
-A line has the fields of ``FIELDS``; ``what`` is a ref, or the access record that changed.
-``repository`` is an ID, so a line also has the present ``name`` if that differs.
-"""
+not fit into memory."""
 
 import csv
 import json
 import sys
-from collections.abc import Iterable, Mapping
-from typing import Any, Protocol
+from collections.abc import Iterable
 
 from node.command.output import Output, json_pieces, table
 from node.common.text.csv_rows import csv_row
 from node.common.text.printable import printable
-
-FIELDS = ("time", "who", "node", "repository", "version", "what", "change", "problem", "name")
-
-Line = Mapping[str, Any]
-
-
-class Writer(Protocol):
-    def line(self, line: Line) -> None: ...
-
-    def end(
-        self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line, verified: Line
-    ) -> None: ...
+from node.diagnose.audit.lines import FIELDS, Line
 
 
 class Text:

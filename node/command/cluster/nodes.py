@@ -1,11 +1,9 @@
 """``gitquorum node``: shows and changes the list of nodes."""
 
 import time
-from collections.abc import Collection, Mapping
 from contextlib import suppress
-from itertools import islice
-from typing import Annotated, Any, Literal
-from urllib.parse import quote, urlsplit
+from typing import Annotated, Literal
+from urllib.parse import urlsplit
 
 import typer
 from rich.console import Group
@@ -14,27 +12,28 @@ from rich.filesize import decimal
 from node.access.removals import Removal
 from node.answers.members import ListedNode, ListedNodes, NodeInvitation
 from node.client.errors import CommandError, Exit
-from node.client.rest import PROBE_S, Body, NodeSilent, first_alive, request
-from node.client.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
+from node.client.nodes import (
+    POLL_S,
+    add,
+    call,
+    joined,
+    moving,
+    resolve,
+    set_placement,
+    survey,
+    update,
+    wait_active,
+    watch,
+)
+from node.client.rest import PROBE_S, NodeSilent, first_alive, request
 from node.client.urls import node_url
 from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import Output, table
 from node.command.previews import DryRun, review, show_dry_run
 from node.common.platform.installation import helm_release
 from node.common.text.wording import counted
-from node.protocol.model.reasons import Reason, received
 
-PATH = "/-/nodes"
-TIMEOUT_S = 600.0
-"""The timeout is long because every repository is processed when the first node is added, or when
-any node is removed."""
-SURVEY_TIMEOUT_S = 30.0
-JOIN_TIMEOUT_S = 120.0
 POD_START_S = 300.0
-POLL_S = 0.5
-STUCK_S = 30.0
-"""How long to tolerate a lack of progress. It must exceed a node's restart time."""
-ADD_TRIES = 5
 
 URL = "The address at which the other nodes reach it."
 ZONE = "Its failure domain, such as a rack. The copies of a repository are spread over zones."
@@ -172,35 +171,6 @@ def update_node(
     show(listed, output)
 
 
-def survey(url: str) -> ListedNodes:
-    return call(url, "GET", PATH, "cannot list the nodes", ListedNodes)
-
-
-def resolve(url: str, name: str) -> str:
-    """Expands ``2`` to ``node-2``, unless a node has the id ``2``."""
-    if name.isdecimal() and all(each["node_id"] != name for each in survey(url)["nodes"]):
-        return f"node-{name}"
-    return name
-
-
-def add(url: str, body: Mapping[str, Any]) -> None:
-    """The request is idempotent, so it is retried if a busy cluster misses a deadline."""
-    for left in reversed(range(ADD_TRIES)):
-        try:
-            call(url, "POST", PATH, f"cannot add {body['node_id']}", ListedNodes, body)
-        except CommandError as error:
-            if not left or error.code is not Exit.UNAVAILABLE:
-                raise
-            time.sleep(2 * POLL_S)
-        else:
-            return
-
-
-def update(url: str, name: str, body: Mapping[str, Any]) -> ListedNodes:
-    path = f"{PATH}/{quote(name, safe='')}"
-    return call(url, "PATCH", path, f"cannot change {name}", ListedNodes, body)
-
-
 def set_replicas(
     url: NodeUrl,
     number: Annotated[
@@ -303,100 +273,6 @@ def warn_of_small_region(listed: ListedNodes, drained: str, output: Output) -> N
         )
 
 
-def set_placement(url: str, body: Mapping[str, Any]) -> ListedNodes:
-    return call(url, "PATCH", PATH, "cannot change the placement", ListedNodes, body)
-
-
-def wait_active(url: str, names: Collection[str], output: Output) -> ListedNodes:
-    give_up_at = time.monotonic() + JOIN_TIMEOUT_S
-    with output.waiting(f"waiting for {', '.join(names)} to join …"):
-        while True:
-            listed = survey(url)
-            joining = [
-                each
-                for each in listed["nodes"]
-                if each["node_id"] in names and each["state"] == "joining"
-            ]
-            if not joining:
-                return listed
-            if time.monotonic() >= give_up_at:
-                reasons = "; ".join(
-                    f"{each['node_id']} is still joining ({each['problem']})" for each in joining
-                )
-                raise CommandError(
-                    f"{reasons}. The join continues; to cancel: gitquorum node remove NODE",
-                    Exit.UNKNOWN,
-                )
-            time.sleep(POLL_S)
-
-
-def watch(url: str, output: Output) -> ListedNodes:
-    """Waits until all repositories have moved. Interrupting the wait does not stop the moves.
-
-    Raises:
-        CommandError: UNAVAILABLE if nothing has moved for a while and the remaining moves are
-            blocked.
-    """
-    shown = ""
-    before = list[str]()
-    changed_at = time.monotonic()
-    while True:
-        listed = survey(url)
-        if listed["settled"]:
-            return listed
-
-        line = _progress_line(listed)
-        if line != shown:
-            shown = line
-            output.progress(shown)
-
-        left = [_moving(each) for each in listed["nodes"]]
-        if left != before:
-            before = left
-            changed_at = time.monotonic()
-        elif time.monotonic() - changed_at >= STUCK_S:
-            obstacle = _obstacle(url, listed)
-            if obstacle:
-                raise CommandError(
-                    f"the moves cannot finish: {obstacle}; for a fix, run: gitquorum doctor",
-                    Exit.UNAVAILABLE,
-                )
-            changed_at = time.monotonic()
-        time.sleep(2 * POLL_S)
-
-
-def _progress_line(listed: ListedNodes) -> str:
-    parts = []
-    for node in listed["nodes"]:
-        state = _joined(_moving(node), node["problem"])
-        if state:
-            parts.append(f"{node['node_id']}: {state}")
-    return "; ".join(parts) or "waiting for the nodes to count their copies …"
-
-
-def _obstacle(url: str, listed: ListedNodes) -> str:
-    """Returns the reason why the moves are blocked, or an empty string if a large repository may
-    still be in transit. A draining node does not count as an obstacle, even if it is down."""
-    with suppress(CommandError, NodeSilent):
-        all_work = all(each["reachable"] and not each["problem"] for each in listed["nodes"])
-        lost = in_order(islice(stranded_pages(url), HEALTHY_PAGES_MAX if all_work else None))
-        if lost:
-            return (
-                f"{counted(len(lost), 'repository has', 'repositories have')} no majority, "
-                f"such as {lost[0].reference}"
-            )
-
-    unwell = [
-        each
-        for each in listed["nodes"]
-        if each["problem"] and (each["reachable"] or each["state"] == "active")
-    ]
-    copying = any(each["incoming"] and not each["problem"] for each in listed["nodes"])
-    if copying and not any(each["reachable"] for each in unwell):
-        return ""
-    return "; ".join(f"{each['node_id']}: {each['problem']}" for each in unwell)
-
-
 def show(listed: ListedNodes, output: Output) -> None:
     places: tuple[Literal["region", "zone"], ...] = (
         ("region", "zone") if len(_regions(listed)) > 1 else ("zone",)
@@ -410,7 +286,7 @@ def show(listed: ListedNodes, output: Output) -> None:
             each["state"],
             _stored(each),
             each["free_bytes"] and decimal(each["free_bytes"]),
-            _moving(each),
+            moving(each),
         ]
         for each in listed["nodes"]
     ]
@@ -438,17 +314,7 @@ def _stored(node: ListedNode) -> object:
         return node["repositories"]
     behind = f"{node['behind_s']:,.0f} s behind" if node["behind_s"] else ""
     voted_on = f"{node['repositories']:,}" if node["repositories"] else ""
-    return _joined(voted_on, counted(node["read_replicas"], "read replica"), behind)
-
-
-def _moving(node: ListedNode) -> str:
-    incoming = f"{node['incoming']:,} incoming" if node["incoming"] else ""
-    outgoing = f"{node['outgoing']:,} outgoing" if node["outgoing"] else ""
-    return _joined(incoming, outgoing)
-
-
-def _joined(*parts: str) -> str:
-    return ", ".join(filter(None, parts))
+    return joined(voted_on, counted(node["read_replicas"], "read replica"), behind)
 
 
 def _regions(listed: ListedNodes) -> set[str]:
@@ -459,30 +325,3 @@ def _copies(listed: ListedNodes) -> int:
     regions = (each["region"] for each in listed["nodes"] if each["state"] == "active")
     active = sum(region == listed["home"] for region in regions)
     return active if listed["replicas"] == "all" else min(active, listed["replicas"])
-
-
-class PartlyChecked(CommandError):
-    """The node has checked only some of many repositories.
-    It continues when the request is repeated."""
-
-
-def call(
-    url: str,
-    method: str,
-    path: str,
-    what: str,
-    shape: type[Body],
-    body: Mapping[str, Any] | None = None,
-) -> Body:
-    timeout_s = SURVEY_TIMEOUT_S if method == "GET" else TIMEOUT_S
-    try:
-        answer = request(url, method, path, body=body, timeout_s=timeout_s)
-    except NodeSilent as error:
-        code = Exit.UNKNOWN if error.sent and method != "GET" else Exit.UNAVAILABLE
-        raise CommandError(f"{error}; it is safe to run this command again", code) from error
-
-    if answer.problem.get("type", "").endswith("/address-not-recorded"):
-        raise CommandError(answer.reason, Exit.UNKNOWN)
-    if received(answer.problem.get("code"), answer.reason) is Reason.PARTLY_CHECKED:
-        raise PartlyChecked(answer.reason)
-    return answer.require(what, shape)

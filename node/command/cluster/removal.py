@@ -5,15 +5,8 @@ from contextlib import suppress
 from urllib.parse import quote
 
 from node.answers.members import ListedNodes
-from node.command.cluster.nodes import (
-    PATH,
-    OtherNodeUrl,
-    PartlyChecked,
-    call,
-    resolve,
-    show,
-    survey,
-)
+from node.client.nodes import PATH, PartlyChecked, call, resolve, survey
+from node.command.cluster.nodes import OtherNodeUrl, show
 from node.command.options import Confirm, NodeName
 from node.command.output import Output
 from node.deploy.local.grow import forget

@@ -11,7 +11,7 @@ import typer
 from node.answers.members import NodeInvitation
 from node.checks.check import shown_losses
 from node.client.errors import CommandError, Exit
-from node.command.cluster.nodes import PATH, call
+from node.client.nodes import PATH, call
 from node.command.options import Confirm
 from node.command.output import Output
 from node.deploy.local.home import ClusterNode, Home
@@ -46,7 +46,7 @@ def replace_nodes(
     In a local cluster, it starts the new nodes itself."""
     cluster = home.load()
     if home.exists:
-        replace_local(home, names, output, confirm)
+        output.result(replace_local(home, names, output, confirm))
     else:
         _invite(
             home,

@@ -23,20 +23,19 @@ from node.checks.check import NodeStatus
 from node.checks.copies import Copies, copies_of
 from node.checks.versions import summarize
 from node.client.errors import CommandError, Exit
+from node.client.nodes import PATH
+from node.client.outposts import survey
+from node.client.repositories import list_repos
 from node.client.rest import NodeSilent, at_once, get
-from node.command.cluster.nodes import PATH
-from node.command.local import link
 from node.command.options import PartialCluster
 from node.command.output import Output, table
 from node.command.repo import outposts
-from node.command.repo.repositories import list_repos
 from node.common.text.wording import counted
-from node.deploy.local import brokers, processes
-from node.deploy.local.home import Cluster, ClusterNode, Home
+from node.deploy.local import brokers, link
+from node.deploy.local.home import Cluster, Home
 from node.deploy.remote_home import RemoteHome
-from node.protocol.model.reasons import Reason
+from node.deploy.running.statuses import node_statuses
 
-REQUEST_TIMEOUT_S = 3.0
 LIST_TIMEOUT_S = 5.0
 REPOSITORIES_MAX = 50
 COLUMNS_MAX = 15
@@ -88,62 +87,13 @@ def status(home: PartialCluster, output: Output) -> ClusterStatus:
         "broker": broker,
         "repositories": repositories,
         "more_repositories": more,
-        "outposts": outposts.survey(reports, REPOSITORIES_MAX),
+        "outposts": survey(reports, REPOSITORIES_MAX),
     }
     shown = link.status(home, cluster)
     if shown:
         state["link"] = shown
     output.result(state, None if output.as_json else _human(state))
     return state
-
-
-def node_statuses(home: Home) -> list[NodeStatus]:
-    """Returns each node's status.
-    If a remote node is unreachable from here, ``seen_by`` names a peer that can reach it."""
-    nodes = at_once(node_status, home.load().nodes)
-    if isinstance(home, RemoteHome):
-        links = [
-            (node["id"], peer) for node in nodes for peer in (node["health"] or {}).get("peers", ())
-        ]
-        seen_by = {peer["node_id"]: name for name, peer in links if peer["state"] == "alive"}
-        for node in nodes:
-            witness = seen_by.get(node["id"])
-            if witness and not node["serving"]:
-                node["running"] = True
-                node["seen_by"] = witness
-                node["reason"] = f"{witness} reaches it, but from here {node['reason']}"
-    return nodes
-
-
-def node_status(node: ClusterNode) -> NodeStatus:
-    process = processes.running(node)
-    state: NodeStatus = {
-        "id": node.id,
-        "url": node.url,
-        "pid": process.pid if process else None,
-        "running": process is not None,
-        "serving": False,
-        "ready": False,
-        "reason": None,
-        "health": None,
-    }
-    if process is None and not node.address:
-        return {**state, "reason": f"not running; start it with: gitquorum start {node.id}"}
-    try:
-        ready = get(node.url, "/readyz?role=write", REQUEST_TIMEOUT_S)
-        health = get(node.url, "/health", REQUEST_TIMEOUT_S).body_as(Health)
-    except NodeSilent as error:
-        if error.certificate_out_of_date:
-            state["reason_code"] = Reason.CERTIFICATE_OUT_OF_DATE.value
-        return {**state, "running": state["running"] or error.tls_failed, "reason": str(error)}
-    return {
-        **state,
-        "running": True,
-        "serving": True,
-        "ready": ready.ok,
-        "reason": (health.get("problem") or None) if ready.ok else ready.reason,
-        "health": health or None,
-    }
 
 
 def copies_at(url: str, *, local: bool = False) -> Copies | None:

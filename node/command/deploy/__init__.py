@@ -1,1 +1,1 @@
-"""Writes the keys and files for Compose, Helm and systemd."""
+"""Commands that write the keys and files for Compose, Helm and systemd."""

@@ -140,7 +140,7 @@ def init(
             pods=given.nodes,
             urls=given.url or [],
             cluster=given.cluster,
-            output=output,
+            reporter=output,
             removed=given.removed or [],
         )
     elif given.compose:

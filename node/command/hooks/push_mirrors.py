@@ -7,9 +7,7 @@ mirror does.
 import getpass
 import sys
 import time
-from collections.abc import Iterator
 from typing import Annotated, Any
-from urllib.parse import urlencode
 
 import typer
 from rich.console import Group
@@ -19,10 +17,11 @@ from node.access.hooks.mirrors import TOKEN_BYTES_MAX, check_address
 from node.access.protection.protect import full_pattern
 from node.access.records import RecordRefused
 from node.answers.access import AccessChanged
-from node.answers.mirrors import MirrorList, MirrorMade, MirrorShown
+from node.answers.mirrors import MirrorMade, MirrorShown
 from node.checks.mirrors import LIST_COMMAND, described
 from node.checks.webhooks import covered
 from node.client.errors import CommandError, Exit
+from node.client.hooks import MIRRORS, listed_mirrors
 from node.client.repositories import repository_name
 from node.client.rest import NodeSilent, get
 from node.client.writes import settled, write
@@ -33,7 +32,6 @@ from node.command.output import Output, table
 from node.common.text.files import read_first_line
 from node.common.text.wording import counted, duration, some
 
-PATH = "/-/push-mirrors"
 WRITE_S = 60.0
 """The node may first ask the target, for which it allows 30 s."""
 WAIT_S = 30.0
@@ -48,7 +46,7 @@ Url = Annotated[
         help=(
             "HTTPS URL of the repository on the other host. {name} and {owner} stand for the parts "
             "of each repository's name. mirror_targets in node.toml must list its origin. "
-            "If the host needs a user name, write https://USER@HOST/PATH."
+            "If the host needs a user name, write https://USER@HOST/MIRRORS."
         ),
         metavar="URL",
     ),
@@ -100,7 +98,7 @@ def add(
         "refs": patterns,
         "token": _token(),
     }
-    answer = write(url, "POST", PATH, wish, check_with=LIST_COMMAND, timeout_s=WRITE_S)
+    answer = write(url, "POST", MIRRORS, wish, check_with=LIST_COMMAND, timeout_s=WRITE_S)
     made = settled(answer, f"the mirror {name} was not added", MirrorMade)
     warn_of_unmatched(url, output, name, made["repos"], patterns)
     _follow(url, name, output, f"added {name}, which pushes {' '.join(made['repos'])} to {target}")
@@ -109,7 +107,7 @@ def add(
 def show_list(url: NodeUrl, output: Output, repository: Covered = "") -> None:
     """List the push mirrors of the repositories and owners that you administer, with their lag and
     last errors."""
-    found = sorted(listed(url, repository), key=lambda each: each["name"])
+    found = sorted(listed_mirrors(url, repository), key=lambda each: each["name"])
     if not found:
         output.result(
             found,
@@ -197,16 +195,6 @@ def remove(
     )
 
 
-def listed(url: str, repository: str = "") -> Iterator[MirrorShown]:
-    """Yields the mirrors that the caller may see."""
-    query: dict[str, str] | None = {"repository": repository} if repository else {}
-    while query is not None:
-        answer = get(url, f"{PATH}?{urlencode(query)}".removesuffix("?"))
-        page = answer.require("push mirrors cannot be listed", MirrorList)
-        yield from page["mirrors"]
-        query = {"cursor": page["next"]} if page["next"] else None
-
-
 def _token() -> str:
     """A token is never an argument, because other users of a machine can read those."""
     if sys.stdin.isatty():
@@ -230,13 +218,13 @@ def _full_ref(ref: str, reported: set[str], name: str) -> str:
 def _change(
     url: str, method: str, name: str, part: str, body: dict[str, Any] | None = None
 ) -> None:
-    path = f"{PATH}/{checked_name(name)}{part}"
+    path = f"{MIRRORS}/{checked_name(name)}{part}"
     answer = write(url, method, path, body, check_with=LIST_COMMAND, timeout_s=WRITE_S)
     settled(answer, f"the mirror {name} was not changed", AccessChanged)
 
 
 def _shown(url: str, name: str) -> MirrorShown:
-    answer = get(url, f"{PATH}/{checked_name(name)}")
+    answer = get(url, f"{MIRRORS}/{checked_name(name)}")
     return answer.require(f"the mirror {name} cannot be read", MirrorShown)
 
 

@@ -1,8 +1,7 @@
 """``gitquorum hook add | list | test | adopt | remove``: manages webhooks through the REST API."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Annotated, Literal
-from urllib.parse import urlencode
 
 import typer
 
@@ -10,11 +9,12 @@ from node.access.hooks.hook_events import EVENTS, PUSH
 from node.access.hooks.hooks import hook_name
 from node.access.protection.protect import full_pattern
 from node.answers.access import AccessChanged
-from node.answers.hooks import HookList, HookMade, HookShown, HookTested
+from node.answers.hooks import HookMade, HookShown, HookTested
 from node.checks.webhooks import covered
 from node.client.errors import CommandError, Exit
+from node.client.hooks import listed_hooks
 from node.client.repositories import parsed_name
-from node.client.rest import get, request
+from node.client.rest import request
 from node.client.writes import settled, write
 from node.command.hooks.patterns import warn_of_unmatched
 from node.command.options import At, Confirm, NodeUrl, url_of
@@ -126,7 +126,7 @@ def add(
 def show_list(url: NodeUrl, output: Output, repository: Covered = "") -> None:
     """List the webhooks of the repositories and owners that you administer, and their delivery
     status."""
-    found = sorted(listed(url, repository), key=lambda each: each["name"])
+    found = sorted(listed_hooks(url, repository), key=lambda each: each["name"])
     rows = [
         (each["name"], _target(each), covered(each), each["by"], _state(each)) for each in found
     ]
@@ -174,18 +174,6 @@ def remove(
         AccessChanged,
     )
     output.result({"name": name, "removed": True}, f"removed {name}")
-
-
-def listed(url: str, repository: str = "") -> Iterator[HookShown]:
-    """Yields the hooks that the caller may see."""
-    query: dict[str, str] | None = {"repository": repository} if repository else {}
-    while query is not None:
-        page = get(url, f"/hooks?{urlencode(query)}".removesuffix("?")).require(
-            "hooks cannot be listed", HookList
-        )
-        yield from page["hooks"]
-        cursor = page["next"]
-        query = {"cursor": cursor} if cursor else None
 
 
 def checked_name(name: str) -> str:

@@ -5,11 +5,11 @@ from typing import Annotated
 
 import typer
 
+from node.client import nodes
 from node.client.copies import copies
 from node.client.errors import CommandError, Exit
 from node.client.repositories import repository_name
 from node.client.stored import stored
-from node.command.cluster import nodes
 from node.command.integrity.in_place import consequences, recovered
 from node.command.options import At, ById, From, StoreOptions, url_of
 from node.command.output import Output

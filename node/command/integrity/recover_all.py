@@ -17,11 +17,11 @@ from node.access.records import ACCESS_REPOSITORY
 from node.answers.members import ListedNode
 from node.backup import BackupRun, BackupSet, Destination, Source, writing
 from node.catalog.references import reference
+from node.client import nodes
 from node.client.copies import copies
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, at_once, get
 from node.client.stored import stranded
-from node.command.cluster import nodes
 from node.command.integrity.in_place import consequences, recovered
 from node.command.output import Output, table
 from node.protocol.model.change import Change, PackRef

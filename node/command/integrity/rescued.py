@@ -16,12 +16,12 @@ from node.client.errors import CommandError, Exit
 from node.client.records import owner_name
 from node.client.rest import get, linearizable_reads
 from node.client.sending.local import LocalGitFailed, LocalRepository
-from node.command.local.reset import data_dir_of
 from node.command.options import Apply, From, NodeUrl, home_of
 from node.command.output import Output
 from node.command.own_folder import use_folder
 from node.common.platform.operator_files import SAVED, unsaved
 from node.common.text.wording import some
+from node.deploy.local.folders import data_dir_of
 from node.deploy.local.home import Home
 from node.deploy.machine_node import MachineNode, as_owner_of, choose_home
 from node.importing import Job, import_repository

@@ -1,72 +1,21 @@
-"""``gitquorum verify``: makes every node check its data now, and then compares the replicas. It can
-check a single repository.
+"""``gitquorum verify``.
 
-The nodes repair any damage themselves, and this command only reports it. The exit code is 0 if
-every scrub ran to its end without finding damage, and all replicas agree. It is 1 if damage was
-found (repaired or not), if something could not be checked, or if the replicas differ.
+The exit code is 0 if every scrub ran to its end without finding damage, and all replicas agree. It
+is 1 if damage was found (repaired or not), if something could not be checked, or if the replicas
+differ.
 """
 
-import time
-from contextlib import suppress
-from functools import partial
-from itertools import islice
-from typing import Annotated, Any, TypedDict
-from urllib.parse import quote
+from typing import Annotated, Any
 
 import typer
 from rich.console import Group
 
-from node.answers.nodes import Health
-from node.answers.recovery import Repaired, ScrubBegun, ScrubProgress
-from node.answers.repositories import Replicas
 from node.client.errors import CommandError, Exit
-from node.client.progress import Progress
-from node.client.repositories import LONG_PAGE, each_listed, repository_name
-from node.client.rest import NodeSilent, at_once, first_alive, get, request
-from node.client.stored import stored
 from node.command.options import ById, WholeCluster
 from node.command.output import Output, table
-from node.deploy.local.home import ClusterNode
+from node.diagnose.verify import Compared, Scrubbed, is_consistent, verify_cluster
 
-POLL_S = 0.2
-SHOWN_S = 5.0
-"""The interval between two progress lines."""
-CATCH_UP_S = 10.0
-"""How long to wait for lagging replicas, in total across all repositories."""
 DIFFERENCES_SHOWN = 50
-
-
-class Finding(Repaired):
-    reference: str
-    """The repository's name for messages."""
-
-
-class Scrubbed(TypedDict):
-    """The result of one node's scrub."""
-
-    id: str
-    url: str
-    problem: str
-    reports: list[Finding]
-    repositories: int
-    skipped: int
-    interruption: str
-    """The error in which the scrub has ended, or an empty string."""
-
-
-class Replica(TypedDict):
-    """What ``verify`` needs of a ``ReplicaState``."""
-
-    node_id: str
-    version: int | None
-    digest: str | None
-    applied: int | None
-
-
-class Compared(TypedDict):
-    repo_id: str
-    agree: bool
-    replicas: list[Replica]
 
 
 def verify(
@@ -83,28 +32,7 @@ def verify(
     Exits with 1 if any damage was found, or a check did not finish."""
     if by_id and name is None:
         raise CommandError("--id needs the ID of a repository", Exit.USAGE)
-    path = "/scrub" if name is None else f"/scrub/{quote(str(repository_name(name)))}"
-    if by_id:
-        path += "?id"
-    # Check that the ID exists, because scrubbing an unknown ID would report success.
-    if by_id and name is not None:
-        url = first_alive((node.url for node in home.load().nodes), local=home.exists)
-        stored(url, name)
-
-    nodes = at_once(lambda node: _scrub(node, path, output), home.load().nodes)
-    alive = [node for node in nodes if not node["problem"]]
-    if not alive:
-        # This raises an error if no node is reachable.
-        first_alive((node["url"] for node in nodes), local=home.exists)
-        raise CommandError(
-            "; ".join(f"{node['id']}: {node['problem']}" for node in nodes), Exit.UNAVAILABLE
-        )
-    _check_one_cluster(alive)
-
-    url = alive[0]["url"]
-    answering = {node["id"] for node in alive}
-    replicas = _compare(url, name, answering, by_id=by_id, keep=output.as_json)
-    _add_references(url, [report for node in nodes for report in node["reports"]])
+    nodes, replicas = verify_cluster(home, name, output, by_id=by_id, keep=output.as_json)
 
     has_findings = any(
         node["reports"] or node["problem"] or node["skipped"] or node["interruption"]
@@ -115,164 +43,6 @@ def verify(
     output.result(result, None if output.as_json else _human(nodes))
     if not clean:
         raise CommandError(_verdict(nodes, replicas))
-
-
-def _check_one_cluster(nodes: list[Scrubbed]) -> None:
-    """Refuses nodes of different clusters, because each node compares its replicas only within its
-    own cluster."""
-    for node in nodes:
-        with suppress(NodeSilent):
-            others = get(node["url"], "/health").body_as(Health).get("other_clusters")
-            if others:
-                raise CommandError(
-                    f"{node['id']} and {', '.join(others)} belong to different clusters; run: "
-                    "gitquorum doctor"
-                )
-
-
-def _scrub(node: ClusterNode, path: str, output: Output) -> Scrubbed:
-    """Starts a scrub on the node, waits for it to finish, and returns its findings."""
-    result: Scrubbed = {
-        "id": node.id,
-        "url": node.url,
-        "problem": "",
-        "reports": [],
-        "repositories": 0,
-        "skipped": 0,
-        "interruption": "",
-    }
-    try:
-        before = get(node.url, "/scrub")
-        begun = request(node.url, "POST", path)
-        for answer in (begun, before):
-            if not answer.ok:
-                return {**result, "problem": answer.reason}
-        progress = Progress(output, SHOWN_S)
-        while True:
-            answer = get(node.url, "/scrub")
-            if not answer.ok:
-                return {**result, "problem": answer.reason}
-            state = answer.body_as(ScrubProgress)
-            if state["run"] >= begun.body_as(ScrubBegun)["run"] and not state["running"]:
-                break
-            progress.report(
-                f"{node.id}: {state['repositories']} repositories, now {state['repository'] or '…'}"
-            )
-            time.sleep(POLL_S)
-    except NodeSilent as error:
-        return {**result, "problem": str(error)}
-
-    new = state["found"] - before.body_as(ScrubProgress)["found"]
-    latest = state["reports"][-new:] if new > 0 else []
-    reports = [Finding(**each, reference=each["repository"]) for each in latest]
-    return {
-        **result,
-        "reports": reports,
-        "repositories": state["repositories"],
-        "skipped": state["skipped"],
-        "interruption": _interruption(before.body_as(ScrubProgress), state),
-    }
-
-
-def _interruption(before: ScrubProgress, after: ScrubProgress) -> str:
-    return after["interruption"] if after["interrupted"] != before["interrupted"] else ""
-
-
-def _compare(
-    url: str, name: str | None, answering: set[str], *, by_id: bool = False, keep: bool = True
-) -> list[Compared]:
-    """Returns the position of every replica. Repositories whose replicas already agree are included
-    only if ``keep`` is set.
-
-    Under load, replicas may never be at the same version. A replica only has to reach the highest
-    version seen at the start.
-    """
-    replicas_of = _stored_replicas if by_id else _replicas
-    if name is not None:
-        listed = iter([str(repository_name(name))])
-    else:
-        listed = (repo["repo_id"] for repo in each_listed(url))
-    found = dict[str, list[Replica]]()
-    targets = dict[str, int]()
-
-    def worth_asking_again(repo: str) -> bool:
-        """A busy voter may miss one query, so it is asked again.
-        A voter whose scrub failed counts as down."""
-        silent = {each["node_id"] for each in found[repo] if each["version"] is None}
-        return _consistent(found[repo]) and not reached(repo) and silent <= answering
-
-    def reached(repo: str) -> bool:
-        return all(
-            each["version"] is not None and (each["applied"] or 0) >= targets[repo]
-            for each in found[repo]
-        )
-
-    while page := list(islice(listed, LONG_PAGE)):
-        answers = at_once(partial(replicas_of, url), page)
-        for repo, replicas in zip(page, answers, strict=True):
-            found[repo] = replicas
-            targets[repo] = max(each["version"] or 0 for each in replicas)
-            if not keep and _consistent(replicas) and reached(repo):
-                del found[repo], targets[repo]
-
-    deadline = time.monotonic() + CATCH_UP_S
-    while time.monotonic() < deadline:
-        behind = list(filter(worth_asking_again, found))
-        if not behind:
-            break
-        time.sleep(POLL_S)
-        answers = at_once(partial(replicas_of, url), behind)
-        found.update(zip(behind, answers, strict=True))
-
-    return [
-        {
-            "repo_id": repo,
-            "agree": _consistent(found[repo]) and reached(repo),
-            "replicas": found[repo],
-        }
-        for repo in found
-    ]
-
-
-def _replicas(url: str, repo: str) -> list[Replica]:
-    answer = get(url, f"/repos/{quote(repo)}/replicas", local=True)
-    if answer.status == 404:
-        with suppress(CommandError):  # the argument may be a repository ID rather than a name
-            return _stored_replicas(url, repo)
-    return list(answer.require(repo, Replicas)["replicas"])
-
-
-def _stored_replicas(url: str, repository: str) -> list[Replica]:
-    """Like ``_replicas``, but finds the repository by ID, whatever its state."""
-    found = stored(url, repository)
-    known = {
-        node: Replica(node_id=node, version=0, digest="", applied=0) for node in found.answering
-    }
-    for each in found.copies:
-        known[each.node] = Replica(
-            node_id=each.node, version=each.version, digest=each.digest, applied=each.applied
-        )
-    return [
-        known.get(node) or Replica(node_id=node, version=None, digest=None, applied=None)
-        for node in found.voters
-    ]
-
-
-def _add_references(url: str, reports: list[Finding]) -> None:
-    """Adds the repository's name to each report, if a node knows the name.
-    The reports themselves contain only IDs."""
-    references = {report["repository"]: report["repository"] for report in reports}
-    for repository in filter(None, references):
-        with suppress(CommandError, NodeSilent):
-            references[repository] = stored(url, repository).reference
-    for report in reports:
-        report["reference"] = references[report["repository"]]
-
-
-def _consistent(replicas: list[Replica]) -> bool:
-    """Whether all replicas that are at the same version have the same digest."""
-    digests = {each["version"]: each["digest"] for each in replicas}
-    return all(digests[each["version"]] == each["digest"] for each in replicas)
 
 
 def _verdict(nodes: list[Scrubbed], replicas: list[Compared]) -> str:
@@ -296,7 +66,7 @@ def _verdict(nodes: list[Scrubbed], replicas: list[Compared]) -> str:
         silent = ", ".join(
             replica["node_id"] for replica in each["replicas"] if replica["version"] is None
         )
-        if silent and _consistent(each["replicas"]):
+        if silent and is_consistent(each["replicas"]):
             parts.append(f"{each['repo_id']}: not compared with {silent}")
         else:
             parts.append(f"{each['repo_id']}: the replicas differ")

@@ -1,1 +1,1 @@
-"""A cluster on this machine: its folder, processes, ports and broker."""
+"""Commands that start, stop and disturb a cluster on this machine."""

@@ -4,7 +4,6 @@ and is not deleted.
 The command also restarts the nodes of a local cluster, and a machine's service.
 """
 
-import os
 import re
 from contextlib import nullcontext
 from pathlib import Path
@@ -13,10 +12,11 @@ from typing import Annotated
 import typer
 
 from node.client.errors import CommandError, Exit
-from node.command.local.down import STOP_TIMEOUT_S
 from node.command.output import Output
 from node.common.text.files import read_toml
 from node.deploy.local import processes
+from node.deploy.local.down import STOP_TIMEOUT_S
+from node.deploy.local.folders import data_dir_of
 from node.deploy.local.home import ClusterNode, Home
 from node.deploy.machine_node import MachineNode, as_owner_of
 from node.deploy.setup import service
@@ -128,10 +128,3 @@ def _request(home: Home, nodes: list[ClusterNode], found: bool, join: str) -> di
         for node in nodes if home.exists else ():
             processes.start(node)
     return kept
-
-
-def data_dir_of(node: ClusterNode) -> Path:
-    """Returns the node's data directory.
-    On the node's own machine, environment variables override the configuration file."""
-    overridden = node.address and os.environ.get("GITQUORUM_DATA_DIR")
-    return node.folder / str(overridden or read_toml(node.config).get("data_dir", node.data.name))

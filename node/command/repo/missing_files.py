@@ -9,11 +9,10 @@ import typer
 from node.answers.repositories import MissingFilePage
 from node.client.errors import CommandError, Exit
 from node.client.records import change
-from node.client.repositories import each_listed, path_of, repository_name
+from node.client.repositories import UPLOAD_ADVICE, each_listed, path_of, repository_name
 from node.client.rest import get
 from node.command.options import NodeUrl
 from node.command.output import Output, table
-from node.command.repo.repositories import UPLOAD_ADVICE
 from node.common.text.wording import counted
 
 SEARCH_S = 600.0

@@ -1,19 +1,18 @@
 """``gitquorum repo edit --outpost``, ``repo outposts`` and ``repo conflicts``."""
 
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
 from shlex import join
 from urllib.parse import quote
 
 from rich.table import Table
 
 from node.access.removals import Removal
-from node.answers.nodes import Health
 from node.answers.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
 from node.client.errors import CommandError, Exit
+from node.client.outposts import LATER_PAGES, listed
 from node.client.repositories import path_of, repository_name
-from node.client.rest import NodeSilent, get, get_pages
+from node.client.rest import get_pages
 from node.client.writes import settled, write
 from node.command.options import Consent, NodeUrl, RepoName, never_ask
 from node.command.output import Output, table
@@ -25,7 +24,6 @@ WAIT_S = 30.0
 POLL_S = 0.2
 WRITE_S = 60.0
 
-_LATER_PAGES = "?limit=1000&cursor="
 _AT_HOME = ("-c", "http.extraHeader=X-Gitquorum-Consistency: linearizable")
 
 
@@ -113,23 +111,6 @@ def show(url: NodeUrl, name: RepoName, output: Output) -> None:
     output.result({"outposts": found}, table_of(found) if found else f"{name} has no outposts")
 
 
-def survey(reports: Mapping[str, Health], count_max: int) -> list[OutpostInfo]:
-    """Lists outposts for ``status``.
-    Queries one node per region, because a partitioned region knows only its own outposts."""
-    urls = {region: url for url, health in reports.items() if (region := health.get("region"))}
-    found: dict[str, OutpostInfo] = {}
-    for region, url in urls.items():
-        with suppress(NodeSilent):
-            answer = get(url, f"/-/outposts?limit={max(1, min(count_max, 1000))}")
-            known = answer.body_as(OutpostPage)["outposts"] if answer.ok else ()
-            found |= {
-                each["id"]: each
-                for each in known
-                if each["region"] == region or each["id"] not in found
-            }
-    return [found[key] for key in sorted(found)]
-
-
 def table_of(outposts: Sequence[OutpostInfo]) -> Table:
     rows = [
         (f"{each['repo_id']}@{each['region']}", each["writes"], each["policy"], _state(each))
@@ -145,7 +126,7 @@ def conflicts(url: NodeUrl, name: RepoName, output: Output) -> None:
     failed = f"the conflicts of {name} cannot be listed"
     found = [
         each
-        for page in get_pages(url, path, failed, ConflictPage, _LATER_PAGES)
+        for page in get_pages(url, path, failed, ConflictPage, LATER_PAGES)
         for each in page["conflicts"]
     ]
     # The second command deletes the conflict ref, so it must not run after a failed merge.
@@ -200,14 +181,6 @@ def _wait(
             return found
         time.sleep(POLL_S)
         outposts = listed(url, _path(name), f"the change is recorded, but {name} cannot be read")
-
-
-def listed(url: str, path: str, failed: str) -> list[OutpostInfo]:
-    return [
-        each
-        for page in get_pages(url, path, failed, OutpostPage, _LATER_PAGES)
-        for each in page["outposts"]
-    ]
 
 
 def _path(name: str) -> str:

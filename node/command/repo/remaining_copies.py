@@ -6,11 +6,10 @@ from typing import Literal
 
 from node.access.hooks.hooks import NAME, OWNER
 from node.answers.nodes import Health
+from node.client import hooks, outposts
 from node.client.errors import CommandError
 from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get
-from node.command.hooks import push_mirrors
-from node.command.repo import outposts
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +37,7 @@ def remaining_copies(url: str, name: str) -> list[RemainingCopy]:
 
 def _mirrors(url: str, name: str) -> Iterator[RemainingCopy]:
     owner, _, short = name.partition("/")
-    for mirror in push_mirrors.listed(url, name):
+    for mirror in hooks.listed_mirrors(url, name):
         target = mirror["url"].replace(OWNER, owner).replace(NAME, short)
         place = f"the push mirror {mirror['name']} at {target}"
         yield RemainingCopy("mirror", place, "have that host remove it")

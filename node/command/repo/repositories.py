@@ -9,13 +9,14 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from node.answers.outcomes import CommittedChange, Created
-from node.answers.repositories import Listed, MissingFilePage, Replicas, Repository, RepositoryPage
+from node.answers.repositories import Listed, MissingFilePage, Replicas, Repository
 from node.client.errors import CommandError, Exit
 from node.client.repositories import (
+    LIST_MAX,
     clone_url,
     each_listed,
     format_field,
-    next_page,
+    list_repos,
     parsed_name,
     path_of,
     repository_name,
@@ -30,12 +31,6 @@ from node.common.text.wording import counted
 from node.protocol.model.names import check_owner
 from node.protocol.model.object_format import ObjectFormat
 
-PAGE = 100
-LIST_MAX = 10_000
-UPLOAD_ADVICE = (
-    "in a clone that has them, run git lfs push --all with this server's URL (with a "
-    ".lfsconfig, see: gitquorum manual use/migrate)"
-)
 FORK_S = 3600.0
 """The timeout of a fork. It is long because each node reads all packs once."""
 
@@ -238,27 +233,6 @@ def show_list(
         output.warning(
             f"only the first {LIST_MAX} are shown; to continue, add: --after {found[-1]['repo_id']}"
         )
-
-
-def list_repos(url: str, count_max: int) -> tuple[list[Listed], bool]:
-    """Returns the repositories, and whether there are more than ``count_max``. Follows
-    ``Link: rel="next"``.
-
-    Raises:
-        NodeSilent: the node stopped answering.
-        CommandError: the node refused.
-    """
-    found: list[Listed] = []
-    path: str | None = f"/repos?limit={min(PAGE, count_max)}"
-    while path is not None and len(found) < count_max:
-        answer = get(url, path)
-        page = answer.require("repositories cannot be listed", RepositoryPage)
-        found += page.get("repositories", [])
-        # Use only the query: behind a proxy, the path would repeat the prefix in ``url``.
-        following = next_page(answer.link)
-        path = following and f"/repos?{following.partition('?')[2]}"
-    more = path is not None or len(found) > count_max
-    return found[:count_max], more
 
 
 def stored_on(body: CommittedChange) -> str:

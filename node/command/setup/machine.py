@@ -8,12 +8,12 @@ import typer
 
 from node.access.removals import Removal
 from node.client.errors import CommandError, Exit
-from node.command.cluster.status import node_statuses
 from node.command.options import From
 from node.command.output import Output
 from node.command.own_folder import use_folder
 from node.command.previews import review
 from node.deploy.machine_node import MachineNode, as_owner_of
+from node.deploy.running.statuses import node_statuses
 from node.deploy.setup import folder, service
 from node.deploy.setup.waiting import wait_until_ready
 

@@ -12,11 +12,9 @@ from cryptography import x509
 
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get
-from node.command.local import authority
 from node.command.options import Confirm
 from node.command.output import Output
 from node.command.setup.machine import DryRun, Machine, check_others_ready, restart, show_first
-from node.command.setup.plan import checked_url
 from node.common.text.hosts import canonical_host
 from node.config import StoredConfig
 from node.crypto import tls
@@ -25,8 +23,10 @@ from node.crypto.authority import names_in, read_certificates
 from node.crypto.certificates import OTHER_CA
 from node.crypto.key_files import locked
 from node.crypto.tls import CertificateRefused, ServerCertificate
+from node.deploy import authority
 from node.deploy.local.settings_file import set_values
 from node.deploy.machine_node import as_owner_of
+from node.deploy.setup.plan import checked_url
 from node.storage.files import fsync, write_private_text
 
 # These are the names that certbot uses.

@@ -2,13 +2,11 @@
 
 import getpass
 import os
-import re
 import sys
 from dataclasses import dataclass, field
-from hashlib import sha256
 from pathlib import Path
 from typing import Annotated
-from urllib.parse import quote, unquote, urlsplit
+from urllib.parse import unquote, urlsplit
 
 import msgspec
 import typer
@@ -23,22 +21,24 @@ from node.client.urls import is_loopback, node_url
 from node.command.deploy.join import read_invitation
 from node.command.options import From, StoreOptions
 from node.common.text.files import read_first_line
-from node.config import Member
 from node.crypto.broker_tls import broker_ca
-from node.crypto.invitations import InvitationText, Welcome
+from node.crypto.invitations import Welcome
 from node.crypto.keys import KeyRefused
 from node.deploy.local.init import check_name
+from node.deploy.setup.plan import (
+    FOUNDER,
+    USAGE,
+    Founding,
+    Joining,
+    Plan,
+    checked_url,
+    with_password,
+)
 from node.deploy.setup.saved_settings import Service, for_restore
-from node.protocol.model.ids import NodeId
 
-FOUNDER = NodeId("node-1")
 SSH_PORT = 3021
 PASSWORD_VARIABLE = "GITQUORUM_BROKER_PASSWORD"
 PASSWORD_LENGTH_MAX = 1024
-USAGE = (
-    "on the first machine, use --url URL --admin NAME; on the others, "
-    "use --join with what gitquorum node add printed"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,70 +134,6 @@ class SetupOptions:
     store: Annotated[StoreOptions, From(StoreOptions)] = field(default_factory=StoreOptions)
 
 
-@dataclass(frozen=True, slots=True)
-class Founding:
-    """The plan for the first machine."""
-
-    url: str
-    admin: str
-    cluster: str
-    ssh_port: int | None
-    broker: str = field(repr=False)
-    broker_ca: bytes
-    node_id: NodeId = FOUNDER
-    backup: Destination | None = None
-    number: int | None = None
-    shared: Welcome | None = field(default=None, repr=False)
-    """With ``backup``: the settings and keys of the lost cluster, if they were saved."""
-    without: tuple[Service, ...] = ()
-
-    @property
-    def arguments(self) -> dict[str, str]:
-        """The values that a later run must repeat. They contain no secret."""
-        broker_ca = f"sha256:{sha256(self.broker_ca).hexdigest()[:16]}" if self.broker_ca else ""
-        arguments = {
-            "--url": self.url,
-            "--admin": self.admin,
-            "--cluster": self.cluster,
-            "--ssh-port": str(self.ssh_port or ""),
-            "--broker": ",".join(_with_password(each, None) for each in split(self.broker) if each),
-            "--broker-ca": broker_ca,
-        }
-        if self.backup:
-            arguments["--restore"] = str(self.backup)
-            arguments["--number"] = str(self.number or "")
-        if self.without:
-            arguments["--without"] = ",".join(self.without)
-        return arguments
-
-
-@dataclass(frozen=True, slots=True)
-class Joining:
-    """The plan for a further machine.
-    If a release before 0.5.0 made the invitation, the URL is not known in advance."""
-
-    invitation: InvitationText
-
-    @property
-    def node_id(self) -> str:
-        return self.invitation.node_id
-
-    @property
-    def url(self) -> str:
-        return self.invitation.url and checked_url(self.invitation.url)
-
-    @property
-    def ssh_port(self) -> int | None:
-        return self.invitation.ssh_port
-
-    @property
-    def arguments(self) -> dict[str, str]:
-        return {"--join": self.invitation.public_key}
-
-
-Plan = Founding | Joining
-
-
 def plan_of(
     given: SetupOptions, shared: Welcome | None = None, backup: Destination | None = None
 ) -> Plan | None:
@@ -264,17 +200,6 @@ def plan_of(
     )
 
 
-def checked_url(url: str) -> str:
-    """Refuses characters that have a meaning in a unit file or a shell.
-    Raises ``CommandError`` (USAGE)."""
-    url = node_url(Member(id=FOUNDER, url=url, public_keys=("",)).url)
-    if not re.fullmatch(r"[\w.:/\[\]~-]+", url, re.ASCII):
-        raise CommandError(
-            f"invalid node URL {url}; write it like https://git1.example.org", Exit.USAGE
-        )
-    return url
-
-
 def _broker(text: str | None, url: str) -> str:
     """Checks ``--broker``. Errors do not quote it, because it may contain a password."""
     for each in split(text) if text is not None else ():
@@ -336,11 +261,4 @@ def with_broker_password(broker: str) -> str:
             f"the broker's password is missing: pass it on stdin, or in {PASSWORD_VARIABLE}",
             Exit.USAGE,
         )
-    return ",".join(_with_password(each, password) for each in split(broker))
-
-
-def _with_password(url: str, password: str | None) -> str:
-    parts = urlsplit(url)
-    secret = "" if password is None else f":{quote(password, safe='', errors='surrogateescape')}"
-    address = parts.netloc.rpartition("@")[2]
-    return parts._replace(netloc=f"{parts.username}{secret}@{address}").geturl()
+    return ",".join(with_password(each, password) for each in split(broker))

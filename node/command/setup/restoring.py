@@ -9,14 +9,14 @@ from rich.console import RenderableType
 from node.answers.members import NodeInvitation
 from node.backup import Destination, is_encrypted
 from node.client.errors import CommandError, Exit
+from node.client.nodes import call, survey
 from node.command.backup.destination import destination_of
 from node.command.backup.restore import restore
-from node.command.cluster.nodes import call, survey
 from node.command.options import StoreOptions
 from node.command.output import Output
-from node.command.setup.plan import Founding, Plan
 from node.deploy.local.home import ClusterNode
 from node.deploy.setup.folder import Record
+from node.deploy.setup.plan import Founding, Plan
 
 NOT_INVITED = (
     "the original cluster's other machines are not invited, because this one has a new URL and "

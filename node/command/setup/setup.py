@@ -14,7 +14,7 @@ from typing import Annotated
 
 import typer
 
-from node.backup import Damaged, Destination, number_at, reading, saved_keys
+from node.backup import number_at, reading, saved_keys
 from node.catalog.restoration import Restoration
 from node.checks.check import Check
 from node.client.errors import CommandError, Exit
@@ -26,22 +26,22 @@ from node.command.output import Output
 from node.command.own_folder import use_folder
 from node.command.setup import restoring
 from node.command.setup.machine import show_first
-from node.command.setup.plan import (
-    Founding,
-    Joining,
-    Plan,
-    SetupOptions,
-    plan_of,
-    with_broker_password,
-)
+from node.command.setup.plan import SetupOptions, plan_of, with_broker_password
 from node.command.setup.summary import summarize
 from node.common.text.shell import quoted
-from node.deploy.machine_node import MachineNode, as_owner_of, system_path
-from node.deploy.machines import UNIT_FILE, UNITS
+from node.deploy.machine_node import MachineNode, as_owner_of
 from node.deploy.setup import folder, former, service
-from node.deploy.setup.checks import check_machine
 from node.deploy.setup.folder import Record
+from node.deploy.setup.plan import Founding, Joining, Plan
+from node.deploy.setup.steps import (
+    configured,
+    has_node_to_put_aside,
+    losses_of_starting_over,
+    lost_since,
+    remaining_steps,
+)
 from node.deploy.setup.waiting import wait_for_node
+from node.diagnose.setup_checks import check_machine
 from node.storage.reset import FORMER
 
 
@@ -81,20 +81,20 @@ def setup(
     with service.alone():
         with as_owner_of(home.folder):
             use_folder(context, home, named=True)
-            starts_over = force and plan is not None and _starts_over(home, plan)
+            starts_over = force and plan is not None and has_node_to_put_aside(home, plan)
             record = None if starts_over else folder.configured_earlier(home.folder, plan)
-            given_up = _given_up(home.folder) if starts_over else []
+            given_up = losses_of_starting_over(home.folder) if starts_over else []
         if record is None and isinstance(plan, Founding):
             plan = replace(plan, broker=with_broker_password(plan.broker))
             if plan.backup:
-                given_up += _lost_since(plan.backup, plan.number, with_keys=bool(plan.shared))
+                given_up += lost_since(plan.backup, plan.number, with_keys=bool(plan.shared))
         had_node = force or (home.folder / FORMER).exists()
 
         if dry_run:
             checks = []
             if record is None and plan and not starts_over:
                 checks = _checked(home.folder, plan, output, had_node, dry_run=True)
-            steps = given_up + _steps(home.folder, plan, record)
+            steps = given_up + remaining_steps(home.folder, plan, record)
             _show_dry_run(checks, steps, output)
             return
 
@@ -106,7 +106,7 @@ def setup(
                     _make_room(home.folder, plan, output)
                 else:
                     _checked(home.folder, plan, output, had_node)
-            record = _configured(home.folder, plan, record, output)
+            record = configured(home.folder, plan, record, output)
             _run(context, home, record, plan, output)
         except KeyboardInterrupt:
             raise CommandError("interrupted; to continue, run the same command again") from None
@@ -138,62 +138,6 @@ def _plan(home: MachineNode, given: SetupOptions, output: Output) -> Plan | None
             given = replace(given, url=given.url or folder.own_node(settings.parent).url)
             shared = shared or shared_by(settings)
     return plan_of(given, shared, backup)
-
-
-def _starts_over(home: MachineNode, plan: Plan) -> bool:
-    """Whether ``--force`` has a node to put aside.
-    A rerun of the command that made the node continues instead."""
-    if folder.is_free(home.folder):
-        return False
-    earlier = folder.earlier_run(home.folder, plan)
-    standing, peers = former.standings(home)
-    is_outside = standing in ("new", "rejoining")
-    if earlier and (isinstance(plan, Joining) or not earlier.finished or not is_outside):
-        return False
-    if not peers:
-        return True
-    if isinstance(plan, Joining) and plan.node_id == folder.own_node(home.folder).id:
-        return True
-    raise CommandError(
-        f"nothing was changed, because {', '.join(peers)} still count this machine's node as a "
-        "member; check it with: gitquorum doctor. To take it out of that cluster, "
-        "see: gitquorum manual run/scaling#remove-a-node",
-        Exit.USAGE,
-    )
-
-
-def _given_up(place: Path) -> list[str]:
-    repositories = former.repositories_in(place)
-    steps = [f"stop this machine's node, and move its {repositories} to {place}/data/{FORMER}"]
-    if service.backup_timer():
-        steps.append("end the nightly backup, because a new cluster needs a new folder")
-    return steps
-
-
-def _lost_since(backup: Destination, number: int | None, *, with_keys: bool) -> list[str]:
-    with reading(backup) as saved:
-        advice = (
-            "choose another with --number, as this lists them: "
-            f"gitquorum backup list {saved.quoted}"
-        )
-        if number and number not in saved.numbers():
-            raise CommandError(f"{backup} has no backup {number}; {advice}", Exit.NOT_FOUND)
-        try:
-            last = saved.backup(number or saved.numbers()[-1])
-        except Damaged as error:
-            raise CommandError(f"{error}; {advice}") from error
-    steps = [
-        (
-            f"restore {last.contents} as of {last.at}: later pushes are lost, "
-            "and access that was revoked since works again"
-        )
-    ]
-    if not with_keys:
-        steps.append(
-            "use new keys and default settings, because the backup has none; "
-            "put back issuers and hook_targets yourself"
-        )
-    return steps
 
 
 def _make_room(place: Path, plan: Plan, output: Output) -> None:
@@ -228,51 +172,6 @@ def _checked(
         output.result({"checks": [asdict(each) for each in checks]})
         raise CommandError(f"nothing was changed, because these checks failed: {', '.join(failed)}")
     return checks
-
-
-def _steps(place: Path, plan: Plan | None, record: Record | None) -> list[str]:
-    steps = [] if service.user_ids() else [f"create the user {service.USER}"]
-    if record is None and plan:
-        steps.append(f"create {place}, with a new private key for {plan.node_id}")
-        if isinstance(plan, Joining):
-            steps.append(
-                f"redeem the invitation at {plan.invitation.inviter_url}, "
-                "for the settings and shared keys"
-            )
-        else:
-            steps.append(
-                f"{'restore' if plan.shared else 'create'} the cluster's CA and shared keys"
-            )
-        steps.append(
-            f"issue a certificate for {plan.url or 'the node'}, and write {place}/node.toml"
-        )
-    if service.existing_unit() is None:
-        steps.append(f"write {system_path(UNITS) / UNIT_FILE}")
-    steps.append("enable and start the service, and wait until the node serves")
-    source = record or plan
-    arguments = source.arguments if source else {}
-    if arguments.get("--admin") and not (record and record.finished):
-        steps.append(f"create the cluster admin {arguments['--admin']}, and print a token")
-    return steps
-
-
-def _configured(place: Path, plan: Plan | None, record: Record | None, output: Output) -> Record:
-    """Completes the node's folder."""
-    ids = service.make_user()
-    if record is None:
-        assert plan is not None, "without a plan, a run can only continue an earlier one"
-        service.make_folder(place, ids)
-        with as_owner_of(place):
-            return folder.configure(place, plan, output)
-    if place.stat().st_uid != ids[0]:
-        raise CommandError(
-            f"{place} does not belong to the node; run: "
-            f"chown -R {service.USER}: {quoted(place)}, then try again"
-        )
-    with as_owner_of(place):
-        if isinstance(plan, Joining) and folder.is_invited_again(place, record, plan):
-            return folder.redeem(place, plan, output)
-        return record
 
 
 def _run(

@@ -10,17 +10,17 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from node.answers.access import AccessPage
 from node.answers.nodes import Ssh
 from node.checks.copies import copies_of
+from node.client import tokens
+from node.client.nodes import survey
 from node.client.records import change
 from node.client.rest import get
 from node.client.restoration import restoration_at, takeover_advice
 from node.client.trust import fingerprint_of
-from node.command.access import tokens
-from node.command.cluster.nodes import survey
-from node.command.local import authority
 from node.command.output import Output
 from node.command.setup.restoring import Invited
 from node.common.platform.installation import NODE_FOLDER
 from node.crypto.authority import read_authorities, read_certificates
+from node.deploy import authority
 from node.deploy.local.home import ClusterNode
 from node.deploy.setup.folder import Record
 from node.storage.reset import FORMER

@@ -9,10 +9,10 @@ from dataclasses import replace
 
 from node.access.records import RESERVED
 from node.answers.access import AccessPage, WhoAmI
+from node.client import tokens
 from node.client.errors import CommandError, Exit
 from node.client.records import change, owner_name
 from node.client.rest import NodeSilent, first_alive, get, request
-from node.command.access import tokens
 from node.deploy.local import git_credentials
 from node.deploy.local.home import Cluster, Home
 from node.protocol.model.names import NameRefused, check_owner

@@ -25,8 +25,8 @@ from urllib.parse import quote, urlsplit
 
 from node.answers import nodes as answers
 from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter
 from node.client.rest import NodeSilent, at_once, get
-from node.command.output import Output
 from node.common.text.files import read_json
 from node.common.text.hosts import url_host
 from node.deploy.local import docker, regions, sockets
@@ -105,7 +105,7 @@ def broker_of(home: Home, cluster: Cluster, image: str = docker.IMAGE) -> Cluste
 
 
 def choose(
-    home: Home, cluster: Cluster, wanted: str, output: Output, image: str = docker.IMAGE
+    home: Home, cluster: Cluster, wanted: str, reporter: Reporter, image: str = docker.IMAGE
 ) -> Cluster:
     """Finds a broker, starts it, and points every node's configuration at it. No node may be
     running.
@@ -116,29 +116,29 @@ def choose(
     """
     for kind in _candidates(wanted):
         try:
-            with output.waiting(_WAITING[kind]):
+            with reporter.waiting(_WAITING[kind]):
                 choice = _make(kind, home, cluster, wanted, image).start()
         except CommandError as error:
             if wanted == cluster.broker.wanted != "auto":
-                output.warning(f"{error}; {_MEANWHILE}")
+                reporter.warning(f"{error}; {_MEANWHILE}")
                 return cluster
             if wanted != "auto":
                 raise
-            output.warning(f"{error}; looking for another broker")
+            reporter.warning(f"{error}; looking for another broker")
             continue
         configure(home, cluster, choice)
         return home.save_broker(cluster, choice)
     raise CommandError("no broker could be started")
 
 
-def restart(broker: ClusterBroker, output: Output) -> bool:
+def restart(broker: ClusterBroker, reporter: Reporter) -> bool:
     """Restarts the broker while the nodes are running, and returns whether it is up.
     The nodes also work without it."""
     try:
-        with output.waiting("starting the broker again …"):
+        with reporter.waiting("starting the broker again …"):
             broker.start()
     except CommandError as error:
-        output.warning(f"{error}; {_MEANWHILE}")
+        reporter.warning(f"{error}; {_MEANWHILE}")
         return False
     return True
 
@@ -154,7 +154,7 @@ def stop_unrecorded(home: Home, cluster: Cluster) -> None:
         docker.Container(home.broker_folder).remove()
 
 
-def wait_connected(cluster: Cluster, output: Output) -> None:
+def wait_connected(cluster: Cluster, reporter: Reporter) -> None:
     """Waits for the nodes to connect to the broker.
     Readiness alone would not reveal a wrong password or vhost."""
     give_up_at = time.monotonic() + CONNECT_TIMEOUT_S
@@ -167,7 +167,7 @@ def wait_connected(cluster: Cluster, output: Output) -> None:
         time.sleep(0.1)
     for node, each in zip(cluster.nodes, seen, strict=True):
         if each and each["state"] == "down":
-            output.warning(f"{node.id} cannot use RabbitMQ: {each['detail']}; {_MEANWHILE}")
+            reporter.warning(f"{node.id} cannot use RabbitMQ: {each['detail']}; {_MEANWHILE}")
 
 
 def _broker_health(node: ClusterNode) -> answers.Broker | None:

@@ -1,8 +1,11 @@
 """Inspects the folders of a local cluster's nodes, whether or not the nodes are running."""
 
+import os
 from collections.abc import Sequence
+from pathlib import Path
 
 from node.catalog.nodes import NodeList
+from node.common.text.files import read_toml
 from node.deploy.local import processes
 from node.deploy.local.home import ClusterNode
 from node.storage.node_list import load_nodes
@@ -22,3 +25,10 @@ def newest_list(nodes: Sequence[ClusterNode]) -> NodeList | None:
     """Returns the newest node list found in these nodes' folders."""
     lists = (found for node in nodes if (found := load_nodes(node.data, node.key)))
     return max(lists, key=lambda each: each.version, default=None)
+
+
+def data_dir_of(node: ClusterNode) -> Path:
+    """Returns the node's data directory.
+    On the node's own machine, environment variables override the configuration file."""
+    overridden = node.address and os.environ.get("GITQUORUM_DATA_DIR")
+    return node.folder / str(overridden or read_toml(node.config).get("data_dir", node.data.name))

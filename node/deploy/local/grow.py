@@ -15,9 +15,9 @@ from functools import partial
 from typing import Any
 
 from node.answers.members import ListedNode
+from node.client import nodes
 from node.client.errors import CommandError, Exit
-from node.command.cluster import nodes
-from node.command.output import Output
+from node.client.progress import Reporter
 from node.common.text.files import read_toml
 from node.deploy.local import brokers, git_credentials, processes, regions, shared_keys
 from node.deploy.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home
@@ -129,7 +129,9 @@ def is_new(node: ClusterNode) -> bool:
         return False
 
 
-def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output: Output) -> None:
+def admit(
+    home: Home, cluster: Cluster, new: list[ClusterNode], url: str, reporter: Reporter
+) -> None:
     """Asks the node at ``url`` to add the running nodes to the cluster.
     If the cluster refuses, their folders are deleted."""
     known = {each["node_id"] for each in nodes.survey(url)["nodes"]}
@@ -156,9 +158,9 @@ def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output
                 for each in refused:
                     shutil.rmtree(each.folder)
             raise
-    _retried(cluster, partial(nodes.wait_active, url, [node.id for node in new], output))
+    _retried(cluster, partial(nodes.wait_active, url, [node.id for node in new], reporter))
     if unlisted and not cluster.regions:
-        output.progress(
+        reporter.progress(
             "repositories move in the background; follow them with: gitquorum node list --watch"
         )
 
@@ -174,14 +176,14 @@ def _retried(cluster: Cluster, step: Callable[[], object]) -> None:
     step()
 
 
-def forget(home: Home, name: str, output: Output) -> None:
+def forget(home: Home, name: str, reporter: Reporter) -> None:
     """Stops a node that was removed from the node list. The node's folder is kept."""
     with home.locked():
         cluster = home.load()
         removed = [node for node in cluster.nodes if node.id == name]
         if removed:
             _drop(home, cluster, removed)
-            output.progress(f"stopped {name}; you may delete {removed[0].folder}")
+            reporter.progress(f"stopped {name}; you may delete {removed[0].folder}")
 
 
 def _member(listed: ListedNode) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""``gitquorum node replace`` in a local cluster: restarts a lost node under the same name, with a
+"""In a local cluster, restarts a lost node under the same name, with a
 new key and no data.
 
 The command needs no majority, because the keys in the ``members`` setting override the keys in the
@@ -13,14 +13,14 @@ from dataclasses import replace
 from typing import Any
 
 from node.client.errors import CommandError, Exit
-from node.command.local import up
-from node.command.output import Output
+from node.client.progress import Reporter
 from node.common.text.files import read_text, read_toml
 from node.crypto.keys import public_text, read_private, write_private
 from node.deploy.local import brokers, grow, processes, regions, shared_keys
 from node.deploy.local.folders import is_lost, newest_list
 from node.deploy.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home
 from node.deploy.local.settings_file import set_members, settings_toml
+from node.deploy.local.start import READY_TIMEOUT_S, check_ports, wait_ready
 from node.storage.files import write_private_text
 
 Member = dict[str, Any]
@@ -29,8 +29,8 @@ MADE_BY = "gitquorum node replace"
 
 
 def replace_local(
-    home: Home, names: Sequence[str], output: Output, confirm: Callable[[str], None]
-) -> None:
+    home: Home, names: Sequence[str], reporter: Reporter, confirm: Callable[[str], None]
+) -> dict[str, list[str]]:
     confirm("The old keys stop working, and the other nodes restart. Continue?")
     with home.locked():
         cluster = home.load()
@@ -53,7 +53,7 @@ def replace_local(
                 "cannot rejoin: no node with data is left; restore a backup into a new cluster "
                 "(see: gitquorum manual run/recovery)"
             )
-        up.check_ports([node for node in lost if not processes.running(node)])
+        check_ports([node for node in lost if not processes.running(node)])
         members = _members(cluster, others)
         for node in lost:
             members[node.id] = _with_new_key(
@@ -63,7 +63,7 @@ def replace_local(
         for node in others:
             set_members(node.config, [_seen_from(cluster, node, members[each.id]) for each in lost])
         running = [node for node in others if processes.running(node)]
-        with output.waiting("restarting the other nodes with the new keys …"):
+        with reporter.waiting("restarting the other nodes with the new keys …"):
             for node in running:
                 processes.stop([node], grow.STOP_S)
                 _start(node)
@@ -72,13 +72,11 @@ def replace_local(
         brokers.configure(home, replace(cluster, nodes=tuple(lost)), cluster.broker)
         for node in lost:
             _start(node)
-    output.progress(
+    reporter.progress(
         f"started {', '.join(node.id for node in lost)} without data; follow the rejoin with: "
         "gitquorum doctor"
     )
-    output.result(
-        {"replaced": [node.id for node in lost], "restarted": [node.id for node in running]}
-    )
+    return {"replaced": [node.id for node in lost], "restarted": [node.id for node in running]}
 
 
 def _is_replacement(node: ClusterNode) -> bool:
@@ -152,4 +150,4 @@ def _configure(
 
 def _start(node: ClusterNode) -> None:
     processes.start(node)
-    up.wait_ready((node,), up.READY_TIMEOUT_S, "/livez")
+    wait_ready((node,), READY_TIMEOUT_S, "/livez")

@@ -8,7 +8,7 @@ machines.
 from urllib.parse import urlsplit
 
 from node.client.errors import CommandError
-from node.command.output import Output
+from node.client.progress import Reporter
 from node.common.text.files import read_toml
 from node.common.text.hosts import url_host
 from node.deploy.local.home import Cluster, ClusterNode, Home
@@ -21,7 +21,7 @@ NAMES = ("prometheus.yml", "rules.yml", ALERTMANAGER, "dashboard.json")
 
 
 def init_observability(
-    home: Home, receiver: Receiver | None, output: Output
+    home: Home, receiver: Receiver | None, reporter: Reporter
 ) -> dict[str, list[str]]:
     """``gitquorum init --observability``: makes all files that are missing. Prints and returns
     their names.
@@ -43,12 +43,12 @@ def init_observability(
     folder.add_alertmanager(ALERTMANAGER, receiver)
     made = [path.name for path in folder.made]
     if made:
-        output.progress(f"made {', '.join(made)} in {home.folder}")
+        reporter.progress(f"made {', '.join(made)} in {home.folder}")
     else:
-        output.progress("nothing is missing; nothing was changed")
+        reporter.progress("nothing is missing; nothing was changed")
     for note in folder.notes:
-        output.progress(note)
-    output.progress(
+        reporter.progress(note)
+    reporter.progress(
         "next: start Prometheus and Alertmanager with these files; "
         "see: gitquorum manual run/monitoring"
     )

@@ -1,1 +1,1 @@
-"""Finds the copies of the shared keys, and how far their rotation has come."""
+"""Replaces the shared keys on all nodes, while the cluster runs."""

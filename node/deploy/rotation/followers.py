@@ -9,9 +9,9 @@ from typing import Any, Literal
 from node.access.hooks.hooks import ALL, Hook, hook_name
 from node.answers.hooks import HookShown
 from node.client.errors import CommandError
+from node.client.hooks import listed_hooks
 from node.client.records import records
 from node.client.rest import NodeSilent, first_alive
-from node.command.hooks.webhooks import listed
 from node.crypto.shared_keys import Kind, SharedKey
 from node.deploy.rotation.holders import Survey
 from node.hooks.backlog import id_of
@@ -112,7 +112,7 @@ def _hooks(url: str, key: bytes) -> list[dict[str, str]]:
             "by": each["by"],
             "secret": _secret(each, key),
         }
-        for each in listed(url)
+        for each in listed_hooks(url)
         if each["format"] != "slack" and not each["chosen_secret"]
     ]
 

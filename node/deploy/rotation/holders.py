@@ -19,12 +19,12 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from node.answers.members import NodeWelcome
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent, at_once, request
-from node.command.local.authority import CERTIFICATE, KEY
 from node.config import Config, StoredConfig
 from node.crypto.key_exchange import PATH, Address, KeyAnswer, KeyRequest
 from node.crypto.key_files import state_of
 from node.crypto.keys import KeyRefused, encrypt, public_text, read_private
 from node.crypto.shared_keys import Holding, KeyChange, KeyFiles, Kind
+from node.deploy.authority import CERTIFICATE, KEY
 from node.deploy.local.home import ClusterNode, Home, NoCluster
 from node.storage.node_list import load_nodes
 

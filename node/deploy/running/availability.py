@@ -13,12 +13,12 @@ from itertools import islice
 from node.access.records import ACCESS_REPOSITORY
 from node.answers.members import ListedNode, ListedNodes
 from node.checks.check import NodeStatus
+from node.client import nodes
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent
 from node.client.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
-from node.command.cluster import nodes
-from node.command.cluster.status import node_statuses
 from node.deploy.local.home import ClusterNode, Home
+from node.deploy.running.statuses import node_statuses
 from node.protocol.model.quorum import majority
 from node.quorum_loss.reports import Stored
 

@@ -5,8 +5,8 @@ import time
 from collections.abc import Callable
 
 from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter
 from node.client.rest import NodeSilent, get
-from node.command.output import Output
 from node.deploy.local import processes
 from node.deploy.local.home import ClusterNode
 
@@ -23,7 +23,7 @@ WRITE_PROBE = "/readyz?role=write"
 DOCTOR = "for a fix, run: gitquorum doctor"
 
 
-def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] = str) -> None:
+def wait_serving(node: ClusterNode, reporter: Reporter, obstacle: Callable[[], str] = str) -> None:
     """Waits until the node serves.
     Raises ``CommandError`` on failure, or as soon as ``obstacle`` returns an error message."""
     began_at = news_at = reported_at = examined_at = time.monotonic()
@@ -60,7 +60,7 @@ def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] 
                 )
             examined_at = now
         if reason and now >= reported_at + PROGRESS_S:
-            output.progress(f"{node.id} does not serve yet{reason}")
+            reporter.progress(f"{node.id} does not serve yet{reason}")
             reported_at = now
         time.sleep(POLL_S)
 

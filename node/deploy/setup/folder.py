@@ -18,21 +18,19 @@ import msgspec
 
 from broker.connection import split
 from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter
 from node.client.urls import node_url
-from node.command.deploy import join
-from node.command.local import authority
-from node.command.output import Output
-from node.command.setup.plan import USAGE, Founding, Joining, Plan, checked_url
 from node.common.text.files import read_text, read_toml
 from node.common.text.wording import some
 from node.config import Member
 from node.crypto.broker_tls import BROKER_CA
 from node.crypto.certificates import OTHER_CA
 from node.crypto.keys import write_private
-from node.deploy import machines, other_ca
+from node.deploy import authority, join, machines, other_ca
 from node.deploy.local import shared_keys
 from node.deploy.local.home import ClusterNode
 from node.deploy.setup.former import repositories_in
+from node.deploy.setup.plan import USAGE, Founding, Joining, Plan, checked_url
 from node.deploy.setup.saved_settings import own_prefix
 from node.storage.files import fsync, write_private_text
 from node.storage.lock import LOCK_NAME
@@ -179,7 +177,7 @@ def is_invited_again(folder: Path, record: Record, plan: Joining) -> bool:
     )
 
 
-def configure(folder: Path, plan: Plan, output: Output) -> Record:
+def configure(folder: Path, plan: Plan, reporter: Reporter) -> Record:
     """Writes all files of a new node.
     The key of an interrupted join is kept, because the cluster may already know it."""
     record = _new_record(plan)
@@ -192,7 +190,7 @@ def configure(folder: Path, plan: Plan, output: Output) -> Record:
             (folder / name).unlink()
     _save(folder, record)
     if isinstance(plan, Joining):
-        return redeem(folder, plan, output)
+        return redeem(folder, plan, reporter)
     member = Member(id=plan.node_id, url=plan.url, public_keys=(write_private(folder / "key.pem"),))
     if plan.shared:
         join.write_keys(folder, plan.shared)
@@ -207,7 +205,7 @@ def configure(folder: Path, plan: Plan, output: Output) -> Record:
         saved = dict(plan.shared.settings)
         if "lfs_store" in saved:
             saved["lfs_store"] = own_prefix(saved["lfs_store"], secrets.token_hex(4))
-            output.progress(
+            reporter.progress(
                 f"lfs_store is now {saved['lfs_store']}, so that this cluster shares no large "
                 "file with the one that was backed up"
             )
@@ -221,7 +219,7 @@ def configure(folder: Path, plan: Plan, output: Output) -> Record:
             ClusterNode(plan.node_id, 0, folder),
             plan.url,
             saved | _settings(plan) | own | tls,
-            output,
+            reporter,
             MADE_BY,
         )
     else:
@@ -241,8 +239,8 @@ def _new_record(plan: Plan) -> Record:
     )
 
 
-def redeem(folder: Path, plan: Joining, output: Output) -> Record:
-    join.redeem(ClusterNode(plan.node_id, 0, folder), plan.invitation, output, MADE_BY)
+def redeem(folder: Path, plan: Joining, reporter: Reporter) -> Record:
+    join.redeem(ClusterNode(plan.node_id, 0, folder), plan.invitation, reporter, MADE_BY)
     record = _new_record(plan)
     _save(folder, record)
     return record

@@ -11,10 +11,10 @@ from pathlib import Path
 
 from node.access.records import SYSTEM
 from node.client.errors import CommandError
-from node.command.cluster.status import node_statuses
 from node.common.platform.operator_files import RESCUED
 from node.common.text.wording import counted, some
 from node.deploy.local.home import Home
+from node.deploy.running.statuses import node_statuses
 from node.storage.files import fsync, write_private_text
 from node.storage.reset import FORMER, request_reset, reset_if_requested
 from node.storage.volumes import own_entries

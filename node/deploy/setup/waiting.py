@@ -8,9 +8,9 @@ from contextlib import suppress
 from node.answers.nodes import Health
 from node.answers.recovery import RejoinPlan
 from node.client.errors import CommandError, Exit
+from node.client.nodes import JOIN_TIMEOUT_S, survey
+from node.client.progress import Reporter
 from node.client.rest import NodeSilent, get, request
-from node.command.cluster.nodes import JOIN_TIMEOUT_S, survey
-from node.command.output import Output
 from node.deploy.local.home import ClusterNode, Home
 from node.deploy.machine_node import as_owner_of
 from node.deploy.running.availability import Availability
@@ -28,27 +28,27 @@ RESTARTS_MAX = 2
 
 
 def wait_for_node(
-    home: Home, node: ClusterNode, output: Output, sources: Sequence[str] = ()
+    home: Home, node: ClusterNode, reporter: Reporter, sources: Sequence[str] = ()
 ) -> list[str]:
     """Waits until the node is active and accepts pushes. Returns notes on what is unfinished.
     Raises ``CommandError``.
 
     A node that replaces a lost one may rejoin from ``sources`` if it cannot do so by itself."""
-    if sources and not _rejoin(home, node, sources, output):
+    if sources and not _rejoin(home, node, sources, reporter):
         return [
             (
                 f"{node.id} has rejoined, but more is to do; set up the other lost machines, "
                 "and then run: gitquorum doctor"
             )
         ]
-    wait_until_ready(home, node, output)
+    wait_until_ready(home, node, reporter)
     notes = []
-    with output.waiting("waiting for the copies of the repositories …"):
-        if _wait(node, lambda: _moves(node), COPIES_S, output):
+    with reporter.waiting("waiting for the copies of the repositories …"):
+        if _wait(node, lambda: _moves(node), COPIES_S, reporter):
             notes.append(
                 "repositories are still being copied; follow them with: gitquorum node list --watch"
             )
-    reason = _wait(node, lambda: _why_no_broker(node), BROKER_S, output)
+    reason = _wait(node, lambda: _why_no_broker(node), BROKER_S, reporter)
     if reason:
         notes.append(
             f"{reason}; the node votes over HTTP meanwhile. For a fix, run: gitquorum doctor"
@@ -56,13 +56,13 @@ def wait_for_node(
     return notes
 
 
-def wait_until_ready(home: Home, node: ClusterNode, output: Output) -> None:
-    _require(node, lambda: _why_not_active(home, node), output)
+def wait_until_ready(home: Home, node: ClusterNode, reporter: Reporter) -> None:
+    _require(node, lambda: _why_not_active(home, node), reporter)
 
 
-def _require(node: ClusterNode, obstacle: Callable[[], str], output: Output) -> None:
-    with output.waiting(f"waiting for {node.id} to serve …"):
-        reason = _wait(node, obstacle, JOIN_TIMEOUT_S, output)
+def _require(node: ClusterNode, obstacle: Callable[[], str], reporter: Reporter) -> None:
+    with reporter.waiting(f"waiting for {node.id} to serve …"):
+        reason = _wait(node, obstacle, JOIN_TIMEOUT_S, reporter)
         if reason:
             raise CommandError(
                 f"{node.id} is not ready after {JOIN_TIMEOUT_S:.0f} s: {reason.rstrip('.')}. "
@@ -72,7 +72,7 @@ def _require(node: ClusterNode, obstacle: Callable[[], str], output: Output) -> 
             )
 
 
-def _rejoin(home: Home, node: ClusterNode, sources: Sequence[str], output: Output) -> bool:
+def _rejoin(home: Home, node: ClusterNode, sources: Sequence[str], reporter: Reporter) -> bool:
     """Accepts the loss, unless the node rejoins by itself.
     Returns whether all repositories then have a majority."""
     is_forced = False
@@ -87,7 +87,7 @@ def _rejoin(home: Home, node: ClusterNode, sources: Sequence[str], output: Outpu
             return ""
         if not is_forced and cluster.working and cluster.cannot_rejoin(node.id):
             body = {"sources": sources, "accept_loss": True, "dry_run": False}
-            output.progress(
+            reporter.progress(
                 request(node.url, "POST", "/rejoin", body=body).require(
                     f"{node.id} cannot rejoin", RejoinPlan
                 )["plan"]
@@ -95,12 +95,14 @@ def _rejoin(home: Home, node: ClusterNode, sources: Sequence[str], output: Outpu
             is_forced = True
         return why_not_ready(node, "/readyz") or "it is rejoining"
 
-    _require(node, obstacle, output)
+    _require(node, obstacle, reporter)
     with as_owner_of(node.folder):
         return cluster.has_majority and not cluster.stranded
 
 
-def _wait(node: ClusterNode, obstacle: Callable[[], str], timeout_s: float, output: Output) -> str:
+def _wait(
+    node: ClusterNode, obstacle: Callable[[], str], timeout_s: float, reporter: Reporter
+) -> str:
     """Polls until there is no obstacle. Returns the last one if the time runs out."""
     began_at = since = time.monotonic()
     restarts = service.restarts()
@@ -127,7 +129,7 @@ def _wait(node: ClusterNode, obstacle: Callable[[], str], timeout_s: float, outp
             since = now
         elif now - since >= QUIET_S and reason not in shown:
             shown.add(reason)
-            output.progress(f"still waiting: {reason}")
+            reporter.progress(f"still waiting: {reason}")
         time.sleep(POLL_S)
 
 

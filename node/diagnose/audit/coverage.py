@@ -3,7 +3,7 @@
 import sys
 from dataclasses import dataclass, field
 
-from node.command.output import Output
+from node.client.progress import Reporter
 from node.common.text.wording import counted
 from node.diagnose.audit.proof import Checked
 
@@ -30,15 +30,14 @@ class Coverage:
         elif row.warning:
             self.warnings[WARNINGS_MAX:] = ["there are more such warnings; audit all history"]
 
-    def tell(self, node: str) -> None:
+    def tell(self, node: str, reporter: Reporter) -> None:
         sys.stdout.flush()
-        output = Output()
         for warning in self.warnings:
-            output.warning(warning)
+            reporter.warning(warning)
         said = (
             f"verified the signatures of {self.changes:,} of {counted(self.total, 'change')} "
             f"on {node}"
         )
         if self.unread:
             said += f"; skipped {self.unread:,} from other times"
-        output.progress(said)
+        reporter.progress(said)

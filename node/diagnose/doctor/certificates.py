@@ -6,9 +6,9 @@ from contextlib import suppress
 
 from node.checks.check import Check, listed
 from node.client.rest import NodeSilent, at_once, certificate_of
-from node.command.cluster.status import REQUEST_TIMEOUT_S
 from node.crypto.certificates import OTHER_CA, issued_by_cluster
 from node.deploy.local.home import ClusterNode
+from node.deploy.running.statuses import REQUEST_TIMEOUT_S
 from node.diagnose.doctor.statuses import NODES_AT_ONCE, Statuses
 
 

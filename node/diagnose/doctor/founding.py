@@ -9,9 +9,9 @@ from datetime import datetime
 from node.answers.nodes import Health
 from node.checks.check import Check
 from node.checks.nodes import RESCUE, rescued_repositories
-from node.command.local.reset import data_dir_of
 from node.common.platform.operator_files import unsaved
 from node.common.text.wording import counted
+from node.deploy.local.folders import data_dir_of
 from node.deploy.local.home import Cluster, ClusterNode
 from node.diagnose.doctor.statuses import Statuses
 from node.protocol.model.reasons import Reason, received

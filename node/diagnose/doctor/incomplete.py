@@ -10,9 +10,8 @@ from math import inf
 from node.answers.repositories import Repository
 from node.checks.check import Check
 from node.client.errors import CommandError
-from node.client.repositories import each_listed, path_of, repository_name
+from node.client.repositories import LIST_MAX, each_listed, path_of, repository_name
 from node.client.rest import TIMEOUT_S, NodeSilent, at_once, get
-from node.command.repo.repositories import LIST_MAX
 from node.diagnose.doctor.statuses import Statuses
 
 SEARCH_S = 5.0

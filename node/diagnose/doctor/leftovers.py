@@ -7,9 +7,9 @@ from itertools import islice
 from node.answers.names import RenamePage
 from node.answers.offboarding import Leftover, LeftoverPage
 from node.checks.check import Check
+from node.client.departures import costs_of
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent, get_pages
-from node.command.access.offboarding import costs_of
 from node.diagnose.doctor.statuses import Statuses
 
 PAGES_MAX = 10

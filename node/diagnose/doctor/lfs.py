@@ -7,9 +7,8 @@ from functools import partial
 from node.answers.repositories import MissingFilePage
 from node.checks.check import Check
 from node.client.errors import CommandError
-from node.client.repositories import path_of, repository_name
+from node.client.repositories import LIST_MAX, UPLOAD_ADVICE, list_repos, path_of, repository_name
 from node.client.rest import Connection, NodeSilent, at_once, get
-from node.command.repo.repositories import LIST_MAX, UPLOAD_ADVICE, list_repos
 from node.common.text.wording import counted
 from node.deploy.local.home import Cluster, Home
 from node.deploy.public_url import public_url_of

@@ -3,8 +3,8 @@
 from node.checks.check import Check, NodeStatus, by_answer
 from node.checks.mirrors import CHECK, LIST_COMMAND, of_mirrors
 from node.client.errors import CommandError
+from node.client.hooks import listed_mirrors
 from node.client.rest import NodeSilent
-from node.command.hooks.push_mirrors import listed
 from node.diagnose.doctor.statuses import Statuses
 
 
@@ -24,7 +24,7 @@ def mirrors_run(statuses: Statuses) -> list[Check]:
     if not url:
         return []
     try:
-        mirrors = list(listed(url))
+        mirrors = list(listed_mirrors(url))
     except (NodeSilent, CommandError) as error:
         return [Check(CHECK, "note", f"their state is unknown: {error}", f"run: {LIST_COMMAND}")]
 

@@ -8,9 +8,9 @@ from node.checks.clocks import details_withheld
 from node.checks.nodes import if_moved
 from node.client import trust
 from node.client.rest import NodeSilent, get, request
-from node.command.cluster.status import REQUEST_TIMEOUT_S
 from node.common.text.files import read_toml
 from node.deploy.local.home import Home
+from node.deploy.running.statuses import REQUEST_TIMEOUT_S
 from node.diagnose.doctor.statuses import Statuses
 from node.protocol.model.reasons import Reason, from_code
 

@@ -11,8 +11,8 @@ from node.answers.outposts import OutpostInfo
 from node.checks.check import Check
 from node.checks.outposts import of_outpost
 from node.client.errors import CommandError
+from node.client.outposts import listed
 from node.client.rest import NodeSilent, at_once
-from node.command.repo.outposts import listed
 from node.common.text.wording import counted
 from node.deploy.local.home import ClusterNode
 from node.diagnose.doctor.statuses import Statuses

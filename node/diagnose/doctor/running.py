@@ -1,8 +1,7 @@
 """Checks of a local cluster's processes, ports and broker."""
 
 from node.checks.check import Check
-from node.command.local import link
-from node.deploy.local import brokers, processes, sockets
+from node.deploy.local import brokers, link, processes, sockets
 from node.deploy.local.home import Cluster, ClusterNode, Home
 
 

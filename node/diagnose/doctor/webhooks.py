@@ -6,8 +6,8 @@ from contextlib import suppress
 from node.checks.check import Check, by_answer, grouped
 from node.checks.webhooks import of_webhooks
 from node.client.errors import CommandError
+from node.client.hooks import listed_hooks
 from node.client.rest import NodeSilent
-from node.command.hooks.webhooks import listed
 from node.common.text.files import decode
 from node.config import StoredConfig
 from node.crypto.hook_keys import fingerprint
@@ -91,7 +91,7 @@ def hooks_run(statuses: Statuses) -> list[Check]:
             break
 
     with suppress(NodeSilent, CommandError):  # other checks report a node that does not answer
-        return of_webhooks(listed(url) if url else ())
+        return of_webhooks(listed_hooks(url) if url else ())
     return []
 
 

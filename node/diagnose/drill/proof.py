@@ -17,10 +17,10 @@ from node.answers.repositories import Repository
 from node.client.errors import CommandError
 from node.client.repositories import clone_url
 from node.client.rest import LOCAL, get
-from node.command.cluster.selfcheck import run_git
 from node.diagnose.drill.doubts import NodeHistory
 from node.diagnose.drill.push import Fate, Pushed
 from node.diagnose.drill.targets import Target
+from node.diagnose.selfcheck import run_git
 
 
 def prove(targets: Sequence[Target], repository: str, pushed: Iterable[Pushed]) -> dict[str, Any]:

@@ -19,11 +19,11 @@ from typing import Protocol
 import psutil
 
 from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter
 from node.client.rest import NodeSilent, request
-from node.command.local.faults import kill_node, start_node
-from node.command.output import Output
 from node.common.text.files import read_toml
 from node.deploy.local import processes
+from node.deploy.local.faults import kill_node, start_node
 from node.deploy.local.home import ClusterNode, Home
 
 KINDS = ("kill", "pause", "partition")
@@ -68,19 +68,19 @@ class Kill:
 
     kind = "kill"
 
-    def __init__(self, home: Home, target: Target, output: Output) -> None:
+    def __init__(self, home: Home, target: Target, reporter: Reporter) -> None:
         self.target = target
         self._home = home
-        self._output = output
+        self._reporter = reporter
         self._environ: Mapping[str, str] | None = None
 
     def begin(self) -> None:
         self._environ = environment(_process(self.target))
-        kill_node(self._home, self.target.id, self._output)
+        kill_node(self._home, self.target.id, self._reporter)
 
     def end(self) -> None:
         if self._environ is not None:
-            start_node(self._home, self.target.id, self._output, self._environ)
+            start_node(self._home, self.target.id, self._reporter, self._environ)
 
 
 class Pause:

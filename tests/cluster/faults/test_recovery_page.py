@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from node.command.local.down import down
 from node.command.output import Output
+from node.deploy.local.down import down
 from node.deploy.local.home import FOLDER, Home
 from tests import ROOT
 from tests.support.cluster.harness import UP_TIMEOUT_S, free_port_range

@@ -8,9 +8,9 @@ from contextlib import ExitStack, closing
 import pytest
 
 from node.__main__ import main
+from node.client import nodes
 from node.client.rest import acting_with
 from node.client.trust import trusting
-from node.command.cluster import nodes
 from node.deploy.credential_store import CredentialStore
 from node.deploy.local import sockets
 from node.deploy.local.home import Home

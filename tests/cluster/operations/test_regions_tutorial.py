@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from node.command.local.down import down
 from node.command.output import Output
+from node.deploy.local.down import down
 from node.deploy.local.home import FOLDER, Home
 from node.deploy.local.rabbitmq import server_script
 from tests import ROOT

@@ -16,8 +16,9 @@ from urllib.parse import urlencode
 import pytest
 
 from node.access.records import ACCESS_REPOSITORY
-from node.command.audit import audit
+from node.client.progress import Silent
 from node.common.period import Period
+from node.diagnose.audit import audit
 from node.diagnose.audit.proof import Proofs
 from node.diagnose.journals import reading
 from node.maintenance.repair import backfill
@@ -180,7 +181,7 @@ class Scene:
                     return records(oids)
 
                 selected = audit.AuditFilter(**wanted)
-                return audit.write(journal, proofs, read, selected, lines, {"node": node})
+                return audit.write(journal, proofs, read, selected, lines, {"node": node}, Silent())
 
         if await asyncio.to_thread(run) or lines.is_partial:
             return INCOMPLETE

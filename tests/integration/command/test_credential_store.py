@@ -17,7 +17,6 @@ from node.client import rest
 from node.client.errors import CommandError, Exit
 from node.client.git import settings_environment
 from node.client.rest import acting_with
-from node.command.cluster.selfcheck import run_git
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
 from node.deploy import credential_store as wallet
@@ -25,6 +24,7 @@ from node.deploy.credential_store import CredentialStore
 from node.deploy.local import git_credentials
 from node.deploy.local.home import Home
 from node.deploy.local.init import init
+from node.diagnose.selfcheck import run_git
 from node.protocol.model.ids import NodeId
 from node.protocol.model.times import Now
 from tests.support.exits import refused
@@ -369,8 +369,8 @@ def test_applying_the_git_settings_to_the_environment_is_idempotent(running: Hom
 
 
 def test_the_environment_is_printed_even_if_the_cluster_is_down(running: Home) -> None:
-    from node.command.local.down import down
     from node.command.local.shell import env
+    from node.deploy.local.down import down
 
     down(running, Recorder())
     running.credentials.unlink()

@@ -8,8 +8,8 @@ import pytest
 
 from node.access.credentials import operators
 from node.client.rest import NodeAnswer, get, silence
-from node.command.cluster import status
 from node.deploy.local.home import ClusterNode
+from node.deploy.running import statuses
 from node.diagnose.doctor import network
 from tests.support.in_process.operated import operated
 from tests.support.in_process.runtime import A
@@ -50,5 +50,5 @@ def test_the_status_of_a_node_has_a_code_for_an_outdated_certificate(
     cause.verify_message = "any words"
     error = silence(PLACE.url, cause, sent=False)
     error.__cause__ = cause
-    monkeypatch.setattr(status, "get", Mock(side_effect=error))
-    assert status.node_status(PLACE).get("reason_code") == code
+    monkeypatch.setattr(statuses, "get", Mock(side_effect=error))
+    assert statuses.node_status(PLACE).get("reason_code") == code

@@ -12,7 +12,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.client.rest import acting_with
-from node.command.integrity import dataloss
+from node.diagnose import dataloss
 from node.diagnose.journals import copied
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.tables.stored_refs import StoredRefs
@@ -33,8 +33,8 @@ LIMITS = {
     "node.quorum_loss.survey.EXAMINED_MAX": 2,
     "node.deploy.running.availability.HEALTHY_PAGES_MAX": 1,
     "node.client.repositories.LONG_PAGE": 2,
-    "node.command.repo.repositories.LIST_MAX": 2,
-    "node.command.integrity.verify.LONG_PAGE": 2,
+    "node.client.repositories.LIST_MAX": 2,
+    "node.diagnose.verify.LONG_PAGE": 2,
     "node.client.disk_map.PAGE": 2,
     "node.client.disk_lists.PAGE": 8,
     "node.backup.source.IN_MEMORY_BYTES_MAX": 100,

@@ -9,8 +9,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.client.rest import acting_with
-from node.command.integrity.dataloss import _stored_refs
 from node.deploy.local.home import ClusterNode
+from node.diagnose.dataloss import _stored_refs
 from tests.support.cluster.harness import git
 from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.runtime import MAIN

@@ -6,9 +6,8 @@ import json
 
 from api.git.pkt import FLUSH_PKT, pkt_lines
 from node.catalog.backup_schedules import Plan
+from node.client import hooks, outposts
 from node.client.errors import CommandError
-from node.command.hooks import push_mirrors
-from node.command.repo import outposts
 from node.maintenance.housekeeping import pack_scheduler
 from node.ports.errors import FetchFailed
 from node.protocol.model.names import RepositoryName
@@ -105,13 +104,13 @@ async def test_a_sweep_names_the_remaining_copies_and_what_it_cannot_list(
         assert hidden["advice"] == "ask a cluster admin"
 
         mirror = {"name": "offsite", "url": "https://example.org/{owner}/{name}.git"}
-        monkeypatch.setattr(push_mirrors, "listed", lambda url, name: [mirror])
+        monkeypatch.setattr(hooks, "listed_mirrors", lambda url, name: [mirror])
         monkeypatch.setattr(outposts, "listed", lambda *_: [{"region": "eu"}])
         said = await shell.run(f"repo sweep {APP} --now --yes")
         assert "the push mirror offsite at https://example.org/ada/app.git" in said.out
         assert "the outpost in eu" in said.out
         assert "the backups in s3://company/git" in said.out
 
-        monkeypatch.setattr(push_mirrors, "listed", refuse)
+        monkeypatch.setattr(hooks, "listed_mirrors", refuse)
         said = await shell.run(f"repo sweep {APP} --now --yes --wait 0")
         assert "any push mirrors: no majority" in said.out

@@ -12,9 +12,9 @@ from structlog.testing import capture_logs
 
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
-from node.command.audit import audit
-from node.command.integrity import dataloss
 from node.common.counts import Load
+from node.diagnose import dataloss
+from node.diagnose.audit import audit
 from node.hooks import events
 from node.maintenance.housekeeping import pack_scheduler
 from node.placement.moves import handovers, rebalancer

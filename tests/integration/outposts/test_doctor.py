@@ -9,8 +9,8 @@ from unittest.mock import patch
 
 from node.access.credentials import operators
 from node.client.rest import acting_with
-from node.command.cluster.status import node_status
 from node.deploy.local.home import ClusterNode
+from node.deploy.running.statuses import node_status
 from node.diagnose.doctor import outposts
 from node.protocol.model.reasons import Reason
 from node.service.cluster.nodes import NodeUpdate

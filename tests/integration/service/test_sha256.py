@@ -15,8 +15,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.client.sending.local import LocalRepository
-from node.command.cluster import selfcheck
 from node.common.commit_graph import is_sound
+from node.diagnose import selfcheck
 from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.protocol.model.object_format import ObjectFormat
 from node.replica import syncer

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import psutil
 
-from node.command.local.authority import CA
+from node.deploy.authority import CA
 from node.deploy.local import processes
 from tests.longruns.transfers.client import Behavior, Client, Failed, Route
 from tests.longruns.transfers.transfers import SIZE_BYTES, Branch, File

@@ -15,8 +15,8 @@ from node.catalog import repository_edits, wiki_edits
 from node.client import records
 from node.command.access import groups, transfer, users
 from node.command.access import protect as protect_command
-from node.command.audit import audit
 from node.command.repo import names as repository_names
+from node.diagnose.audit import audit
 from node.service.metadata import required, retention
 from node.service.offboarding.offboarding import Offboarding
 from node.service.records import access_edits

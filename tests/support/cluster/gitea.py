@@ -13,7 +13,7 @@ from typing import Any
 
 import urllib3
 
-from node.command.local.authority import CA, CERTIFICATE, KEY
+from node.deploy.authority import CA, CERTIFICATE, KEY
 from node.deploy.local.sockets import connects, free_ports
 from tests.support.waiting import wait
 

@@ -20,13 +20,14 @@ from pathlib import Path
 from typing import Any, Literal
 
 from node.client.rest import LOCAL, NodeSilent, acting_with, request
-from node.command.local.down import down
-from node.command.local.up import READY_TIMEOUT_S, UpOptions, up
+from node.command.local.up import UpOptions, up
 from node.command.output import Output
 from node.deploy.credential_store import CredentialStore
 from node.deploy.local import brokers, docker, processes
+from node.deploy.local.down import down
 from node.deploy.local.home import Cluster, ClusterNode, Home
 from node.deploy.local.init import port_offset
+from node.deploy.local.start import READY_TIMEOUT_S
 from node.deploy.running.waiting import why_not_ready
 from node.diagnose.drill.doubts import NodeHistory
 from node.diagnose.drill.push import Client, Fate, Pushed

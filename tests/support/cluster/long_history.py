@@ -23,11 +23,11 @@ from tempfile import TemporaryDirectory
 
 from node.access.records import ACCESS_REPOSITORY
 from node.client.rest import request
-from node.command.audit.audit import records_of
-from node.command.local.down import down
 from node.command.local.up import UpOptions, up
 from node.command.output import Output
 from node.config import Config, StoredConfig
+from node.deploy.local.down import down
+from node.diagnose.audit.audit import records_of
 from node.protocol.consensus.acceptor import CommitOp, WriteVerdict
 from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
 from node.protocol.model.change import Change

@@ -6,7 +6,7 @@ import threading
 from pathlib import Path
 from typing import IO
 
-from node.command.cluster.selfcheck import git_environment
+from node.diagnose.selfcheck import git_environment
 
 TIMEOUT_S = 60
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import urllib3
 
-from node.command.local import authority
+from node.deploy import authority
 from node.deploy.local import processes
 from node.deploy.local.home import SSH_ABOVE, ClusterNode
 from tests.support.cluster.harness import free_port_range

@@ -11,9 +11,17 @@ import pytest
 
 from node.client.errors import CommandError
 from node.command.integrity import dataloss as command
-from node.command.integrity.dataloss import Holding, Source, _read, _read_refs, _repository
 from node.deploy.local.home import ClusterNode
-from node.diagnose import journals
+from node.diagnose import dataloss, journals
+from node.diagnose.dataloss import (
+    Holding,
+    Source,
+    _add_refs,
+    _certain,
+    _read,
+    _read_refs,
+    _repository,
+)
 from node.ports.errors import JournalDamaged
 from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import VoterSet
@@ -105,7 +113,7 @@ def run(monkeypatch: pytest.MonkeyPatch, *sources: Source) -> tuple[dict[str, An
     """Runs the command and returns its result and its error message, if any."""
     by_id = {source.id: source for source in sources}
     places = [ClusterNode(source.id, 3000, Path("/nowhere")) for source in sources]
-    monkeypatch.setattr(command, "_source", lambda node: by_id[node.id])
+    monkeypatch.setattr(dataloss, "_source", lambda node: by_id[node.id])
     said: list[dict[str, Any]] = []
     output: Any = SimpleNamespace(as_json=True, result=lambda result, _: said.append(result))
     home: Any = SimpleNamespace(load=lambda: SimpleNamespace(nodes=places))
@@ -144,7 +152,7 @@ async def test_dataloss_reads_every_page_of_repositories(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """Stopping after one page would wrongly report that nothing would be lost."""
-    monkeypatch.setattr(command, "PAGE", 2)
+    monkeypatch.setattr(dataloss, "PAGE", 2)
     place = ClusterNode("node-1", 3001, tmp_path)
     place.data.mkdir()
     journal = SqliteJournal.open(place.data, node=ME, cluster="test")
@@ -163,11 +171,11 @@ async def test_dataloss_reads_every_page_of_repositories(
         Source("node-2", "answers", holds=holds),
     ]
     monkeypatch.setattr(
-        command,
+        dataloss,
         "_queried_refs",
         lambda node, names: [(name, {}) for name in names if name.isupper()],
     )
-    command._add_refs([place, place], sources, sorted(holds))
+    _add_refs([place, place], sources, sorted(holds))
     assert [
         name for source in sources for name, held in source.holds.items() if held.refs is not None
     ] == ["o/r4"] * 2
@@ -253,7 +261,7 @@ def test_the_report_is_certain_only_if_every_majority_includes_an_inspected_node
         ),
     ]
     assert (
-        command._certain(
+        _certain(
             "alice/one", [*known, Source("node-5", "nothing"), Source("node-6", "nothing")], known
         )
         == certain

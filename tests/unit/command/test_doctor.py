@@ -57,7 +57,7 @@ def problems(node, capsys):
 def test_a_broken_component_of_a_ready_node_is_reported(
     node, capsys, monkeypatch, health, expected
 ):
-    monkeypatch.setattr("node.command.doctor.run.RECHECK_S", 0)
+    monkeypatch.setattr("node.diagnose.doctor.run.RECHECK_S", 0)
     node.answer("GET /health", 200, HEALTH | health)
     assert problems(node, capsys) == expected
 

@@ -10,7 +10,7 @@ UPDATE = (f"gitquorum node update node-2 --url {OLD} --node node-1",)
 
 
 def statuses(folder, *, known_at, serving):
-    peer = {"node_id": "node-2", "url": NEW, "state": "suspected", "reason": "refused"}
+    peer = {"node_id": "node-2", "url": NEW, "state": "suspected", "reason": "refused", "code": ""}
     return {
         ClusterNode("node-1", 0, folder, "http://127.0.0.1:3001"): {
             "serving": True,

@@ -163,8 +163,7 @@ def test_the_process_ends_at_the_time_limit_although_a_check_never_does(tmp_path
 import sys, threading
 from node.__main__ import main
 from node.client.rest import at_once
-from node.command.doctor import run
-from node.diagnose.doctor import machine
+from node.diagnose.doctor import machine, run
 run.LIMIT_S = 0.2
 machine.environment = lambda: at_once(threading.Event.wait, [threading.Event()])
 sys.exit(main(["-C", sys.argv[1], "doctor", "--json"]))

@@ -18,10 +18,10 @@ from node.catalog.repositories import entry_tag
 from node.client.disk_map import DiskMap, TemporaryFileFailed
 from node.client.errors import CommandError
 from node.command.backup.verify import verify
-from node.command.integrity import dataloss
-from node.command.integrity.dataloss import Holding, Source
 from node.command.output import Output, json_pieces
 from node.deploy.local.home import ClusterNode
+from node.diagnose import dataloss
+from node.diagnose.dataloss import Holding, Source
 from node.protocol.model.refs import Ref, RefTable
 from node.protocol.recovery.catch_up import HistoryRefused
 from tests.support.values.backup import NAME, SIGNERS, snapshot

@@ -10,6 +10,7 @@ import pytest
 
 from node.client import rest, writes
 from node.client.errors import CommandError, Exit
+from node.client.repositories import list_repos, next_page
 from node.command.cluster import transactions
 from node.command.repo import deletion
 from node.command.repo import repositories as repos
@@ -140,11 +141,11 @@ def test_the_list_follows_pagination_and_stops_at_the_limit(server: Server) -> N
     more = '<http://elsewhere:99/repos?cursor=b>; rel="next"'
     server.answer("GET /repos?limit=100", 200, page("a/a", "b/b"), Link=more)
     server.answer("GET /repos?cursor=b", 200, page("c/c"))
-    found, left = repos.list_repos(server.url, 1000)
+    found, left = list_repos(server.url, 1000)
     assert [repo["repo_id"] for repo in found] == ["a/a", "b/b", "c/c"]
     assert left is False
     server.answer("GET /repos?limit=2", 200, page("a/a", "b/b"), Link=more)
-    found, left = repos.list_repos(server.url, 2)
+    found, left = list_repos(server.url, 2)
     assert [repo["repo_id"] for repo in found] == ["a/a", "b/b"]
     assert left is True
 
@@ -159,7 +160,7 @@ def test_the_list_follows_pagination_and_stops_at_the_limit(server: Server) -> N
     ],
 )
 def test_the_next_page_is_read_from_the_link_header(link: str | None, path: str | None) -> None:
-    assert repos.next_page(link) == path
+    assert next_page(link) == path
 
 
 def test_tx_show_returns_the_transaction_record(server: Server) -> None:

@@ -23,19 +23,19 @@ from node.__main__ import main
 from node.catalog.nodes import NodeRecord
 from node.client.errors import Exit
 from node.client.rest import NodeAnswer, NodeSilent
-from node.command.local import authority
-from node.command.rotation.rotate import Rotation
 from node.config import Config
 from node.crypto.hook_keys import HookKeys, decrypt_secret, encrypt_secret
 from node.crypto.key_exchange import KeyAnswer, KeyRequest
 from node.crypto.keys import KeyRefused, Keyring, public_text, read_private
 from node.crypto.shared_keys import KINDS, KeyChange, KeyFiles, new_key
+from node.deploy import authority
 from node.deploy.compose import FOLDER
 from node.deploy.helm import init_helm
 from node.deploy.local import shared_keys
 from node.deploy.local.home import Home
 from node.deploy.local.init import init
 from node.deploy.machines import init_machines
+from node.deploy.rotation.rotation import Rotation
 from node.diagnose.doctor.rotation import shared_keys as check_keys
 from node.membership.welcome import welcome
 from node.peers.nodes import Nodes
@@ -142,7 +142,7 @@ def no_node(*_, **__):
 
 @pytest.fixture(autouse=True)
 def _without_network(monkeypatch):
-    monkeypatch.setattr("node.command.rotation.rotate.POLL_S", 0)
+    monkeypatch.setattr("node.deploy.rotation.rotation.POLL_S", 0)
     monkeypatch.setattr("node.deploy.rotation.holders.request", no_node)
     monkeypatch.setattr("node.deploy.rotation.followers.first_alive", no_node)
     monkeypatch.setattr(os, "fsync", lambda _: None)
@@ -169,7 +169,7 @@ def test_a_rotation_killed_at_any_write_can_be_continued_on_another_machine(
     left = 0
 
     def run(number, step):
-        getattr(Rotation(kind, Home(machines.folders[number]), Recorder(as_json=True)), step)()
+        getattr(Rotation(kind, Home(machines.folders[number]), lambda *_: None), step)()
 
     def deadly(original):
         def call(*arguments, **options):

@@ -5,10 +5,11 @@ from unittest.mock import Mock
 import pytest
 
 from api.git.report_status import unknown_notice
+from node.client import nodes
 from node.client.errors import Exit
 from node.client.push_report import PushFailed
 from node.client.rest import NodeAnswer
-from node.command.cluster import nodes, removal
+from node.command.cluster import removal
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.reasons import Reason
 

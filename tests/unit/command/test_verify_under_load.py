@@ -3,7 +3,7 @@ have diverged."""
 
 import pytest
 
-from node.command.integrity import verify
+from node.diagnose import verify
 from tests.support.fakes.canned_server import Server, answering
 
 

@@ -10,9 +10,10 @@ from rich.console import Group
 from api.git.report_status import report
 from api.git.side_band import SideBand
 from node.__main__ import main
-from node.command.audit.writers import FIELDS, Csv
+from node.command.audit.writers import Csv
 from node.command.output import Output, facts, table
 from node.common.text.printable import printable
+from node.diagnose.audit.lines import FIELDS
 from node.ports.errors import NodeError
 from tests.support.fakes.canned_server import Server, answering
 

@@ -11,7 +11,6 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from structlog.testing import capture_logs
 
 from node.__main__ import main
-from node.command.local import authority
 from node.crypto import key_files, tls
 from node.crypto.authority import (
     AUTHORITY_DAYS,
@@ -26,6 +25,7 @@ from node.crypto.keys import KeyRefused
 from node.crypto.renewal import renew_if_due, repair_pair
 from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.crypto.validity import Validity
+from node.deploy import authority
 from node.deploy.local.home import Home
 from node.diagnose.doctor.settings import node_configuration
 from node.maintenance.housekeeping.certificate_renewal import CHECK_S
@@ -210,6 +210,6 @@ def test_the_command_only_warns_if_the_clock_is_before_the_start_of_the_ca(
 
     monkeypatch.chdir(tmp_path)
     assert main(["init", "--url", "https://127.0.0.1:3001"]) == 0
-    monkeypatch.setattr(authority, "datetime", Behind)
+    monkeypatch.setattr("node.command.local.authority.datetime", Behind)
     assert main(["-C", str(next(tmp_path.glob("127.0.0.1*"))), "renew-certificate"]) == 0
     assert "clock seems to be behind" in " ".join(capsys.readouterr().err.split())

@@ -5,8 +5,8 @@ import pytest
 from api.rest.repositories import RepositoryRoutes
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.repositories import entry_tag
-from node.command.local import authority
 from node.crypto.certificates import AUTHORITY_NAME
+from node.deploy import authority
 from node.membership.welcome import welcome
 from node.ports.errors import AccessRefused
 from node.protocol.model.ids import ZERO_OID

@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from api.github.request import BODY_BYTES_MAX
-from node.command.audit import audit
+from node.diagnose.audit import audit
 from node.maintenance.housekeeping import pack_scheduler
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName

@@ -16,9 +16,9 @@ from node.__main__ import main
 from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
-from node.command.audit.audit import patiently, records_of
 from node.command.audit.writers import Csv, Json, Text
 from node.common.period import Period
+from node.diagnose.audit.audit import patiently, records_of
 from node.diagnose.audit.history import History
 from node.diagnose.audit.proof import Proofs
 from node.diagnose.journals import reading

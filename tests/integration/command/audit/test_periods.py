@@ -12,9 +12,9 @@ import pytest
 from node.access import parts
 from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
-from node.command.audit import audit
 from node.command.audit.writers import Json
 from node.common.period import Period
+from node.diagnose.audit import audit
 from node.diagnose.audit.history import History
 from node.diagnose.journals import reading
 from node.storage.journal import inspection

@@ -10,17 +10,16 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node.catalog.nodes import NodeList, NodeRecord
+from node.client import nodes
 from node.client.errors import CommandError
-from node.command.cluster import nodes
 from node.command.deploy import join
-from node.command.local import link
-from node.command.local.down import down
 from node.command.local.up import UpOptions, up
 from node.common.text.files import read_toml
 from node.crypto.invitations import InvitationText, Welcome
 from node.crypto.keys import Keyring, public_text, read_private
 from node.deploy.compose import FOLDER, ComposeOptions, init_compose
-from node.deploy.local import brokers, git_credentials, grow, processes, shared_keys, sockets
+from node.deploy.local import brokers, git_credentials, grow, link, processes, shared_keys, sockets
+from node.deploy.local.down import down
 from node.deploy.local.home import Home
 from node.deploy.local.init import init
 from node.deploy.observability.programs import for_prometheus
@@ -228,7 +227,7 @@ def test_an_interrupted_node_join_resumes_with_the_same_key(home, monkeypatch):
     def run(_=None, invitation=invitation):
         join.join(invitation.encode(), Recorder(), home.folder)
 
-    monkeypatch.setattr(join, "_post", post)
+    monkeypatch.setattr("node.deploy.join._post", post)
     for _ in killed_at_each_step(run, prepare=prepare, steps_min=10):
         run()
         check_keys([home.folder])

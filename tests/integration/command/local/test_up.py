@@ -12,9 +12,10 @@ import pytest
 from node.client.errors import CommandError, Exit
 from node.command.cluster.status import _versions_table, status
 from node.command.local import faults
-from node.command.local.down import down
 from node.command.local.up import UpOptions, next_steps, up
 from node.deploy.local import grow, processes
+from node.deploy.local.down import down
+from node.deploy.local.faults import kill_node, start_node
 from node.deploy.local.home import Home
 from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder, base_port, fake_home
@@ -57,9 +58,9 @@ def test_a_large_cluster_is_founded_by_five_nodes_and_then_grows(
         return cluster, []
 
     monkeypatch.setattr("node.command.local.up.check_ports", lambda *_: None)
-    monkeypatch.setattr("node.command.local.up._start_missing", start)
+    monkeypatch.setattr("node.command.local.up.start_missing", start)
     monkeypatch.setattr("node.deploy.local.account.first", lambda home, cluster, _: cluster)
-    monkeypatch.setattr("node.command.cluster.nodes.survey", lambda url: {"nodes": []})
+    monkeypatch.setattr("node.client.nodes.survey", lambda url: {"nodes": []})
     up(home, UpOptions(nodes=30, base_port=3001, broker="direct"), Recorder())
     assert started == [5, 30]
     assert [grow.is_new(node) for node in home.load().nodes] == [False] * 5 + [True] * 25
@@ -72,7 +73,7 @@ def test_a_large_cluster_is_founded_by_five_nodes_and_then_grows(
             raise CommandError("node-30 cannot be reached")
 
     monkeypatch.setattr(grow, "RETRY_S", 0)
-    monkeypatch.setattr("node.command.cluster.nodes.add", add)
+    monkeypatch.setattr("node.client.nodes.add", add)
     grow.admit(home, home.load(), [home.load().nodes[-1]], "", Recorder())
     assert added == ["node-30", "node-30"], "a node that was too busy to answer gets another try"
 
@@ -116,7 +117,7 @@ def test_up_starts_nothing_if_the_cluster_is_already_running(
 def test_up_starts_only_the_nodes_that_are_not_running(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     before = pids(home)
-    faults.kill_node(home, "node-2", Recorder())
+    kill_node(home, "node-2", Recorder())
     result = up(home, UpOptions(), Recorder())
     after = pids(home)
     assert result["started"] == ["node-2"]
@@ -188,7 +189,7 @@ def test_down_kills_a_node_that_ignores_sigterm(
     home: Home, options: UpOptions, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # The other two nodes must exit within this time.
-    monkeypatch.setattr("node.command.local.down.STOP_TIMEOUT_S", 3.0)
+    monkeypatch.setattr("node.deploy.local.down.STOP_TIMEOUT_S", 3.0)
     up(home, options, Recorder())
     node = home.load().node("node-2")
     processes.kill(node)
@@ -218,20 +219,20 @@ def test_a_node_can_be_killed_and_started_again(home: Home, options: UpOptions) 
     up(home, options, Recorder())
     process = processes.running(home.load().node("node-3"))
     assert process is not None
-    killed = faults.kill_node(home, "3", Recorder())
+    killed = kill_node(home, "3", Recorder())
     assert killed == {"node": "node-3", "killed": True, "pid": process.pid}
     assert os.waitid(os.P_PID, process.pid, os.WEXITED).si_status == signal.SIGKILL
-    assert faults.kill_node(home, "3", Recorder())["killed"] is False
+    assert kill_node(home, "3", Recorder())["killed"] is False
     # A node counts as started even without a majority.
     (home.load().node("3").config.parent / "alone").touch()
-    assert faults.start_node(home, "3", Recorder())["started"] is True
-    assert faults.start_node(home, "3", Recorder())["started"] is False
+    assert start_node(home, "3", Recorder())["started"] is True
+    assert start_node(home, "3", Recorder())["started"] is False
 
 
 def test_killing_an_unknown_node_fails_with_not_found(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     with refused(Exit.NOT_FOUND, "node-1, node-2, node-3"):
-        faults.kill_node(home, "node-4", Recorder())
+        kill_node(home, "node-4", Recorder())
 
 
 def test_status_distinguishes_a_dead_node_from_one_that_cannot_write(

@@ -17,6 +17,7 @@ from node.client.errors import CommandError, ConsentNeeded, Exit
 from node.client.patches import difference
 from node.client.records import change
 from node.client.rest import NodeSilent, acting_with
+from node.client.tokens import Holder
 from node.command.access import (
     groups,
     jobs,
@@ -30,7 +31,7 @@ from node.command.access import (
     users,
 )
 from node.command.access.offboarding import Choices
-from node.command.access.tokens import Holder, whose
+from node.command.access.tokens import whose
 from node.command.output import Output
 from node.command.repo import settings
 from tests.support.exits import refused

@@ -11,11 +11,12 @@ from node.access.archive import tags_by_blob
 from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.repositories import ENTRY_PREFIX
-from node.command.audit.audit import proofs_for
 from node.command.audit.writers import Json
+from node.command.output import Output
 from node.common import period
 from node.common.period import Period
 from node.config import Config
+from node.diagnose.audit.audit import proofs_for
 from node.diagnose.audit.cluster import list_blobs
 from node.diagnose.audit.history import History
 from node.diagnose.audit.proof import Proofs
@@ -111,7 +112,7 @@ def test_the_audit_does_not_trust_founder_keys_read_from_the_audited_disk(
             "existing_cluster": joined,
         }
     )
-    proofs = proofs_for(config, recorded.nodes)
+    proofs = proofs_for(config, recorded.nodes, (), Output())
     with reading(tmp_path) as journal:
         history = History(journal)
         proofs.read_lists(history, lambda oids: recorded.blobs)

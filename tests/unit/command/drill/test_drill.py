@@ -18,9 +18,9 @@ import pytest
 
 from api.git.pkt import pkt
 from node.client.errors import CommandError, Exit
-from node.command.drill import drill
 from node.deploy.local.home import Home
 from node.diagnose.drill import doubts as drill_doubts
+from node.diagnose.drill import drill
 from node.diagnose.drill import round as drill_round
 from node.diagnose.drill.doubts import Doubts
 from node.diagnose.drill.interrupts import Interrupts

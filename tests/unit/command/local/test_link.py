@@ -10,13 +10,14 @@ import pytest
 
 from node.client.errors import CommandError, Exit
 from node.command.local import link
-from node.command.local.down import down
 from node.command.local.link import Selection
 from node.command.local.up import UpOptions, up
 from node.config import Config
 from node.deploy.local import brokers, processes, regions
+from node.deploy.local.down import down
 from node.deploy.local.home import BrokerChoice, Home
 from node.deploy.local.init import init
+from node.deploy.local.link import files_of, start, status
 from tests.support.cluster.harness import free_port_range
 from tests.support.fakes.command_cluster import Recorder
 
@@ -100,8 +101,8 @@ def test_the_link_process_forwards_traffic_unless_the_link_is_cut(home):
     cluster = home.load()
     output = Recorder()
     far = (regions.link_host(cluster, "eu"), cluster.nodes[0].port)
-    assert link.start(home, cluster)
-    assert not link.start(home, cluster)
+    assert start(home, cluster)
+    assert not start(home, cluster)
     assert cut_directions(link.set_cut(home, Selection("eu"), output, cut=True)) == [
         "us>eu",
         "eu>us",
@@ -115,7 +116,7 @@ def test_the_link_process_forwards_traffic_unless_the_link_is_cut(home):
     if os.geteuid() == 0:  # some kernels let only root attach the filter that drops packets
         with pytest.raises(TimeoutError):
             socket.create_connection(far, timeout=0.2)
-    assert link.start(home, cluster)
+    assert start(home, cluster)
     with (
         socket.create_server(("127.0.0.1", far[1])) as server,
         socket.create_connection(far) as client,
@@ -134,8 +135,8 @@ def test_a_port_in_use_is_reported(home):
         socket.create_server(address),
         pytest.raises(CommandError, match=f"exited: .*in use.*{address[1]}"),
     ):
-        link.start(home, cluster)
-    assert processes.running(link.files_of(home)) is None
+        start(home, cluster)
+    assert processes.running(files_of(home)) is None
 
 
 @pytest.mark.parametrize(
@@ -151,12 +152,12 @@ def test_an_invalid_request_to_cut_the_link_is_explained(home, selection, words,
     with pytest.raises(CommandError, match=words) as raised:
         link.set_cut(home, selection, Recorder(), cut=True)
     assert raised.value.code is code
-    assert not link.files_of(home).settings().cut
+    assert not files_of(home).settings().cut
 
 
 def test_a_cluster_without_regions_has_no_link(tmp_path):
     home = Home(tmp_path / "plain")
     init(home)
-    assert link.status(home, home.load()) is None
+    assert status(home, home.load()) is None
     with pytest.raises(CommandError, match="has no link"):
         link.show(home, Recorder())

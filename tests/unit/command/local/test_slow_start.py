@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from node.client.errors import Exit
-from node.command.local import up
+from node.deploy.local import start
+from node.deploy.local.start import wait_ready
 from tests.support.exits import refused
 
 NODES = (SimpleNamespace(id="node-1"),)
@@ -18,22 +19,22 @@ def clock(monkeypatch):
     clock = SimpleNamespace(
         now=0, monotonic=lambda: clock.now, sleep=lambda _: setattr(clock, "now", clock.now + 10)
     )
-    monkeypatch.setattr(up, "time", clock)
-    monkeypatch.setattr(up.processes, "running", lambda _: True)
+    monkeypatch.setattr(start, "time", clock)
+    monkeypatch.setattr(start.processes, "running", lambda _: True)
     return clock
 
 
 def test_a_node_that_reports_progress_gets_more_time(clock, monkeypatch):
     monkeypatch.setattr(
-        up, "why_not_ready", lambda *_: f"step {clock.now // 50}" if clock.now < 150 else None
+        start, "why_not_ready", lambda *_: f"step {clock.now // 50}" if clock.now < 150 else None
     )
-    up.wait_ready(NODES, 60)
+    wait_ready(NODES, 60)
     assert clock.now == 150
 
 
 @pytest.mark.parametrize(("step", "seconds"), [(0, 60), (1, 300)])
 def test_the_wait_ends_without_progress_and_at_its_limit(clock, monkeypatch, step, seconds):
     reasons = map(str, count(0, step))
-    monkeypatch.setattr(up, "why_not_ready", lambda *_: next(reasons))
+    monkeypatch.setattr(start, "why_not_ready", lambda *_: next(reasons))
     with refused(Exit.UNAVAILABLE, f"not ready after {seconds} s"):
-        up.wait_ready(NODES, 60)
+        wait_ready(NODES, 60)

@@ -11,15 +11,15 @@ import pytest
 
 from node.client import store, trust
 from node.client.errors import CommandError
-from node.command.local import authority
 from node.command.output import Output
 from node.command.remote import login
 from node.command.setup import names
-from node.command.setup.plan import Founding
 from node.config import Config
 from node.crypto.certificates import OTHER_CA
+from node.deploy import authority
 from node.deploy.local.home import ClusterNode
 from node.deploy.setup import folder, former
+from node.deploy.setup.plan import Founding
 from node.diagnose.doctor.certificates import same_authority
 from node.membership.welcome import welcome
 

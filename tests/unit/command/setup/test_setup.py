@@ -17,16 +17,17 @@ from node.backup.secrets import secrets_of
 from node.client.errors import CommandError, Exit
 from node.command import own_folder
 from node.command.backup.machine import shared_by
-from node.command.local import authority
 from node.command.output import Output
 from node.command.schedule.folder import hand_over
 from node.command.setup import setup
 from node.config import Config
 from node.crypto import tls
 from node.crypto.invitations import InvitationText
+from node.deploy import authority
 from node.deploy.machine_node import as_owner_of
 from node.deploy.machines import init_machines
-from node.deploy.setup import checks, service, waiting
+from node.deploy.setup import service, waiting
+from node.diagnose import setup_checks as checks
 from node.diagnose.doctor import disks
 from tests.support.cluster.service_machine import IS_ROOT, UID, ServiceMachine
 from tests.support.fakes.command_cluster import base_port

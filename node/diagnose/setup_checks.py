@@ -20,12 +20,12 @@ from node.checks import clocks
 from node.checks.check import Check
 from node.client.rest import Connection, NodeSilent
 from node.client.urls import is_loopback
-from node.command.setup.plan import Founding, Joining, Plan
 from node.crypto.invitations import SKEW_S_MAX
 from node.deploy.local import sockets
 from node.deploy.machine_node import system_path
 from node.deploy.machines import PROGRAM, UNITS, listen_host
 from node.deploy.setup import service
+from node.deploy.setup.plan import Founding, Joining, Plan
 from node.deploy.setup.saved_services import saved_broker, saved_services
 from node.diagnose.doctor import disks, machine
 from node.net.listeners import open_listener
