@@ -20,6 +20,7 @@ from api.authorization import by, client_of, named, visitor
 from api.etags import REVALIDATE, etag_of, is_cached
 from api.freshness import Freshness, consistency_headers, position_headers
 from api.git.budget import Budget, Share
+from api.github.pacing import Pacing
 from api.incomplete import is_about_content, require_complete
 from api.problems import problem
 from api.rest.bodies import as_utf8, read_body, too_large
@@ -108,6 +109,7 @@ class Backend:
         self.queries = ConcurrencyLimiter(
             "GraphQL queries", at_once=8, at_once_each=2, waiting=512, wait_s=10.0, each="client"
         )
+        self.pacing = Pacing()
         self.numbers = FIFOCache[str, RepoId](NUMBERS_MAX)
         """A cache from numeric ID to repository.
         It contains the IDs in this node's recent responses."""

@@ -14,4 +14,5 @@ async def answer(req: ApiRequest) -> Response:
     """Answers a query. A thread imports graphql-core lazily, so that the import blocks neither
     startup nor the event loop."""
     execution = await asyncio.to_thread(import_module, f"{__name__}.execution")
-    return req.answer(await execution.run(req))
+    response: Response = await execution.run(req)
+    return response

@@ -5,14 +5,14 @@ module's ``RESOLVERS`` has a function for it. That gets the ``Work``, the object
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable
-from contextlib import aclosing
+from collections.abc import Awaitable
 from typing import Any
 
 import msgspec
-from graphql import GraphQLError, GraphQLResolveInfo, execute
+from graphql import Executor, GraphQLError, GraphQLResolveInfo
 from graphql.pyutils import camel_to_snake, is_awaitable
 from msgspec import Struct
+from starlette.responses import Response
 
 from api.github.graphql import (
     changes,
@@ -27,8 +27,9 @@ from api.github.graphql import (
     search,
 )
 from api.github.graphql.documents import ERRORS_MAX, SCHEMA, checked
+from api.github.graphql.executor import SerialExecutor
 from api.github.graphql.objects import Resolvers
-from api.github.graphql.work import RestFailed, Work
+from api.github.graphql.work import LimitExceeded, RestFailed, Work
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.server.middleware import noted
@@ -62,26 +63,45 @@ class _Body(Struct, rename="camel"):
     operation_name: str | None = None
 
 
-async def run(req: ApiRequest) -> Json:
+async def run(req: ApiRequest) -> Response:
     asked = _decoded(req)
     async with req.backend.queries.turn(RepoId(req.client), req.client):
+        work = Work(req)
         try:
-            document = await asyncio.to_thread(checked, asked.query, asked.variables or {})
-        except GraphQLError as error:
-            return {"errors": [_shown(req, error)]}
-        async with aclosing(Work(req, asked.query)) as work:
-            result: Any = execute(
-                SCHEMA,
-                document,
-                root_value={},
-                context_value=work,
-                variable_values=asked.variables,
-                operation_name=asked.operation_name,
-                field_resolver=_resolve,
-            )
-            result = await result if is_awaitable(result) else result
-    errors = [_shown(req, error) for error in (result.errors or ())[:ERRORS_MAX]]
+            return req.answer(await _executed(work, asked))
+        finally:
+            work.charge()
+
+
+async def _executed(work: Work, asked: _Body) -> Json:
+    req = work.req
+    try:
+        await work.pause()
+        executor = await asyncio.to_thread(_prepared, work, asked)
+        if isinstance(executor, list):
+            return {"data": None, "errors": _all_shown(req, executor)}
+        result: Any = executor.execute_operation()
+        result = await result if is_awaitable(result) else result
+    except GraphQLError as invalid:
+        return {"errors": _all_shown(req, [invalid])}
+    except LimitExceeded as excess:
+        return {"data": None, "errors": [_typed(excess)]}
+    errors = _all_shown(req, result.errors or [])
     return {"data": result.data} | ({"errors": errors} if errors else {})
+
+
+def _prepared(work: Work, asked: _Body) -> Executor[Any] | list[GraphQLError]:
+    """Raises ``GraphQLError`` for the query's text, and returns the errors of its variables."""
+    return SerialExecutor.build(
+        SCHEMA,
+        checked(asked.query, asked.variables or {}),
+        root_value={},
+        context_value=work,
+        raw_variable_values=asked.variables,
+        operation_name=asked.operation_name,
+        field_resolver=_resolve,
+        max_coercion_errors=ERRORS_MAX,
+    )
 
 
 def _decoded(req: ApiRequest) -> _Body:
@@ -104,42 +124,26 @@ def _size_without_texts(asked: _Body) -> int:
 
 def _resolve(source: Json, info: "GraphQLResolveInfo[Work]", **arguments: Any) -> Any:
     work = info.context
-    work.spend(fields=1)
     resolver = RESOLVERS.get(f"{info.parent_type.name}.{info.field_name}")
     if resolver is None:
-        return _counted(work, source[info.field_name])
+        return source[info.field_name]
     given = {camel_to_snake(name): value for name, value in arguments.items()}
     value = resolver(work, source, **given)
-    if is_awaitable(value):
-        return _awaited(work, value)
-    _count_page(work, value)
-    return _counted(work, value)
+    return _awaited(work, value) if is_awaitable(value) else _counted(work, value)
 
 
 async def _awaited(work: Work, pending: Awaitable[Any]) -> Any:
-    value = await pending
-    _count_page(work, value)
-    await work.pause()
-    return _counted(work, value)
-
-
-def _count_page(work: Work, value: Any) -> None:
-    """A page's items are built even if the query selects only their number."""
-    work.spend(fields=len(value.get("nodes", ())) if isinstance(value, dict) else 0)
+    return _counted(work, await pending)
 
 
 def _counted(work: Work, value: Any) -> Any:
-    """Aliases can repeat a long text, so each copy counts."""
-    if isinstance(value, str):
-        work.spend(size_bytes=len(value))
-    return _one_by_one(work, value) if value and isinstance(value, list) else value
+    """A page's items are built even if the query selects only their number."""
+    work.spend(fields=len(value.get("nodes", ())) if isinstance(value, dict) else 0)
+    return value
 
 
-async def _one_by_one(work: Work, items: list[Any]) -> AsyncIterator[Any]:
-    for each in items:
-        work.spend(fields=1)
-        await work.pause()
-        yield each
+def _all_shown(req: ApiRequest, errors: list[GraphQLError]) -> list[Json]:
+    return [_shown(req, error) for error in errors[:ERRORS_MAX]]
 
 
 def _shown(req: ApiRequest, error: GraphQLError) -> Json:
@@ -149,10 +153,14 @@ def _shown(req: ApiRequest, error: GraphQLError) -> Json:
     shown = dict(error.formatted)
     if cause is None or isinstance(cause, GraphQLError) or not error.path:
         return shown
-    if not isinstance(cause, RestFailed):
+    if not isinstance(cause, RestFailed | LimitExceeded):
         what = noted(cause, req.request.scope)
         cause = RestFailed(what.kind.status, what.detail or what.kind.advice)
+    return shown | _typed(cause)
+
+
+def _typed(cause: RestFailed | LimitExceeded) -> Json:
     kind = _TYPES.get(
         cause.status, "UNPROCESSABLE" if cause.status < 500 else "SERVICE_UNAVAILABLE"
     )
-    return shown | {"type": kind, "message": cause.message}
+    return {"type": kind, "message": cause.message}

@@ -41,8 +41,8 @@ def _constant(value: object, *_: object, **_arguments: object) -> object:
 def _no_automatic_merge(*_: object, **_arguments: object) -> None:
     raise problem(
         "invalid-request",
-        "gitquorum has no automatic merges. Merge the request once it meets its requirements; "
-        "an attempt to merge it names those that it lacks.",
+        "gitquorum has no automatic merges. Merge the pull request once it meets its requirements. "
+        "Its page names those that it lacks, and so does gh pr merge --admin, which skips none.",
     )
 
 

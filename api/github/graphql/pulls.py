@@ -24,7 +24,6 @@ _PULL = (
 _SIZE = "additions deletions changedFiles:changed_files"
 _MERGEABLE = {True: "MERGEABLE", False: "CONFLICTING", None: "UNKNOWN"}
 _ORDERS = {"CREATED_AT": "created", "UPDATED_AT": "updated"}
-_GH_LOOKUPS = ("query PullRequestByNumber(", "query PullRequestForBranch(")
 
 
 def pull(shown: Json) -> Json:
@@ -113,20 +112,8 @@ async def _mergeable(work: Work, source: Json) -> str:
 
 
 async def _merge_state(work: Work, source: Json) -> str:
-    """If ``gh pr merge`` learned that the request is blocked, it would stop without the reason, and
-    advise ``--auto`` and ``--admin``, which do not help here. With an unknown state, it tries the
-    merge and prints the refusal."""
-    state: str = (await _judged(work, source))["mergeable_state"].upper()
-    is_gh = work.req.request.headers.get("user-agent", "").startswith("GitHub CLI")
-    if state not in ("CLEAN", "UNSTABLE") and is_gh and _is_of_gh_merge(work.query):
-        return "UNKNOWN"
-    return state
-
-
-def _is_of_gh_merge(query: str) -> bool:
-    """No other command of gh selects the last commit in this way."""
-    is_lookup = query.lstrip().startswith(_GH_LOOKUPS)
-    return is_lookup and "commits(last:1){nodes{commit{oid}}}" in query
+    state: str = (await _judged(work, source))["mergeable_state"]
+    return state.upper()
 
 
 async def _review_decision(work: Work, source: Json) -> str | None:

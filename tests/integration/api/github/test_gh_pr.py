@@ -167,11 +167,11 @@ async def discuss(bob, carol, rita):
 async def merge(bob, carol, rita):
     old = await bob.git("rev-parse HEAD")
     head = await commit(bob, "feature-search", "green\n")
-    refusal = await bob("pr merge --squash -d", fails=True)
+    assert "policy prohibits the merge" in await bob("pr merge --squash -d", fails=True)
+    refusal = await bob("pr merge --squash --admin", fails=True)
     assert "Changes are requested by carol" in refusal
     assert "ci is missing" in refusal
-    assert "--admin" not in refusal
-    assert "1 approving review" in await bob("pr merge --squash --admin", fails=True)
+    assert "1 approving review" in refusal
     assert "no automatic merges" in await bob("pr merge --squash --auto", fails=True)
 
     await report(bob, head, "lint", "success")
