@@ -409,8 +409,15 @@ class InProcessCluster:
             await until(lambda: all(map(self._is_ready, self.boxes.values())))
         else:
             await asyncio.sleep(1.0)
-            await until(lambda: all(map(self._has_lists, self.boxes.values())), every_s=0.05)
+            await until(self._is_founded, every_s=0.05)
+        self.network.sent.clear()
+        self.network.log.clear()
         return self
+
+    def _is_founded(self) -> bool:
+        """Whether every member has the lists. A test may keep a founder from becoming a member."""
+        members = [box for box in self.boxes.values() if not box.runtime.membership.refusal]
+        return bool(members) and all(map(self._has_lists, members))
 
     def _has_lists(self, box: Box) -> bool:
         return box.runtime.cluster.catalog.complete and box.runtime.nodes.from_list

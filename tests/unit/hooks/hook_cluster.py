@@ -77,8 +77,9 @@ class HookCluster(InProcessCluster):
     async def _resolved(self, name: str) -> RepositoryName:
         return await self.service.access.resolve(RepositoryName.parse(name), ADA)
 
-    async def drop(self, name: str) -> None:
-        _committed(await self.service.names.delete(await self._resolved(name), by=ADA, key=None))
+    async def drop(self, name: str, *, permanent: bool = False) -> None:
+        found = await self._resolved(name)
+        _committed(await self.service.names.delete(found, by=ADA, key=None, permanent=permanent))
         self._tips = Counter({key: tip for key, tip in self._tips.items() if key[0] != name})
 
     async def move(

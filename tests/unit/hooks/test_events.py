@@ -200,7 +200,7 @@ async def test_a_deletion_is_reported_instead_of_the_pushes_before_it() -> None:
         world.receiver.status = lambda posted: 503
         for name in ("bob/web", "bob/gone"):
             await world.move(name, ["old"], BOB)
-            await world.drop(name)
+            await world.drop(name, permanent=True)
         await world.make("bob/web")
         await world.move("bob/web", ["new"])
         await world.settle()
@@ -208,13 +208,13 @@ async def test_a_deletion_is_reported_instead_of_the_pushes_before_it() -> None:
         await world.settle()
         gone, web = sorted(world.receiver.events[1:], key=lambda event: event["repository"])
         assert gone["exists"] is False
-        assert gone["to"] == 3
+        assert gone["to"] == 4
         assert gone["pushes"] == 0
         assert gone["by"] == ["ada"]
         assert gone["refs"] == []
         assert web["exists"] is True
         assert web["created"] is True
         assert web["from"] == 2
-        assert web["to"] == 6
+        assert web["to"] == 7
         assert web["by"] == ["ada"]
         assert [ref["ref"] for ref in web["refs"]] == ["refs/heads/new"]

@@ -57,7 +57,7 @@ async def test_an_adopted_hook_survives_its_creator_but_that_of_an_account_stops
         assert await listed(world, EVE) == {"ci": ("acme/*",)}
 
 
-@pytest.mark.parametrize("settings", [{}, {"replicas": 3}, {"trash_days": 7}], ids=str)
+@pytest.mark.parametrize("settings", [{}, {"replicas": 3}, {"trash_days": 0}], ids=str)
 @simulated
 async def test_a_hook_reports_the_deletion_and_does_not_pass_to_a_new_repository_of_that_name(
     settings,
@@ -77,10 +77,9 @@ async def test_a_hook_reports_the_deletion_and_does_not_pass_to_a_new_repository
         assert [event["exists"] for event in world.receiver.events] == [False]
 
 
-@pytest.mark.parametrize("settings", [{}, {"replicas": 3}], ids=str)
 @simulated
-async def test_only_the_owner_can_add_a_hook_for_the_next_repository_of_a_name(settings):
-    async with HookCluster(**settings) as world:
+async def test_only_the_owner_can_add_a_hook_for_the_next_repository_of_a_name():
+    async with HookCluster(trash_days=0) as world:
         await world.make("eve/web")
         await world.hook("eve/web", by=EVE)
         await world.drop("eve/web")

@@ -73,4 +73,4 @@ async def test_only_a_requested_pass_reads_all_history():
             assert scrub(cluster, A).run > 1
             assert whole.call_count == 0
             await look(cluster, A)
-            assert whole.call_count == 1
+            assert whole.call_count == 2, "once for each repository, with gitquorum/access"

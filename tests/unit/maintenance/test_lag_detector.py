@@ -214,6 +214,7 @@ def test_an_unreadable_repository_does_not_block_lag_detection_for_other_reposit
             box = cluster[B]
             await box.journal.flush()  # leaves nothing to replay at the next start
             await box.crash()
+            before_pushes = cluster[A].journal.sequence
             for name in names:
                 assert (await cluster.push(A, 1, name=name)).kind is OutcomeKind.COMMITTED
             load = box.journal.load
@@ -232,7 +233,7 @@ def test_an_unreadable_repository_does_not_block_lag_detection_for_other_reposit
                 if (await box.replica(name)).register.position.version < 2
             ]
             assert not behind
-            assert box.journal.followed.bookmarks.get(A, Bookmark()).sequence <= len(names), (
+            assert box.journal.followed.bookmarks.get(A, Bookmark()).sequence <= before_pushes, (
                 "no bookmark passes it"
             )
             box.journal.load = load  # type: ignore[method-assign]
@@ -252,7 +253,7 @@ async def test_a_restarted_node_loads_only_the_repositories_that_are_behind() ->
             await cluster.create(A, name)
         await cluster.settle(15)
         box = cluster[B]
-        assert box.journal.followed.bookmarks[A].sequence == cluster[A].journal.sequence == 10
+        assert box.journal.followed.bookmarks[A].sequence == cluster[A].journal.sequence
         for pushes, forgotten in enumerate((False, True)):
             await box.journal.flush()
             await box.crash()
@@ -269,6 +270,6 @@ async def test_a_restarted_node_loads_only_the_repositories_that_are_behind() ->
             compared = {
                 summary.repository for call in lacking.call_args_list for summary in call.args[0]
             }
-            assert len(compared - {names[0].key}) == (9 if forgotten else 0)
+            assert len(compared - {names[0].key, "gitquorum/access"}) == (9 if forgotten else 0)
             assert [name for name in names if replicas(box.runtime).peek(name.key)] == names[:1]
             assert len(await cluster.positions(names[0])) == 1

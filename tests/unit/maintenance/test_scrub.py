@@ -9,7 +9,6 @@ from unittest.mock import patch
 
 import pytest
 
-from node.access.rules import Credential
 from node.maintenance.repair.scrub import RETRY, RepairPlan
 from node.ports.errors import (
     DamagedPart,
@@ -50,7 +49,7 @@ async def test_scrub_reports_nothing_for_an_intact_repository() -> None:
     async with cluster_with_pushes() as cluster:
         state = await look(cluster, B)
         assert state.found == 0
-        assert state.repositories == 1
+        assert state.repositories == 2, "one of them is gitquorum/access"
         assert state.skipped == 0
         assert state.running is False
         assert state.ended_at_ms
@@ -119,9 +118,7 @@ async def test_a_damaged_replica_is_readmitted_if_its_repository_has_since_been_
         assert (await look(cluster, B)).repaired == 0
         cluster.network.down = {B}
         await cluster.settle(5)
-        assert (
-            await cluster[A].service.names.delete(NAME, by=Credential(), key=None)
-        ).kind is OutcomeKind.COMMITTED
+        assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
         await cluster.create(A)
         await cluster.settle(5)
         cluster.network.down.clear()
@@ -588,10 +585,11 @@ async def test_a_repository_is_never_checked_twice_concurrently() -> None:
 
         async def looked(name: str) -> Finding | None:
             nonlocal looking, most
-            looking += 1
-            most = max(most, looking)
-            await asyncio.sleep(5)
-            looking -= 1
+            if name == str(NAME):
+                looking += 1
+                most = max(most, looking)
+                await asyncio.sleep(5)
+                looking -= 1
             return await verify(name)
 
         box.store.checker.verify_objects = looked  # type: ignore[method-assign]
@@ -698,4 +696,5 @@ async def test_a_routine_scrub_pass_runs_fsck_only_on_changed_repositories() -> 
             await cluster.settle(30)
             assert {call.args[0] for call in fsck.call_args_list} == {str(NAME)}
             await look(cluster, A)
-            assert {call.args[0] for call in fsck.call_args_list} == {str(NAME), "zoe/idle"}
+            checked = {call.args[0] for call in fsck.call_args_list}
+            assert checked == {str(NAME), "zoe/idle", "gitquorum/access"}

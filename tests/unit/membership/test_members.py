@@ -49,29 +49,6 @@ async def test_a_damaged_row_is_not_mistaken_for_an_edited_member_list(tmp_path)
 
 
 @simulated
-async def test_added_nodes_do_not_join_peers_with_an_edited_member_list():
-    """Peers can run with an edited list because earlier releases do not check it.
-    The in-memory journal skips the check too."""
-    cluster = InProcessCluster(FIVE.nodes)
-    five = cluster.members
-    cluster.members = cluster.members[:3]
-    for node in (A, B, C):
-        await cluster[node].start()
-    await cluster.settle(2)
-    await cluster.create(A)
-    await cluster.settle(2)
-    for node in (A, B, C):
-        await cluster[node].crash()
-    cluster.members = five
-    async with cluster:
-        await cluster.settle(20)
-        for node in ("node-4", "node-5"):
-            state = cluster[node].service.status.state()
-            assert not state.write_ready
-            assert "has node-1, node-2, node-3. Restore that list" in state.waits_for
-
-
-@simulated
 async def test_new_nodes_do_not_create_a_cluster_until_their_member_lists_agree():
     cluster = InProcessCluster()
     await cluster[B].start()

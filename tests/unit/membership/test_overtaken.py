@@ -91,7 +91,7 @@ async def test_a_rescued_copy_includes_pushes_stored_only_in_the_journal() -> No
         await box.journal.write(CommitOp(NAME.key, wrong), at_ms=1)
         assert (await cluster.push(A, 2, 1)).kind is COMMITTED
         cluster.network.rule = lambda sender, to, message: 0.001
-        await until(lambda: not box.runtime.membership.refusal, 50.0)
+        await until(lambda: box.store.rescued, 50.0)
         (kept,) = box.store.rescued.values()
         assert pack in kept.packs
 

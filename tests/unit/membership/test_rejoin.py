@@ -119,7 +119,8 @@ async def test_files_are_downloaded_again_at_once_if_they_are_deleted_during_a_r
 
         async def restore_and_lose(self: Restoring) -> str:
             problem = await restore(self)
-            removed.append(cluster[B].store.repositories.pop(str(NAME)))
+            if self._repository == NAME.key:
+                removed.append(cluster[B].store.repositories.pop(str(NAME)))
             return problem
 
         monkeypatch.setattr(Restoring, "restore", restore_and_lose)
@@ -619,6 +620,7 @@ async def test_a_node_rejoins_after_being_superseded_by_a_short_lived_duplicate(
             )
         await until(lambda: cluster[B].journal.identity.incarnation > 2, 20.0)
         await until(lambda: standing(cluster, B) == "member", 20.0)
+        await until(lambda: not cluster[B].runtime.storage.fence.unrestored(NAME.key), 20.0)
         await cluster[C].crash()
         await cluster.settle(3)
         # B's own promise and vote count again.

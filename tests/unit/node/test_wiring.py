@@ -25,7 +25,7 @@ def kept(thing: object, seen: set[int]) -> Iterator[str]:
             yield from kept(each, seen)
     elif module.startswith("node."):
         for name in (*getattr(thing, "__dict__", ()), *getattr(thing, "__slots__", ())):
-            value = getattr(thing, name, None)
+            value = None if name == "__weakref__" else getattr(thing, name, None)
             value = value.func if isinstance(value, partial) else value
             yield from kept(value, seen)
             stored = value if isinstance(value, list | tuple) else [value]

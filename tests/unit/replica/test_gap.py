@@ -143,7 +143,7 @@ async def test_a_replica_waits_for_a_lost_pack_unless_the_repository_is_deleted(
         else:
             cluster[B].store.failures.clear()
         await cluster.settle(10)
-        assert replica.applied == 2 + deleted
+        assert replica.applied == (4 if deleted else 2), "a deletion begins with a label"
 
 
 @pytest.mark.parametrize("update_first", [False, True])

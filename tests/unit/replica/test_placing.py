@@ -221,7 +221,8 @@ async def test_f3_the_journal_keeps_packs_until_the_repository_is_synced() -> No
         runs = []
 
         async def counted(changes: Any, *args: Any) -> None:
-            runs.append(len(changes))
+            if changes[0].repository == NAME.key:
+                runs.append(len(changes))
             await apply(changes, *args)
 
         store.apply = counted
@@ -256,6 +257,7 @@ async def test_a_push_is_rejected_if_its_repository_is_recreated_during_the_uplo
         receive = cluster[A].store.receive
 
         async def slow(*args: Any, **kwargs: Any) -> AsyncIterator[Any]:
+            store.receive = receive
             quarantine = await receive(*args, **kwargs)
             assert (await cluster.delete(A)).kind is (await cluster.create(A)).kind is COMMITTED
             return quarantine

@@ -538,9 +538,14 @@ async def test_an_existence_check_asks_peers_only_if_the_node_does_not_know_the_
     async with InProcessCluster() as cluster:
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: (
-            None if to == C and not isinstance(message, Query | Status) else 0.001
+            None
+            if to == C
+            and getattr(message, "repository", None) == NAME.key
+            and not isinstance(message, Query | Status)
+            else 0.001
         )
         await cluster.create(A)
+        await until(lambda: cluster[C].runtime.cluster.catalog.get(NAME.key))
         cluster.network.sent.clear()
         await cluster[A].service.reads.require_exists(NAME, Consistency.LINEARIZABLE)
         assert cluster.network.sent[A, "Query"] == 0

@@ -68,8 +68,8 @@ async def test_a_recreated_repository_does_not_show_the_transactions_of_its_pred
             ]
             return [entry.change.position.version for entry in history], known
 
-        assert await seen() == ([4, 5], [False, False, True, True, True])
-        assert await seen(earlier=True) == ([1, 2, 3, 4, 5], [True] * 5)
+        assert await seen() == ([5, 6], [False, False, True, True, True])
+        assert await seen(earlier=True) == ([1, 2, 3, 4, 5, 6], [True] * 5)
 
 
 @simulated

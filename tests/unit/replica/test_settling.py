@@ -190,7 +190,7 @@ async def test_looking_up_a_committed_push_with_a_wrong_base_never_reports_an_ab
 @simulated
 async def test_unknown_outcomes_can_be_resolved_across_creations_and_deletions() -> None:
     async with InProcessCluster() as cluster:
-        lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
+        lose(cluster, lambda _, to, m: isinstance(m, Prepare | Abort) and m.repository == NAME.key)
         creation = await cluster.create(A)
         assert creation.kind == UNKNOWN
         assert creation.base == Base(NAME.key, 0)

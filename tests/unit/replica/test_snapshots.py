@@ -42,7 +42,8 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
 
     def noting(plain: Any) -> Any:
         async def handler(self: PeerService, sender: NodeId, message: Any) -> Any:
-            if sender == C and isinstance(message, History | SnapshotWanted | Download):
+            is_wanted = sender == C and isinstance(message, History | SnapshotWanted | Download)
+            if is_wanted and message.repository != "gitquorum/access":
                 questions.append(message)
             return await plain(self, sender, message)
 
@@ -212,9 +213,9 @@ async def test_a_snapshot_of_a_recreated_repository_removes_the_data_of_its_pred
         await pushes(cluster, 1, 1, name)
         await cluster[C].start()
         await level(cluster, name)
-        assert {key: len(each.packs) for key, each in cluster[C].store.repositories.items()} == {
-            str(name): 1
-        }
+        stored = cluster[C].store.repositories
+        assert stored.keys() == {str(name), "gitquorum/access"}
+        assert len(stored[str(name)].packs) == 1
 
 
 @simulated
@@ -252,7 +253,7 @@ async def test_a_snapshot_of_a_deleted_repository_removes_it() -> None:
         await cluster.delete()
         await cluster[C].start()
         await cluster.settle()
-        assert not cluster[C].store.repositories
+        assert list(cluster[C].store.repositories) == ["gitquorum/access"]
 
 
 @pytest.mark.usefixtures("no_backfill")

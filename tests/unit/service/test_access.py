@@ -338,7 +338,7 @@ async def test_the_access_log_shows_each_record_before_and_after_a_change() -> N
             )
             pages.append(page.changes)
             since = page.next
-        assert len(pages) == 3, "one of them is the creation of the register"
+        assert [len(page) for page in pages if page] == [1, 1]
         first, second = (change for page in pages for change in page)
         assert first.actor == "operator/node-1"
         assert first.node == A
@@ -384,9 +384,8 @@ async def test_a_new_repository_inherits_no_settings_despite_concurrent_edits() 
         await edit(cluster, {"ada": user("ada"), "eve": user("eve")})
         await make(cluster, "ada/web", "ada-all")
         await edit(cluster, {"ada/web": {"grants": {"eve": "admin"}}}, by=Credential.of("ada-all"))
-        # The record remains.
-        await cluster[A].service.writes.delete(
-            named("ada/web"), by=Credential.of("ada-all"), key=None
+        await cluster[A].service.names.delete(
+            named("ada/web"), by=Credential.of("ada-all"), key=None, permanent=True
         )
 
         async def keep_busy() -> None:
@@ -612,19 +611,6 @@ async def test_deleting_a_repository_revokes_its_tokens() -> None:
         )
         await asyncio.sleep(0.02)
         assert await answer(cluster, B, "ada/web-read", on="ada/web") is Ruling.UNIDENTIFIED
-
-
-@simulated
-async def test_a_deletion_commits_even_if_the_access_record_cannot_be_removed() -> None:
-    async with closed() as cluster:
-        await edit(cluster, ADA)
-        await make(cluster, "ada/web", "ada-all")
-        await edit(cluster, {"ada/web": {"public": True}})
-        with capture_logs() as logs:
-            (await cluster[A].replica(ACCESS_REPOSITORY)).alarm("it is wrong", set_aside=True)
-            outcome = await cluster[A].service.names.delete(named("ada/web"), by=OPERATOR, key=None)
-        assert outcome.kind is OutcomeKind.COMMITTED
-        assert "access record not removed" in [line["event"] for line in logs]
 
 
 @simulated

@@ -42,5 +42,6 @@ async def test_superseded_versions_of_a_record_are_not_cached():
         for number in range(12):
             wish = TokenRequest("busy-holder", f"job-{number}", None, None, False, minutes=60)
             await world.service.edits.create_token(OPERATOR, wish)
+            assert world.service.access.state.record("busy-holder")
         versions = {each.blob for each in alive(Stored) if each.name == "busy-holder"}
         assert 1 <= len(versions) <= 3

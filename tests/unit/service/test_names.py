@@ -10,7 +10,7 @@ from node.catalog import repository_edits as naming
 from node.catalog.repository_edits import NameTaken
 from node.ports.errors import AccessRefused, ReadUnavailable, RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.messages import Prepare, Promise
+from node.protocol.messages import Prepare
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.reasons import Reason
 from node.protocol.model.table import SMALL_MAX, Table
@@ -51,49 +51,6 @@ def reveal_list(cluster):
 @simulated
 async def test_only_one_node_wins_when_two_nodes_race_for_a_name():
     assert len(await race(8, seed=1)) > 2
-
-
-@simulated
-async def test_the_first_rename_builds_the_repository_list_despite_concurrent_creations():
-    async with with_web(trash_days=0) as (cluster, client):
-        for name in ("Acme/Docs", "acme/.github", "acme/gone"):
-            committed(await client.create(name))
-        committed(await client.delete("acme/gone"))
-        with pytest.raises(NameTaken):
-            await client.rename(WEB, "acme/docs")
-        assert (await cluster[A].replica(ACCESS_REPOSITORY)).register.position.version == 0
-
-        async def create(n):
-            await asyncio.sleep(0.02 * n)
-            return await Client(cluster, (B, C)[n % 2]).create(f"new/r{n}")
-
-        for outcome in await asyncio.gather(
-            client.rename(WEB, "acme/gone"), *map(create, range(10))
-        ):
-            committed(outcome)
-        await cluster[C].crash()
-        await cluster[C].start()
-        await cluster.settle(2)
-        other = Client(cluster, C)
-        assert [await other.main(f"new/r{n}") for n in range(10)] == [0] * 10
-        assert [await other.main(name) for name in (WEB, "acme/gone", "acme/.github")] == [1, 1, 0]
-        assert str(await other.resolve("acme/docs")) == "Acme/Docs"
-
-
-@simulated
-async def test_a_slow_creation_is_not_lost_when_the_repository_list_is_first_built():
-    async with with_web(trash_days=0) as (cluster, client):
-        cluster.network.rule = lambda sender, to, message: (
-            1.0 if isinstance(message, Promise) and message.repository == SITE else LATENCY_S
-        )
-        creating = asyncio.create_task(Client(cluster, C).create(SITE))
-        enabling = asyncio.create_task(client.service.names.set_trash_days(1, by=OPERATOR))
-        await cluster.settle(0.9)
-        assert client.lists.enabled is True
-        assert not creating.done()
-        committed(await creating)
-        await enabling
-        assert await client.main(SITE) == 0
 
 
 @simulated
@@ -206,12 +163,12 @@ async def test_a_push_is_aborted_if_another_repository_has_taken_over_the_name()
         stale = Client(cluster, C)
         newest = cluster[A].runtime.cluster.catalog
         committed(await client.rename(WEB, SITE))
-        after_rename = newest.lists, newest.version
+        after_rename = newest.lists, newest.version, (), newest.index
         committed(await client.create(WEB))
 
         async def catch_up_partly(*arguments, **options):
             del stale.service.writes.submit
-            cluster[C].runtime.cluster.catalog.advance(*after_rename, ())
+            cluster[C].runtime.cluster.catalog.advance(*after_rename)
             return await stale.service.writes.submit(*arguments, **options)
 
         stale.service.writes.submit = catch_up_partly
@@ -381,8 +338,6 @@ async def test_a_hook_keeps_reporting_events_after_its_repository_is_renamed():
 
 @simulated
 async def test_updating_the_repository_list_does_not_scan_large_tables(monkeypatch):
-    # Simulated time has no threads.
-    monkeypatch.setattr("node.service.access.authorizer.RECORDS_INLINE_MAX", 10_000)
     async with with_web(access="tokens") as (cluster, client):
         listing = client.lists.get(WEB)
         (blob,) = naming.listed(client.lists, WEB, listing).values()

@@ -7,11 +7,14 @@ from node.access.rules import Credential
 from node.ports.errors import AccessRefused
 from node.protocol.consensus.outcome import Base, OutcomeKind
 from node.protocol.model.ids import RepoId, TxnId
+from node.protocol.model.names import RepositoryName
 from tests.support.in_process.runtime import NAME, OPERATOR, A, B, C, InProcessCluster, simulated
 from tests.support.values.access import user
 
 ABORTED = OutcomeKind.ABORTED
 UNKNOWN = OutcomeKind.UNKNOWN
+NEWEST = -1
+"""Stands for the present version of the access records."""
 
 
 async def furnish(cluster: InProcessCluster) -> TxnId:
@@ -20,6 +23,7 @@ async def furnish(cluster: InProcessCluster) -> TxnId:
     await cluster[A].service.edits.edit(OPERATOR, {"alice": user("alice"), "eve": user("eve")})
     created = await cluster[A].service.names.create(NAME, by=OPERATOR, head=None, key=None)
     await cluster.settle(1)
+    cluster.network.sent.clear()
     return TxnId(created.txn)
 
 
@@ -33,8 +37,8 @@ async def furnish(cluster: InProcessCluster) -> TxnId:
         ("eve-all", Base(NAME.key, 1), None),
         ("eve-all", Base(NAME.key, 99), None),
         ("eve-all", Base(RepoId("alice/absent"), 0), None),
-        ("eve-all", Base(ACCESS_REPOSITORY.key, 2), ABORTED),
-        ("eve-read", Base(ACCESS_REPOSITORY.key, 2), UNKNOWN),
+        ("eve-all", Base(ACCESS_REPOSITORY.key, NEWEST), ABORTED),
+        ("eve-read", Base(ACCESS_REPOSITORY.key, NEWEST), UNKNOWN),
         ("revoked", Base(ACCESS_REPOSITORY.key, 0), None),
         ("", Base(ACCESS_REPOSITORY.key, 0), None),
     ],
@@ -45,6 +49,8 @@ async def test_settling_a_transaction_requires_write_access(
 ) -> None:
     async with InProcessCluster(access="tokens") as cluster:
         await furnish(cluster)
+        if base.version == NEWEST:
+            base = Base(base.repository, cluster[B].runtime.cluster.catalog.version)
         record = await cluster[B].service.outcomes.at(
             TxnId("lost"), base, by=Credential.of(secret) if secret else Credential()
         )
@@ -56,8 +62,10 @@ async def test_settling_a_transaction_requires_write_access(
 async def test_the_owner_of_one_repository_cannot_see_transactions_of_another_repository() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         txn = await furnish(cluster)
+        own = RepositoryName.parse("eve/own")
+        await cluster[B].service.names.create(own, by=OPERATOR, head=None, key=None)
         record = await cluster[B].service.outcomes.at(
-            txn, Base(RepoId("eve/own"), 0), by=Credential.of("eve-all")
+            txn, Base(own.key, 0), by=Credential.of("eve-all")
         )
         assert record.repository == "eve/own"
         assert record.outcome == ABORTED

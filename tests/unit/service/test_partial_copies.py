@@ -118,7 +118,7 @@ async def test_the_backup_list_is_complete_despite_concurrent_creations(monkeypa
         found = set()
         page = None
         while page is None or len(page.summaries) == 3:
-            page = await cluster[A].service.snapshots.known(A, page.sequence if page else 0)
+            page = await cluster[A].service.snapshots.known(page.sequence if page else 0)
             found |= {each.repository for each in page.summaries}
             await cluster.make(f"ada/new{page.sequence}")
         assert found == names | {"gitquorum/access"}

@@ -24,8 +24,9 @@ def test_a_queued_read_uses_the_current_replica(look: bool) -> None:
     @simulated
     async def reads() -> None:
         async with InProcessCluster(reads_max=1, repository_reads_max=1) as cluster:
-            if not look:
-                await cluster.create()
+            await cluster.create()
+            if look:
+                await cluster.delete()
             await cluster.settle(3)
             cluster.network.rule = lambda sender, to, message: (
                 0.4 if isinstance(message, Query) else 0.001

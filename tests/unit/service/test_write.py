@@ -97,7 +97,8 @@ async def test_promises_and_votes_are_sent_only_after_they_are_durable() -> None
         broken: list[str] = []
 
         def watch(sender: NodeId, to: NodeId, message: Message) -> float:
-            record = rows(cluster[sender].journal).get(NAME.key)
+            repository = getattr(message, "repository", None)
+            record = rows(cluster[sender].journal).get(repository)
             match message:
                 case Promise(ballot=ballot) if record is None or record.record.promised < ballot:
                     broken.append(f"{sender} sends {message}")
@@ -111,7 +112,7 @@ async def test_promises_and_votes_are_sent_only_after_they_are_durable() -> None
                     records = [
                         row.record
                         for node in (A, B, C)
-                        if (row := rows(cluster[node].journal).get(NAME.key))
+                        if (row := rows(cluster[node].journal).get(repository))
                     ]
                     holders = [
                         each
@@ -171,9 +172,8 @@ async def test_both_state_machines_get_every_version_once_and_in_order(
         assert len(await cluster.positions()) == 1
         top = (await cluster[A].replica()).register.position.version
         assert not wrong
-        assert [versions for versions in heard.values() if versions] == [
-            list(range(1, top + 1))
-        ] * 6
+        assert list(heard.values()).count(list(range(1, top + 1))) == 6
+        assert all(each == list(range(1, len(each) + 1)) for each in heard.values())
 
 
 @simulated
@@ -415,7 +415,8 @@ async def test_idempotent_retries_on_different_nodes_create_only_one_repository(
         assert (await cluster.create(C, key="k2")).kind is REJECTED, "the key was a deletion's"
         assert (await cluster.create(C, key="k3")).kind is COMMITTED
         await cluster.settle()
-        assert (await cluster[A].replica()).register.position.version == 3
+        # These are the two creations, and the deletion with its label.
+        assert (await cluster[A].replica()).register.position.version == 4
 
 
 @simulated

@@ -2,12 +2,13 @@
 queries sent to peers."""
 
 from collections import Counter
+from contextlib import suppress
 
 import pytest
 
 from api.rest.transactions import find, state_of
 from node.access.rules import Credential
-from node.ports.errors import AccessRefused
+from node.ports.errors import AccessRefused, RepositoryAbsent
 from node.protocol.consensus.outcome import Base
 from node.protocol.model.ids import NodeId, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
@@ -29,7 +30,7 @@ async def furnish(cluster: InProcessCluster) -> dict[str, TxnId]:
     await service.names.create(OWN, by=OPERATOR, head=None, key=None)
     again = RepositoryName.parse("eve/again")
     earlier = await service.names.create(again, by=OPERATOR, head=None, key=None)
-    await service.names.delete(again, by=OPERATOR, key=None)
+    await service.names.delete(again, by=OPERATOR, key=None, permanent=True)
     await cluster.settle(1)
     return {"rights": rights.txn, "private": private.txn, "before a deletion": earlier.txn}
 
@@ -40,7 +41,9 @@ async def steps(
     """Looks up a transaction. Returns the result, and the node's sent messages counted by kind."""
     await cluster.settle(1)
     before = Counter(cluster.network.sent)
-    record = await find(cluster[node].service, EVE, txn, base, admin=False)
+    record = None
+    with suppress(RepositoryAbsent):
+        record = await find(cluster[node].service, EVE, txn, base, admin=False)
     asked = {
         kind: n
         for (sender, kind), n in (cluster.network.sent - before).items()

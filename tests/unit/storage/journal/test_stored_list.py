@@ -25,12 +25,11 @@ from node.access.records import (
     tag_of,
 )
 from node.access.state import AccessState as Rights
-from node.catalog.index import Kind
+from node.catalog.index import Kind, changes_between
 from node.catalog.repositories import Entry, Listing, Lists, Outpost, entry_tag, key_of
 from node.peers.catalog import Catalog
 from node.ports.errors import DamagedPart, ListUnreadable
 from node.protocol.consensus.acceptor import SnapshotOp
-from node.protocol.levels import FINAL, Levels
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.refs import Draft, Ref
@@ -68,7 +67,6 @@ SETTINGS = [
 @pytest.fixture(autouse=True)
 def tiny_limits(monkeypatch):
     for name, value in {
-        "catalog.repositories.IN_MEMORY_MAX": 3,
         "catalog.stored_entries.CACHED_MAX": 4,
         "catalog.index.INSERTS_MAX": 6,
         "peers.catalog.PAGE": 2,
@@ -99,7 +97,7 @@ class Node:
         clock = SimpleNamespace(now=asyncio.get_running_loop().time)
         env = SimpleNamespace(clock=clock, config=SimpleNamespace(scrub_interval_s=3600))
         storage = SimpleNamespace(journal=self.journal, damage_signs=DamageSigns())
-        self.follower = ListFollower(env, storage, self, SqliteIndexFolder(self.folder), None)
+        self.follower = ListFollower(env, storage, self, SqliteIndexFolder(self.folder))
         self.catalog = Catalog(None)
         await self.load()
 
@@ -239,26 +237,18 @@ def check_rights(stored, model):
 
 
 @asynccontextmanager
-async def node_at_level_2(folder, seed=0):
+async def node_with_stored_list(folder, seed=0):
     node = Node(folder, seed)
     await node.start()
     try:
-        await node.journal.levels.raise_to(Levels(3, 2, 2, 2))
         first = create(repository=KEY)
         await node.journal.write(commit(first), at_ms=1)
-        node.register = node.model = node.model.applied(first)
+        node.register = node.register.applied(first)
+        node.model = node.model.applied(first)
         await node.write(TAGS)
         yield node
     finally:
         await node.stop()
-
-
-@asynccontextmanager
-async def node_with_stored_list(folder, seed=0):
-    async with node_at_level_2(folder, seed) as node:
-        await node.journal.levels.raise_to(FINAL)
-        await node.load()
-        yield node
 
 
 def check_refs(stored, model):
@@ -345,19 +335,19 @@ async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
         check_refs(node.register, node.model)
 
 
-async def test_the_list_stays_in_memory_until_level_3_is_active(tmp_path):
-    async with node_at_level_2(tmp_path) as node:
-        for levels in (Levels(3, 2, 2, 2), Levels(3, 3, 3, 2), FINAL):
-            await node.journal.levels.raise_to(levels)
-            await node.load()
-            assert (node.register.refs.resident is not node.register.refs) == (levels == FINAL)
+async def test_the_list_stays_on_disk_from_its_first_version_on(tmp_path, monkeypatch):
+    async with node_with_stored_list(tmp_path) as node:
+        assert set(node.register.refs.resident) <= set(RESIDENT)
+        check_refs(node.register, node.model)
+        monkeypatch.delattr("node.storage.journal.tables.stored_list._all")
+        await node.load()  # the totals are stored already
+        check_refs(node.register, node.model)
 
 
 async def test_a_new_node_does_not_load_a_received_list_into_memory(tmp_path, monkeypatch):
     node = Node(tmp_path)
     await node.start()
     try:
-        await node.journal.levels.raise_to(FINAL)
         node.model = node.model.applied(create(repository=KEY))
         before = node.journal._list.now
         monkeypatch.delattr("node.storage.journal.tables.stored_list._all")
@@ -418,9 +408,7 @@ async def test_startup_does_not_read_all_refs_or_all_entries(tmp_path, monkeypat
         await node.check_list()
 
 
-async def test_a_kill_at_any_step_of_the_migration_loses_no_name_and_no_right(
-    tmp_path, monkeypatch
-):
+async def test_a_kill_at_any_step_of_a_build_loses_no_name_and_no_right(tmp_path, monkeypatch):
     """Simulates a kill by copying the files between two writes."""
     images = []
     save = SqliteIndexFile.save
@@ -439,8 +427,7 @@ async def test_a_kill_at_any_step_of_the_migration_loses_no_name_and_no_right(
         await save(file, *arguments)
         kill()
 
-    async with node_at_level_2(tmp_path / "node") as node:
-        await node.journal.levels.raise_to(FINAL)
+    async with node_with_stored_list(tmp_path / "node") as node:
         kill()
         with monkeypatch.context() as patch:
             patch.setattr(SqliteIndexFile, "save", save_and_kill)
@@ -535,24 +522,15 @@ async def test_a_record_with_a_lost_blob_is_unreadable_until_the_blob_is_back(tm
         assert not node.follower.incomplete
 
 
-async def test_level_3_keeps_a_short_list_in_memory_and_level_4_moves_it_to_disk(
-    tmp_path, monkeypatch
-):
-    monkeypatch.setattr("node.catalog.repositories.IN_MEMORY_MAX", 5000)
-    async with node_at_level_2(tmp_path) as node:
-        for level in (3, 4):
-            await node.journal.levels.raise_to(Levels(4, level, level, level))
-            await node.load()
-            assert (node.register.refs.resident is not node.register.refs) == (level == 4)
-
-
 async def test_paging_by_offset_skips_no_id_while_ids_are_added():
     catalog = Catalog(None)
     blob = msgspec.json.encode(Entry(Listing(MEMBERS.nodes)))
 
     def add(*keys):
         tags = dict.fromkeys(map(entry_tag, keys), blob)
-        catalog.advance(catalog.lists.updated(tags), 1, tags)
+        lists = catalog.lists.updated(tags)
+        catalog.index.update(changes_between({}, {key: lists.entries[key] for key in keys}))
+        catalog.advance(lists, 1, tags, catalog.index)
 
     add("b/1", "b/2", "b/3", "b/4", "b/5")
     assert await catalog.ids_at(3, 9) == (["b/4", "b/5"], 5)
