@@ -29,10 +29,9 @@ def test_a_node_sends_a_code_when_it_does_not_know_an_operators_key(tmp_path):
     [
         ({"detail": "any words", "code": "key-unknown"}, True),
         ({"detail": RELEASED, "code": "overloaded"}, False),
-        ({"detail": RELEASED}, True),
     ],
 )
-def test_the_sentence_about_a_key_counts_only_without_a_code(monkeypatch, problem, is_refused):
+def test_a_refused_key_is_known_by_its_code(monkeypatch, problem, is_refused):
     monkeypatch.setattr(network, "get", Mock(return_value=NodeAnswer(401, problem)))
     assert network._refuses_key(PLACE.url) == is_refused
 
