@@ -34,6 +34,8 @@ def has_moved(rows: Iterable[ReviewRow]) -> bool:
 
 def summary(branch: str, rows: Iterable[ReviewRow]) -> str:
     counts = Counter(row["finding"] for row in rows)
+    if not counts:
+        return f"{branch} has no move and no finding in that time"
     merges = counted(counts.pop(REVIEWED, 0), *FINDINGS[REVIEWED])
     if not counts:
         return f"{branch} has {merges} and no other move, and always needed an approval"

@@ -96,6 +96,8 @@ async def _rows(req: PageRequest, fields: dict[str, str]) -> list[ReviewRow]:
     """Returns the whole report, oldest row first. Raises ``_NoReport``."""
     branch = fields["branch"]
     since, until = _days(fields)
+    if since and since.date() > req.now.date():
+        raise _NoReport(f"Nothing yet: {since.date()} has not begun in UTC.", 422)
     register = await req.service.reads.read(req.name, Consistency.LINEARIZABLE, client=req.client)
     asked = Question(register, branch, Period.of(since, until), req.client)
     try:

@@ -34,6 +34,7 @@ from node.service.pulls.rule_history import (
     CHANGES_MAX,
     Cover,
     RuleHistory,
+    Span,
     all_versions,
     versions_of,
 )
@@ -133,25 +134,31 @@ class ReviewReport:
         created_ms = creation.at_ms if creation else -inf
         cause = copied_by(register, creation) if creation else ""
 
-        rows = []
         # If the creation is lost, so that a restore cannot be ruled out, the gap gets a row.
         is_earlier = period.since_ms < created_ms
-        if is_earlier and (cause or period.since_ms > -inf or period.until_ms <= created_ms):
-            detail = "the repository was created later"
-            if cause:
-                detail = f"a {cause} has kept only the merges, and not the pushes or the rules"
-            until_ms = min(created_ms, period.until_ms)
-            rows.append(Row(Finding.UNKNOWN, period.since_ms, until_ms, detail=detail))
+        earlier = Period(period.since_ms, min(created_ms, period.until_ms))
+        rows = []
+        if is_earlier and cause:
+            detail = f"a {cause} has kept only the merges, and not the pushes or the rules"
+            rows.append(Row(Finding.UNKNOWN, earlier.since_ms, earlier.until_ms, detail=detail))
+        elif is_earlier and (period.since_ms > -inf or period.until_ms <= created_ms):
+            rows += await self._before_creation(asked, earlier)
 
         if created_ms < period.until_ms:
             alive = Period(max(period.since_ms, created_ms), period.until_ms)
-            for span in await self._rules.lapses(register, asked.ref, alive, asked.client):
-                finding, detail = _LAPSES[span.cover]
-                rows.append(Row(finding, span.since_ms, span.until_ms, by=span.by, detail=detail))
+            rows += map(_lapse, await self._rules.lapses(register, asked.ref, alive, asked.client))
 
         versions = await versions_of(self._history, register, period)
         number = 0 if cause and is_earlier else None
         return Page(rows, Cursor(versions.start, versions.stop - 1, number=number))
+
+    async def _before_creation(self, asked: Question, period: Period) -> list[Row]:
+        """That time has a finding only if another repository had the name."""
+        register = asked.register
+        if register.deleted_at_version:
+            return [_lapse(Span(period.since_ms, period.until_ms, Cover.ELSEWHERE))]
+        spans = await self._rules.lapses(register, asked.ref, period, asked.client)
+        return [_lapse(each) for each in spans if each.cover is Cover.ELSEWHERE]
 
     async def _creation(self, register: Register) -> Request | None:
         found = self._history.forward(register, all_versions(register)[:CREATION_WITHIN])
@@ -302,6 +309,11 @@ _LAPSES = {
         f"the history that shows the rules is lost, or has more than {CHANGES_MAX:,} changes",
     ),
 }
+
+
+def _lapse(span: Span) -> Row:
+    finding, detail = _LAPSES[span.cover]
+    return Row(finding, span.since_ms, span.until_ms, by=span.by, detail=detail)
 
 
 def _merge(pull: Pull) -> Row:

@@ -70,7 +70,7 @@ async def test_every_kind_of_move_and_each_time_without_the_rule_has_a_row(tmp_p
         assert await findings(t, clean) == ["exempt", "pushed", "no-rule", "unapproved"]
         assert (await findings(t))[:3] == ["no-rule", "pushed", "reviewed"]
         assert await findings(t, await now(t)) == []
-        assert await findings(t, None, "2001-01-01") == ["unknown"]
+        assert await findings(t, None, "2001-01-01") == []
         await t.bob("GET", f"/repos/{WEB}/reviews", status=403)
         for query in ("cursor=e30", "from=2030-01-01&before=2020-01-01"):
             await t.ada("GET", f"/repos/{WEB}/reviews?{query}", status=422)

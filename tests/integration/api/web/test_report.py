@@ -68,8 +68,8 @@ async def test_the_report_shows_findings_first_and_its_csv_has_no_formula(t, mon
     assert sorted(row["finding"] for row in rows) == ["no-rule", "pushed", "reviewed"]
     assert rows[-1]["title"] == f"'{title}"
 
-    assert "✓ main has 0 reviewed merges" in await t.admin.reads(f"{REPORT}?from=2999-01-01")
     for query, status in (
+        ("from=2999-01-01", 422),
         ("from=yesterday", 400),
         ("to=9999-12-31", 400),
         ("from=2027-02-01&to=2027-01-01", 400),
