@@ -334,6 +334,11 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
             raise RecordRefused(f"there is no account or group {name}: {advice}")
     wish = visibility.completed(wish) if "/" in name else wish
     fields = wish if isinstance(wish, dict) else {}
+    if before is not None and _is_owner(name):
+        kind = before.__struct_config__.tag
+        if fields.get("kind", kind) != kind:
+            noun = "a group" if isinstance(before, Group) else "an account"
+            raise RecordRefused(f"{name} exists already as {noun}: choose another name")
     if "parts" in fields:
         raise RecordRefused(
             f"{name}: the field parts cannot be set: change members, grants or tokens instead"
@@ -349,10 +354,6 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
         after = decode(name, msgspec.json.encode(new))
     except RecursionError as error:
         raise RecordRefused(f"the settings of {name} are nested too deeply") from error
-    if before is not None and type(after) is not type(before):
-        raise RecordRefused(
-            f"{name} exists already as a different kind (account or group): choose another name"
-        )
     patched = collections_of(after)
     kept = {
         field: entries.changed({key: patched[field].get(key) for key in named.get(field, ())})
