@@ -18,7 +18,7 @@ from api.hosts import check_host
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.rest import public_keys
-from api.web import addresses, authorization, error_pages, go_import, static, unsent
+from api.web import addresses, authorization, error_pages, go_import, shown, static, unsent
 from api.web.account import sign_in
 from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
@@ -139,9 +139,13 @@ class Web:
             rest = quote(path.removeprefix(f"/{req.parts['repository']}"), safe="/:")
             return RedirectResponse(f"{req.links()}{rest}?{query}".removesuffix("?"), 302)
 
+        if req.found is not None and is_form:
+            await shown.require_same_repository(req)
         answer = await address.answer(req)
         if req.found is not None and isinstance(answer, Page):
             answer.html = await with_statuses(req, answer.html)
+            if req.signed_in:
+                answer.html = shown.with_repository(req, answer.html)
         # Access may have been revoked during rendering.
         if req.found is not None and not is_form:
             await authorization.require_visible(req, req.name)

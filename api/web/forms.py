@@ -3,10 +3,13 @@ confirmation, and actions that can widen access require re-entering the token. T
 already checked the form's origin, and the service decides whether the action is allowed.
 """
 
+import json
 import re
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+import unicodedata
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from hashlib import sha256
 from typing import Any
 from urllib.parse import unquote
 
@@ -19,21 +22,25 @@ from api.rest.outcomes import note
 from api.server.middleware import noted
 from api.web.page_request import Page, PageRequest, invalid_form
 from api.web.paging import position
-from node.access.records import RecordRefused, RepositoryRecord
+from node.access.records import Record, RecordRefused, RepositoryRecord
 from node.access.rules import Credential, Ruling
+from node.access.state import AccessState
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import AccessRefused, Busy, NodeError, QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName
-from node.protocol.model.names import NameRefused, check_writable_ref
+from node.protocol.model.names import NameRefused, RepositoryName, check_writable_ref
 from node.service.records.notes import notes_of
 
 ROWS_MAX = 200
+LABEL_LENGTH_MAX = 64
 MESSAGE_LENGTH_MAX = 400
+CHANGED = "Not done: something has changed since you were asked. Check this, and confirm again."
 
 Fields = Mapping[str, str]
 
 _PUBLIC_KEY = re.compile(r"\s*(ssh|ecdsa|sk)-(?!.*PRIVATE KEY)", re.DOTALL)
+_NOT_KEPT = ("account", "token", "sure", "repository")
 
 
 @dataclass(slots=True, eq=False)
@@ -127,10 +134,26 @@ def record_of(req: PageRequest) -> str:
     return str(req.name).lower() if req.found else req.parts.get("name", req.who.holder)
 
 
-async def edit(req: PageRequest, patch: object) -> None:
+async def edit(
+    req: PageRequest, patch: object, expect: Callable[[Record | None], None] = lambda record: None
+) -> None:
     """Applies a merge patch to the access record that the page manages. A patch that depends on the
-    record is given as a function of it."""
-    check(req, await req.service.edits.edit(req.by, {record_of(req): patch}))
+    record is given as a function of it. ``expect`` gets the record too, and may raise."""
+    name = record_of(req)
+
+    def require_shown(access: AccessState) -> None:
+        if req.found and access.lists.id_of(name) != req.found.repository:
+            raise RecordRefused(f"{name} has just been renamed or deleted")
+        expect(access.record(name))
+
+    check(req, await req.service.edits.edit(req.by, {name: patch}, require_shown))
+
+
+def note_lost_access(req: PageRequest, to: str) -> Response:
+    """Ends a change that has cost the viewer the access to the form's page. A note makes ``submit``
+    say that the change is saved, and the viewer then continues at the path ``to``."""
+    req.notes.append("you no longer have access to the page that you came from")
+    return redirect(req.root + to)
 
 
 @contextmanager
@@ -215,27 +238,38 @@ def confirm(
     message: str,
     *,
     opens: bool = False,
+    warning: str = "",
+    effects: Sequence[object] = (),
+    why: NotDone | None = None,
     template: str = "question.html",
     details: Mapping[str, Any] | None = None,
 ) -> None:
     """Raises ``Unconfirmed`` until the user confirms. The confirmation page resubmits the form and
-    adds the field ``sure``. ``template`` may extend the usual one, and gets ``details``."""
-    if req.service.access.open or ("sure" in fields and not opens):
+    adds the field ``sure``. ``template`` may extend the usual one, and gets ``details``.
+
+    The user is asked again if the question or the ``effects`` that it lists have changed since,
+    unless no effect is left. The same happens with a refusal, ``why``."""
+    if req.service.access.open:
         return
-    typed = SubmittedForm(fields)
-    if "sure" in fields:
+    words = digest([title, message, warning])
+    seen = words + digest(effects)
+    is_same = fields.get("seen", seen).startswith(seen if effects else words)
+    if "sure" in fields and not why:
         try:
-            return check_token(req, fields)
-        except NotDone as why:
-            typed = SubmittedForm(fields, why)
-    kept = {
-        name: value for name, value in fields.items() if name not in ("account", "token", "sure")
-    }
+            if not is_same:
+                raise NotDone(CHANGED, 409)
+            return check_token(req, fields) if opens else None
+        except NotDone as refusal:
+            why = refusal
+    typed = SubmittedForm(fields, why)
+    kept = {name: value for name, value in fields.items() if name not in _NOT_KEPT}
+    kept["seen"] = seen
     # Such as "account" or "admin".
     tab = "settings" if req.found else req.request.scope["path"].split("/")[2]
     back = _address(req) + position(req)
     values: dict[str, Any] = {
         "message": message,
+        "warning": warning,
         "opens": opens,
         "kept": kept,
         "back": back,
@@ -244,6 +278,19 @@ def confirm(
     raise Unconfirmed(
         req.page(template, title, status=typed.status, tab=tab, **values, **details or {})
     )
+
+
+def digest(shown: Sequence[object]) -> str:
+    """Returns a short value that tells whether a page would still show the same."""
+    return sha256(json.dumps(shown, default=repr).encode()).hexdigest()[:32]
+
+
+def unknown_owner(req: PageRequest, name: RepositoryName) -> str:
+    """Returns a warning if nobody has the owner's name, which is probably mistyped. Only a cluster
+    admin can use such a name."""
+    if not req.is_admin or req.service.access.state.record(name.owner_id):
+        return ""
+    return f"No account or group is called {name.owner}. Check the spelling."
 
 
 def _address(req: PageRequest) -> str:
@@ -260,6 +307,17 @@ def redirect(address: str) -> Response:
 def branch_in(fields: Fields) -> RefName:
     """Returns the form's branch as a full ref name. Raises ``NameRefused``."""
     return check_writable_ref(f"refs/heads/{fields.get('branch', '').strip()}")
+
+
+def label_in(fields: Fields) -> str:
+    """Returns the form's name for a new token or key. Such a name is one word in commands and logs,
+    so ``My Laptop`` becomes ``My-Laptop``. Raises ``NotDone``."""
+    typed = unicodedata.normalize("NFKD", fields.get("name", ""))
+    plain = typed.encode("ascii", "ignore").decode().replace("'", "")
+    label = re.sub(r"[^\w.-]+", "-", plain.strip()).lstrip("._-")[:LABEL_LENGTH_MAX]
+    if not label:
+        raise NotDone("Not done: the name needs a letter from a to z, or a digit.", at="name")
+    return label
 
 
 def about_in(fields: Fields) -> str:

@@ -9,7 +9,7 @@ from itertools import islice
 from starlette.responses import Response
 
 from api.web import forms
-from api.web.forms import NotDone, SubmittedForm
+from api.web.forms import NotDone, SubmittedForm, Unconfirmed
 from api.web.page_request import Page, PageRequest
 from node.access.rules import CLUSTER, Creation, Right, Ruling
 from node.access.terms import Term
@@ -31,6 +31,8 @@ async def create(req: PageRequest) -> Page | Response:
     fields = dict(await req.form())
     try:
         name = await _create(req, fields)
+    except Unconfirmed as question:
+        return question.page
     except NotDone as why:
         return _form(req, SubmittedForm(fields, why))
     return forms.redirect(f"{req.root}/{name}")
@@ -96,6 +98,10 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
         name = RepositoryName.new(
             f"{fields.get('owner', '').strip()}/{fields.get('name', '').strip()}"
         )
+        await req.service.access.try_refresh()
+        if warning := forms.unknown_owner(req, name):
+            message = "Whoever gets that name later will own the repository."
+            forms.confirm(req, fields, f"Create {name}", message, warning=warning)
         outcome = await req.service.names.create(
             name, by=req.by, head=head, key=key, object_format=object_format
         )

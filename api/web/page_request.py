@@ -8,7 +8,7 @@ from datetime import datetime
 from functools import cache, partial
 from pathlib import Path
 from typing import Any
-from urllib.parse import parse_qsl, quote, urlsplit
+from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
 from jinja2 import Environment
 from starlette.requests import Request
@@ -113,7 +113,7 @@ class PageRequest:
     old: bool = False
     """Whether ``found`` may be stale, because no majority has confirmed it."""
     notes: list[str] = field(default_factory=list)
-    """What a form's change has meant for a wiki."""
+    """What the viewer should know about a form's change, such as its effect on a wiki."""
     show_preview: Callable[[Callable[[], Page]], None] = lambda preview: None
     """Sends what a slow page has so far (``streaming.py``)."""
 
@@ -257,6 +257,11 @@ class PageRequest:
 
     def query(self, name: str) -> str:
         return self.request.query_params.get(name, "")
+
+    def kept_query(self, *names: str) -> str:
+        """Returns a query with those of these parameters that the request has, for a link."""
+        kept = {name: self.query(name) for name in names if self.query(name)}
+        return f"?{urlencode(kept)}" if kept else ""
 
     def number(self, name: str, least: int, most: int) -> int:
         """Returns an integer query parameter, clamped to the range.

@@ -39,7 +39,8 @@ async def _undelete(req: PageRequest, fields: Fields) -> Response:
         "Its settings are restored too. Grants, tokens, "
         "deploy keys and CI jobs are restored only for the same owner."
     )
-    forms.confirm(req, fields, f"Undelete {name}", message, opens=True)
+    warning = forms.unknown_owner(req, name)
+    forms.confirm(req, fields, f"Undelete {name}", message, opens=True, warning=warning)
     try:
         forms.check(req, await req.service.names.undelete(repository, name, by=req.by))
     except RepositoryAbsent:

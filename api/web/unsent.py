@@ -88,6 +88,7 @@ def _explained(req: PageRequest, error: Exception) -> NotDone:
 
 def _page_of(req: PageRequest) -> str:
     """Returns the address of the form's page, or of the pull request that it belongs to."""
-    root = re.escape(req.root)
-    found = re.match(rf"{root}/[^/]+/[^/]+/pull/\d+(?=/)", req.here)
-    return found[0] if found else re.sub(rf"^({root}/[^/]+/[^/]+)/restore$", r"\1/pushes", req.here)
+    repository = rf"{re.escape(req.root)}/[^/]+/[^/]+"
+    if found := re.match(rf"{repository}/pull/\d+(?=/)", req.here):
+        return found[0]
+    return re.sub(rf"^({repository})/restore(/push)?$", r"\1/pushes", req.here)

@@ -41,6 +41,12 @@ def chromium(environment: Mapping[str, str] | None = None) -> Iterator[Browser]:
             browser.close()
 
 
+def press(page: Page, name: str) -> None:
+    """Presses the button of this name, and waits for the next page."""
+    with page.expect_navigation():
+        page.get_by_role("button", name=name, exact=True).click()
+
+
 def back(page: Page) -> bool:
     """Presses Back, and returns whether the page has come from the back/forward cache.
     ``Page.go_back`` alone would wait for a load event, which such a page does not fire."""

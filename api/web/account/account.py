@@ -5,13 +5,13 @@ from typing import Literal
 
 from starlette.responses import Response
 
-from api.web import forms, paging
+from api.web import forms, paging, shown
 from api.web.account import keys, sign_in
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from api.web.settings import rules
 from node.access.edit import TokenExists
-from node.access.records import keys_of, tokens_of
+from node.access.records import Record, keys_of, tokens_of
 from node.access.rules import SELF, Right
 from node.protocol.model.names import check_token_name
 from node.service.records.access_edits import TokenRequest
@@ -86,15 +86,13 @@ async def _create(req: PageRequest, fields: Fields) -> Page:
     """Creates a token. Shows it directly, as a redirect would require storing the secret.
     A resubmission creates no token."""
     holder = forms.record_of(req)
-    name = fields.get("name", "").strip()
+    name = forms.label_in(fields)
     days = fields.get("days", "")
     may = next((each for each in MAY if each == fields.get("may")), None)
     if may is None or days not in DAYS:
         raise NotDone("Not done: choose a scope and a lifetime for the token.")
     forms.check_token(req, fields)
-    wish = TokenRequest(
-        holder, check_token_name(name), may, int(days) if days.isdigit() else None, rotate=False
-    )
+    wish = TokenRequest(holder, name, may, int(days) if days.isdigit() else None, rotate=False)
     try:
         made = await req.service.edits.create_token(req.by, wish)
     except TokenExists:
@@ -125,8 +123,13 @@ async def _revoke(req: PageRequest, fields: Fields) -> Response | None:
     own = not req.by.login and req.who.name in (f"{holder}/{name}", f"{holder}/{name}~")
     message = "Clients that use it lose access. That cannot be undone."
     message += " You are signed in with it: you need another token to come back." if own else ""
+
+    def require_shown(record: Record | None) -> None:
+        token = tokens_of(record).get(name)
+        shown.require_same(fields, "token", token and token.sha256[:8])
+
     forms.confirm(req, fields, f"Revoke {name}", message)
-    await forms.edit(req, {"tokens": {name: None, f"{name}~": None}})
+    await forms.edit(req, {"tokens": {name: None, f"{name}~": None}}, require_shown)
     return await sign_in.end(req) if own else None
 
 

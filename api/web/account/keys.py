@@ -1,7 +1,7 @@
 """The forms for SSH keys: an account's keys on the account page, and deploy keys in a repository's
 settings."""
 
-from api.web import forms
+from api.web import forms, shown
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from node.access.credentials.ssh_keys import public_key
@@ -10,7 +10,7 @@ from node.protocol.model.names import check_token_name
 
 
 async def add(req: PageRequest, fields: Fields) -> None:
-    name = check_token_name(fields.get("name", "").strip())
+    name = forms.label_in(fields)
     may = "write" if fields.get("may") == "write" else "read"
     try:
         key = public_key(fields.get("key", ""))
@@ -40,8 +40,13 @@ async def add(req: PageRequest, fields: Fields) -> None:
 
 async def remove(req: PageRequest, fields: Fields) -> None:
     name = check_token_name(fields.get("name", ""))
+
+    def require_shown(record: Record | None) -> None:
+        key = keys_of(record).get(name)
+        shown.require_same(fields, "key", key and key.fingerprint)
+
     forms.confirm(req, fields, f"Remove the key {name}", "Clients that use it lose access.")
-    await forms.edit(req, {"keys": {name: None}})
+    await forms.edit(req, {"keys": {name: None}}, require_shown)
 
 
 CHANGES: dict[str, forms.Change] = {"key": add, "unkey": remove}

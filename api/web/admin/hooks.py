@@ -3,7 +3,7 @@ Like REST, it lists the hooks of the repositories and owners that the viewer adm
 
 from starlette.responses import Response
 
-from api.web import forms, page_request, paging
+from api.web import forms, page_request, paging, shown
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.edit import HookAbsent
@@ -50,8 +50,7 @@ async def change(req: PageRequest) -> Page | Response:
 
 
 async def remove(req: PageRequest, fields: Fields) -> None:
-    name = fields.get("name", "")
-    hook_name(name)
+    name = await shown_hook(req, fields, "webhook")
     message = (
         "The webhook is removed from all its repositories that you administer. "
         "Pending events are discarded."
@@ -66,14 +65,22 @@ async def remove(req: PageRequest, fields: Fields) -> None:
 
 
 async def adopt(req: PageRequest, fields: Fields) -> None:
-    name = fields.get("name", "")
-    hook_name(name)
+    name = await shown_hook(req, fields, "webhook")
     message = (
         "You then count as its creator. It keeps sending events to the address that its present "
         "creator chose, even if that account has no access."
     )
     forms.confirm(req, fields, f"Adopt the webhook {name}", message)
     forms.check(req, await req.service.hooks.adopt(req.by, name))
+
+
+async def shown_hook(req: PageRequest, fields: Fields, noun: str) -> str:
+    """Returns the name of the webhook or push mirror whose row the form came from."""
+    name = fields.get("name", "")
+    await req.service.access.try_refresh()
+    hook = req.service.access.state.hook(hook_name(name))
+    shown.require_same(fields, noun, hook and hook.since)
+    return name
 
 
 async def _add(req: PageRequest, fields: Fields) -> Page:

@@ -16,7 +16,7 @@ PAGES_MAX = 20
 """How many pages of effects one request reads or settles. The command has no such limit."""
 
 
-async def disable(req: PageRequest, fields: Fields) -> None:
+async def disable(req: PageRequest, fields: Fields) -> Response | None:
     """Locks the account out before it revokes anything, unless that would lock out the viewer.
     A handover comes first, so that nothing that is kept stops in between."""
     departure = await _confirmed(
@@ -26,8 +26,10 @@ async def disable(req: PageRequest, fields: Fields) -> None:
     if is_own or departure.successor:
         await _settle(req, departure)
     await _apply(req, departure, {"disabled": True})
-    if not is_own:
-        await _settle(req, departure)
+    if is_own:
+        return forms.note_lost_access(req, "/")
+    await _settle(req, departure)
+    return None
 
 
 async def remove(req: PageRequest, fields: Fields) -> Response:
@@ -38,10 +40,11 @@ async def remove(req: PageRequest, fields: Fields) -> Response:
     listing = req.here.rpartition("/")[0]
     await _settle(req, departure)
     await _apply(req, departure, None)
+    if departure.name == req.who.holder:
+        return forms.note_lost_access(req, "/")
     try:
         with forms.refusals(req):
-            if departure.name != req.who.holder:
-                await _settle(req, departure)
+            await _settle(req, departure)
     except NotDone:  # the page of the form no longer exists
         return forms.redirect(f"{listing}?done=unsettled")
     return forms.redirect(f"{listing}?done=remove")
@@ -57,30 +60,25 @@ async def _apply(req: PageRequest, departure: OffboardingRequest, patch: object)
 async def _confirmed(req: PageRequest, fields: Fields, message: str) -> OffboardingRequest:
     """Returns what the user has confirmed. A handover widens access, so it needs the token again.
     If the user has chosen another successor than the page was made for, it is shown again with what
-    that account would gain. It is also shown again if a choice is needed, and missing."""
+    that account would gain. It is also shown again if a choice is missing or refused."""
     name = req.parts["name"]
     action = fields["do"]
     successor = fields.get("successor", "").strip().lower()
-    departure = OffboardingRequest(
-        name, action == "remove", "revoke" in fields, successor and check_owner(successor)
-    )
-    effects: list[Effect] = []
-    changes: dict[str, None] = {}
-    cursor: str | None = ""
-    for _ in range(PAGES_MAX):
-        if cursor is not None and len(effects) < SHOWN_MAX:
-            page = await req.service.offboarding.page(
-                req.by, departure, cursor, SHOWN_MAX - len(effects)
-            )
-            effects = effects + page.effects
-            cursor = page.next
-            changes |= dict.fromkeys(
-                sentence_of(each) for each in page.changes if each.record != name
-            )
+    departure = OffboardingRequest(name, action == "remove", "revoke" in fields, successor)
+    why = None
+    try:
+        with forms.refusals(req, "successor" if successor else ""):
+            effects, changes, cursor = await _preview(req, departure)
+    except NotDone as refusal:
+        if not departure.settles:
+            raise
+        why = refusal
+        departure = OffboardingRequest(name, departure.removing)
+        effects, changes, cursor = await _preview(req, departure)
     needs_choice = any(each.needs_choice for each in effects)
-    lacks_choice = needs_choice and not departure.settles and "sure" in fields
-    is_unseen = successor and fields.get("previewed", successor) != successor
-    if lacks_choice or is_unseen:
+    if needs_choice and "sure" in fields and not (departure.settles or why):
+        why = NotDone("Not done: choose between revoking and handing over.")
+    if successor and fields.get("previewed", successor) != successor:
         fields = {field: value for field, value in fields.items() if field != "sure"}
     if name == req.who.holder:
         message += " This is your own account, so you will lose access to this page."
@@ -89,22 +87,54 @@ async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Offboard
         "effects": effects,
         "changes": changes,
         "needs_choice": needs_choice,
-        "lacks_choice": lacks_choice,
         "costs": revocation_costs(
             (each.record for each in effects if each.is_issued),
             ends_backups=any(each.schedule for each in effects),
         ),
         "exposures": [each.exposure for each in effects if each.exposure and each.transferable],
-        "previewed": successor,
+        "previewed": departure.successor,
         "rest": cursor and f"{_command(req, departure)} --dry-run",
         "asked": ("revoke", "successor", "previewed"),
     }
-    title = f"{action.title()} {name}"
-    opens = departure.removing or bool(successor)
+    settled = [
+        (each.kind, each.record, each.name)
+        for each in effects
+        if each.revocable or each.transferable
+    ]
     forms.confirm(
-        req, fields, title, message, opens=opens, template="offboarding.html", details=details
+        req,
+        fields,
+        f"{action.title()} {name}",
+        message,
+        opens=departure.removing or bool(departure.successor),
+        effects=[*settled, *changes] if successor else settled,
+        why=why,
+        template="offboarding.html",
+        details=details,
     )
     return departure
+
+
+async def _preview(
+    req: PageRequest, departure: OffboardingRequest
+) -> tuple[list[Effect], list[str], str | None]:
+    """Returns the first effects, the changes to other records, and the cursor of the rest."""
+    if departure.successor:
+        check_owner(departure.successor)
+    effects: list[Effect] = []
+    changes: dict[str, None] = {}
+    cursor: str | None = ""
+    for _ in range(PAGES_MAX):
+        if cursor is not None and len(effects) < SHOWN_MAX:
+            page = await req.service.offboarding.page(
+                req.by, departure, cursor, SHOWN_MAX - len(effects)
+            )
+            effects += page.effects
+            cursor = page.next
+            changes |= dict.fromkeys(
+                sentence_of(each) for each in page.changes if each.record != departure.name
+            )
+    return effects, list(changes), cursor
 
 
 async def _settle(req: PageRequest, departure: OffboardingRequest) -> None:

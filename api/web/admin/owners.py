@@ -211,13 +211,15 @@ async def _rename(req: PageRequest, fields: Fields) -> Response:
     return forms.redirect(f"{req.here.rpartition('/')[0]}/{new}?done=rename#rename")
 
 
-async def _set_flag(req: PageRequest, fields: Fields) -> None:
+async def _set_flag(req: PageRequest, fields: Fields) -> Response | None:
     name = req.parts["name"]
     patch, title, message, opens = _FLAGS[fields["do"]]
-    if name == req.who.holder and not opens:
+    locks_out = name == req.who.holder and not opens
+    if locks_out:
         message += " This is your own account, so you will lose access to this page."
     forms.confirm(req, fields, title.format(name), message, opens=opens)
     await forms.edit(req, patch)
+    return forms.note_lost_access(req, "/") if locks_out else None
 
 
 async def _link(req: PageRequest, fields: Fields) -> None:

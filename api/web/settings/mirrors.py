@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from api.web import forms
-from api.web.forms import Fields, NotDone, SubmittedForm
+from api.web.admin.hooks import shown_hook
+from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.access.hooks.hooks import hook_name
 from node.access.protection.protect import full_pattern
 from node.access.protection.ref_patterns import unmatched
 from node.common.tasks import offloaded
@@ -46,17 +46,6 @@ async def rows(req: PageRequest, states: Sequence[MirrorState]) -> list[MirrorRo
     return await offloaded(refs, lambda: [row(each) for each in states])
 
 
-def typed_again(typed: SubmittedForm) -> dict[str, str]:
-    """Returns what the form for a new mirror shows again after a refusal.
-    That is no token, and no URL that may contain one."""
-    if typed.fields.get("do") != "mirror":
-        return {}
-    shown = {name: typed.fields.get(name, "") for name in ("name", "url", "refs")}
-    if "@" in shown["url"]:
-        shown["url"] = ""
-    return shown
-
-
 async def _add(req: PageRequest, fields: Fields) -> None:
     """A mirror sends code elsewhere, so the viewer's own token is needed again."""
     forms.check_token(req, fields)
@@ -74,12 +63,13 @@ async def _add(req: PageRequest, fields: Fields) -> None:
 
 async def _set_token(req: PageRequest, fields: Fields) -> None:
     token = fields.get("target_token", "").strip()
-    forms.check(req, await req.service.mirrors.set_token(req.by, _name_in(fields), token))
+    name = await _name_in(req, fields)
+    forms.check(req, await req.service.mirrors.set_token(req.by, name, token))
 
 
 async def _overwrite(req: PageRequest, fields: Fields) -> None:
     """The form has the conflicts that the viewer saw, so a later commit at the target is safe."""
-    name = _name_in(fields)
+    name = await _name_in(req, fields)
     seen = fields.get("conflicts", "").split()
     state = await req.service.mirrors.state(req.by, name)
     conflicts = [
@@ -97,11 +87,11 @@ async def _overwrite(req: PageRequest, fields: Fields) -> None:
 
 
 async def _retry(req: PageRequest, fields: Fields) -> None:
-    forms.check(req, await req.service.mirrors.retry(req.by, _name_in(fields)))
+    forms.check(req, await req.service.mirrors.retry(req.by, await _name_in(req, fields)))
 
 
 async def _resume(req: PageRequest, fields: Fields) -> None:
-    name = _name_in(fields)
+    name = await _name_in(req, fields)
     message = (
         "The target may have pushes that this cluster has lost. They are not overwritten, "
         "but branches that were deleted there return."
@@ -111,7 +101,7 @@ async def _resume(req: PageRequest, fields: Fields) -> None:
 
 
 async def _remove(req: PageRequest, fields: Fields) -> None:
-    name = _name_in(fields)
+    name = await _name_in(req, fields)
     message = (
         "The mirror is removed from all its repositories that you administer. "
         "The copies on the other host stay."
@@ -120,10 +110,8 @@ async def _remove(req: PageRequest, fields: Fields) -> None:
     forms.check(req, await req.service.mirrors.remove(req.by, name))
 
 
-def _name_in(fields: Fields) -> str:
-    name = fields.get("name", "")
-    hook_name(name)
-    return name
+async def _name_in(req: PageRequest, fields: Fields) -> str:
+    return await shown_hook(req, fields, "push mirror")
 
 
 CHANGES: dict[str, forms.Change] = {

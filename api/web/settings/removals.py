@@ -1,19 +1,15 @@
 """Edits that may take something away. The confirmation page lists it, and the edit removes no more
 than that page has shown: if another admin has changed the record since, the user is asked again."""
 
-import json
 from collections.abc import Callable, Sequence
-from hashlib import sha256
 
 from api.web import forms
-from api.web.forms import Fields
+from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from node.access import parts
 from node.access.edit import ENTRIES_MAX
 from node.access.records import Record, RecordRefused, as_json
 from node.access.removals import Json, removed_by
-
-_CHANGED = "Nothing was saved, because somebody else has just changed these settings."
 
 
 class _NotShown(RecordRefused):
@@ -30,33 +26,41 @@ async def edit(
     message: str = "",
     *,
     opens: bool = False,
+    warning: str = "",
 ) -> None:
     """Patches the page's record. Without a ``message``, it asks only if something is removed."""
     name = forms.record_of(req)
 
-    def confirm(sent: Fields, text: str, removals: Sequence[str]) -> None:
-        kept = {**sent, "seen": _digest(removals)}
-        forms.confirm(req, kept, title, text, opens=opens, details={"removals": removals})
+    def confirm(removals: Sequence[str], why: NotDone | None = None) -> None:
+        forms.confirm(
+            req,
+            fields,
+            title,
+            message,
+            opens=opens,
+            warning=warning,
+            effects=removals,
+            why=why,
+            details={"removals": removals},
+        )
 
     await req.service.access.try_refresh()
     present = req.service.access.state.record(name)
     expected = _removals(name, present, patch_of(present))
     if message or opens or expected:
-        confirm(fields, message, expected)
-    seen = fields.get("seen", _digest(expected))
+        confirm(expected)
 
     def checked(record: Record | None) -> Json:
         patch = patch_of(record)
         removals = _removals(name, record, patch)
-        if removals and _digest(removals) != seen:
+        if removals and removals != expected:
             raise _NotShown(removals)
         return patch
 
     try:
         await forms.edit(req, checked)
     except _NotShown as error:
-        unconfirmed = {field: value for field, value in fields.items() if field != "sure"}
-        confirm(unconfirmed, f"{_CHANGED} {message}", error.removals)
+        confirm(error.removals, NotDone(forms.CHANGED, 409))
         raise
 
 
@@ -66,7 +70,3 @@ def _removals(name: str, record: Record | None, patch: Json) -> list[str]:
     named = {field: patch[field] for field in ENTRIES_MAX if field in patch}
     shown = as_json(parts.excerpt(record, named), hashes=False) if record else {}
     return [each.text for each in removed_by(name, shown, patch)]
-
-
-def _digest(removals: Sequence[str]) -> str:
-    return sha256(json.dumps(removals).encode()).hexdigest()[:32]

@@ -64,7 +64,7 @@ async def _change(req: PageRequest, fields: Fields) -> Response | None:
     await req.service.access.try_refresh()
     # The viewer may have lost access.
     if not req.may(Right.ADMIN, req.name.key if req.found else OwnerId(record)):
-        return forms.redirect(f"{req.root}/" if req.found else f"{req.root}/-/admin/groups")
+        return forms.note_lost_access(req, "/" if req.found else "/-/admin/groups")
     return None
 
 

@@ -1,6 +1,7 @@
 """The forms that set and remove protection rules, in a repository's settings and on the page of an
 account or a group."""
 
+from collections.abc import Iterable
 from typing import Any
 
 import msgspec
@@ -11,6 +12,7 @@ from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from api.web.settings import removals
 from node.access.protection.protect import ALWAYS, full_pattern
+from node.access.protection.ref_patterns import unmatched
 from node.access.protection.reporters import why_unknown
 from node.access.protection.rule_patches import completed
 from node.access.records import (
@@ -24,6 +26,7 @@ from node.access.records import (
     protect_of,
 )
 from node.access.removals import Json, added_to
+from node.common.tasks import offloaded
 from node.common.text.access_records import ANY_REPORTER
 from node.common.text.wording import counted
 
@@ -86,7 +89,17 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
         _check_reporters(req, pattern, rule["reporters"])
     scope = "" if req.found else f" in all repositories of {forms.record_of(req)}"
     title = f"Set the rule for {typed}{scope}"
-    await removals.edit(req, fields, patch_of, title, message, opens=bool(rule) or ends_review)
+    is_unmatched = req.found and await unmatched_among(req, [pattern])
+    warning = f"{typed} matches no branch or tag yet." if is_unmatched else ""
+    opens = bool(rule) or ends_review
+    await removals.edit(req, fields, patch_of, title, message, opens=opens, warning=warning)
+
+
+async def unmatched_among(req: PageRequest, patterns: Iterable[str]) -> list[str]:
+    """Returns the patterns that match no ref of the page's repository, and so may be mistyped."""
+    refs = req.register.refs
+    chosen = [each for each in patterns if each not in ALWAYS]
+    return await offloaded(refs, lambda: unmatched(chosen, refs))
 
 
 def _rule_in(fields: Fields) -> dict[str, Any]:

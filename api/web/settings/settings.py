@@ -65,10 +65,10 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         head=req.register.head.removeprefix(HEADS),
         branches=branches,
         rules=rules_of(state, key),
+        unmatched=await rules.unmatched_among(req, state.repository(key).protect),
         roles=permissions,
         hooks=hooks[:ROWS_MAX],
         mirrors=await mirrors.rows(req, push_mirrors[:ROWS_MAX]),
-        typed_mirror=mirrors.typed_again(typed),
         outposts=req.service.outposts.of(req.register.repository),
         grants=roles.listed(req, "grants", state.repository(key).grants),
         tokens=tokens,
@@ -163,7 +163,9 @@ async def _rename(req: PageRequest, fields: Fields) -> None:
     if str(old) == str(new) and not req.old:
         return
     message = "The old name keeps working until it is used again."
+    warning = ""
     if new.owner_id != old.owner_id:
+        warning = forms.unknown_owner(req, new)
         message += (
             f" The repository then belongs to {new.owner}, and loses its grants, tokens, "
             "deploy keys, CI jobs, webhooks and push mirrors."
@@ -171,7 +173,7 @@ async def _rename(req: PageRequest, fields: Fields) -> None:
     wiki = _following_wiki(req)
     if wiki:
         message += f" The same happens to the wiki {wiki}."
-    forms.confirm(req, fields, f"Rename {old} to {new}", message, opens=True)
+    forms.confirm(req, fields, f"Rename {old} to {new}", message, opens=True, warning=warning)
     forms.check(req, await req.service.names.rename(old, new, by=req.by))
 
 
@@ -184,8 +186,12 @@ async def _delete(req: PageRequest, fields: Fields) -> Response:
     if wiki:
         message += f" The wiki {wiki} is moved to the trash too."
     forms.confirm(req, fields, f"Move {req.name} to the trash", message, opens=True)
-    forms.check(req, await req.service.names.delete(req.name, by=req.by, key=None))
-    return forms.redirect(f"{req.root}/-/trash")
+    name = req.name
+    forms.check(req, await req.service.names.delete(name, by=req.by, key=None))
+    if req.may(Right.ADMIN, name.owner_id):
+        return forms.redirect(f"{req.root}/-/trash")
+    req.notes.append(f"the repository {name} is in the trash, where only its owner's admins see it")
+    return forms.redirect(f"{req.root}/")
 
 
 def _trash_days(req: PageRequest) -> int:

@@ -195,7 +195,8 @@ async def test_a_group_admin_manages_only_the_members_of_that_group(here: WebSit
     ).status == 404
     assert (await confirm(ada, ACME, {"do": "remove"})).status == 403
     answer = await confirm(ada, ACME, {"do": "withdraw", "name": "ada"})
-    assert answer.headers["location"] == GROUPS
+    assert "The change is saved" in words(answer)
+    assert f'href="{GROUPS}">Continue'.encode() in answer.body
     assert (await records(here)).members("acme") == {"bob": "read"}
 
 

@@ -249,7 +249,7 @@ async def test_a_refused_form_is_shown_again_with_the_users_input(world: SignedI
         ("/-/new", NEW, {"branch": "a..b"}, "Not done"),
         ("/-/new", NEW, {"about": "x" * 351}, "at most 350 characters"),
         ("/-/account", TOKEN, {"name": "old"}, "you already have a token named old"),
-        ("/-/account", TOKEN, {"name": "my laptop"}, "invalid token name"),
+        ("/-/account", TOKEN, {"name": "?!"}, "the name needs a letter"),
         (SETTINGS, {"do": "about"}, {"about": "x" * 351}, "at most 350 characters"),
         (SETTINGS, {"do": "protect"}, {"pattern": "a**b"}, "invalid pattern"),
         (
