@@ -12,7 +12,17 @@ from dataclasses import dataclass
 from starlette.types import ASGIApp
 
 from api.authorization import ANYBODY, EVERYBODY, Needs, On
-from api.web import cluster, contents, downloads, manual, new, releases, repositories, trash
+from api.web import (
+    cluster,
+    comparisons,
+    contents,
+    downloads,
+    manual,
+    new,
+    releases,
+    repositories,
+    trash,
+)
 from api.web.account import account, sign_in
 from api.web.admin import hooks, log, owners
 from api.web.page_request import Page, PageRequest
@@ -107,6 +117,7 @@ ADDRESSES = (
     _of("/(?:log|commits)(?:/(?P<location>.+))?", FETCH, contents.log),
     _of(r"/commit/(?P<rev>.+)\.patch", FETCH, downloads.patch, for_programs=True),
     _of("/commit/(?P<rev>.+)", FETCH, contents.commit),
+    _of("/compare/?", FETCH, comparisons.choose),
     _of(r"/compare/(?:(?P<base>.+)\.\.\.)?(?P<rev>.+)", FETCH, contents.compare),
     _of("/(?:refs|branches|tags)", FETCH, contents.refs),
     _of("/settings", ADMIN, settings.show),
@@ -142,6 +153,8 @@ ADDRESSES = (
     _of("/pushes", READ, pushes.of_repository),
     _of("/restore", WRITE, undo.ask),
     _of("/restore", WRITE, undo.restore, "POST"),
+    _of("/restore/push", WRITE, undo.ask_for_push),
+    _of("/restore/push", WRITE, undo.restore_push, "POST"),
     _of("/find/(?P<location>.+)", READ, contents.find),
     _of("/blame/(?P<location>.+)", READ, contents.blame),
     _of(

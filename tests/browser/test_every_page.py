@@ -43,6 +43,7 @@ VISITS = {
     "log": Visit("/ada/web/log", "Name the third step"),
     "commit": Visit("/ada/web/commit/main", "A number said too little."),
     "compare": Visit("/ada/web/compare/main...topic", "1 commit ahead"),
+    "sides of a comparison": Visit("/ada/web/compare?base=v1.0", "Compare"),
     "refs": Visit("/ada/web/refs", "v1.0"),
     "pull requests": Visit("/ada/web/pulls", "Add a list"),
     "new pull request": Visit("/ada/web/pull/new/stable...topic", "Create pull request"),
@@ -61,6 +62,7 @@ VISITS = {
     "cluster": Visit("/-/cluster", "node-3"),
     "pushes": Visit("/ada/web/pushes", "topic"),
     "restore": Visit(f"/ada/web/restore?ref=refs/heads/topic&to={'1' * 40}", "force push"),
+    "restore a push": Visit("/ada/web/restore/push?version=2&id={push}", "earlier values"),
     "push": Visit("/-/push/{push}", "committed"),
     "new": Visit("/-/new", "Default branch"),
     "inbox": Visit("/-/pulls", "Waiting for you"),
@@ -74,7 +76,7 @@ VISITS = {
     "a group": Visit("/-/admin/groups/acme", "Remove the group"),
     "later members": Visit("/-/admin/groups/acme?members_from=b", "First"),
     "webhooks": Visit("/-/admin/webhooks", "New webhook"),
-    "access log": Visit("/-/admin/log", "grant acme: read"),
+    "access log": Visit("/-/admin/log?record=ada/web", "grant acme: read"),
     "filtered access log": Visit(
         "/-/admin/log?account=nobody&from=2020-01-01", "No change matches."
     ),

@@ -10,13 +10,15 @@ from contextlib import aclosing
 
 from api.web.page_request import PageRequest
 from node.ports.errors import HistorySkipped
-from node.protocol.model.change import Change, ChangeKind
+from node.protocol.model.change import Change, ChangeKind, Request
 from node.protocol.model.ids import TxnId
 from node.protocol.model.metadata_refs import metadata_written
 from node.service.cluster.overview import Push
 
 CHANGES_SHOWN = 30
 """The number of changes that get rows of their own."""
+REFS_SHOWN = 20
+"""The number of refs that a row lists."""
 SEARCHED_MAX = 10_000
 READ_MAX = 128
 """The number of changes that are read at a time."""
@@ -32,6 +34,7 @@ class PushRows:
         self.pushes: list[Push] = []
         self.others = defaultdict[TxnId, set[str]](set)
         """For a row that stands for several writes, their other authors."""
+        self.requests: dict[TxnId, Request] = {}
         self.older = 0
         """The newest version that the page does not cover."""
         self._name = name
@@ -59,8 +62,9 @@ class PushRows:
             if shared := self._shared.get(kind):
                 self.others[shared.txn] |= {request.actor} - {shared.actor}
                 continue
-            push = Push.of(self._name, change, request)
+            push = Push.of(self._name, change, request, REFS_SHOWN)
             self.pushes.append(push)
+            self.requests[push.txn] = request
             if kind:
                 self._shared[kind] = push
             else:

@@ -109,6 +109,21 @@ function markLines() {
     const number = Number(line.id.slice(1));
     line.classList.toggle("marked", number >= first && number <= last);
   });
+  keepPlaceInLinks();
+}
+
+const signInLinks = all('header a[href$="/-/sign-in"], main a.filled[href$="/-/sign-in"]');
+
+/** The node never sees the fragment, so only this script can pass it on. A rendered file shows lines only as its source. */
+function keepPlaceInLinks() {
+  for (const link of all(".actions a[data-lines]")) {
+    link.hash = link.dataset.key || range() ? location.hash : "";
+    if (link.dataset.lines && range()) link.search = link.dataset.lines;
+  }
+  for (const link of signInLinks.filter((each) => each.pathname !== location.pathname)) {
+    const path = location.pathname.slice(link.pathname.length - "/-/sign-in".length);
+    link.search = location.hash && new URLSearchParams({ next: path + location.search + location.hash });
+  }
 }
 
 document.addEventListener("click", (event) => {
@@ -137,6 +152,7 @@ one("#lines").addEventListener("submit", (event) => {
 });
 
 addEventListener("hashchange", markLines);
+keepPlaceInLinks();
 if (range()) {
   markLines();
   one(".marked")?.scrollIntoView();
@@ -153,8 +169,12 @@ if (find) {
     busy = true;
     while (asked !== find.q.value) {
       asked = find.q.value;
-      const found = (await load(`?names=1&q=${encodeURIComponent(asked)}`))?.getElementById("found");
-      if (found) one("#found").replaceWith(found);
+      const query = `?names=1&q=${encodeURIComponent(asked)}`;
+      const found = (await load(query))?.getElementById("found");
+      if (!found) continue;
+      one("#found").replaceWith(found);
+      history.replaceState(null, "", query); // for Back, and for a reload
+      all('[data-key="y"], .menu li:not(:last-child) a').forEach((link) => (link.search = query));
     }
     busy = false;
   });
@@ -190,7 +210,7 @@ document.addEventListener("submit", (event) => {
   else form.dataset.sentAt = event.timeStamp;
 });
 
-// ---- the cluster page refreshes itself, except while it has a text selection or the keyboard focus.
+// ---- the cluster page refreshes itself, except while it has a text selection or the keyboard focus. It then says so.
 
 async function refresh() {
   const page = await load(location.pathname, AbortSignal.timeout(5000));
@@ -200,9 +220,11 @@ async function refresh() {
   if (said.textContent !== sentence.textContent) sentence.replaceChildren(...said.childNodes); // screen readers announce only this
   if (!fresh) return;
   const selection = getSelection();
-  if (one(":focus-visible, :active", now) || (!selection.isCollapsed && selection.containsNode(now, true))) return;
+  const isInUse = one(":focus-visible, :active", now) || (!selection.isCollapsed && selection.containsNode(now, true));
   offerCopying(fresh);
-  if (!fresh.isEqualNode(now)) now.replaceWith(fresh);
+  const isOld = !fresh.isEqualNode(now);
+  one("#paused")?.toggleAttribute("hidden", !(isOld && isInUse));
+  if (isOld && !isInUse) now.replaceWith(fresh);
 }
 
 async function keepRefreshing() {

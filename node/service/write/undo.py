@@ -112,9 +112,19 @@ async def restore_ref(
     by: Credential,
     txn: TxnId | None = None,
 ) -> Outcome:
-    """Returns a committed, aborted or unknown outcome.
+    return await restore_refs(pushes, name, [update], by, txn)
+
+
+async def restore_refs(
+    pushes: ClientPushes,
+    name: RepositoryName,
+    updates: Sequence[RefUpdate],
+    by: Credential,
+    txn: TxnId | None = None,
+) -> Outcome:
+    """Restores all refs or none. Returns a committed, aborted or unknown outcome.
     Raises ``NotRestored``, and the same errors as ``Pushes.run``."""
-    if update.deletes:
+    if any(each.deletes for each in updates):
         raise NotRestored("the ref has no former value to restore")
     output = ""
 
@@ -122,16 +132,20 @@ async def restore_ref(
         nonlocal output
         output = (output + text)[:HOOK_OUTPUT_MAX]
 
-    commands = [Command(update.ref, update.old, update.new)]
-    request = PushRequest(name, commands, as_stream(EMPTY_PACK), say=keep, txn=txn)
+    commands = [Command(each.ref, each.old, each.new) for each in updates]
+    is_several = len(updates) > 1
+    request = PushRequest(
+        name, commands, as_stream(EMPTY_PACK), atomic=is_several, say=keep, txn=txn
+    )
     try:
         outcome = await pushes.push(request, by)
     except PackRefused as error:
         raise NotRestored(str(error)) from error
 
     if outcome.kind is OutcomeKind.REJECTED:
-        reason_for_git = dict(outcome.rejections).get(update.ref, outcome.reason)
-        reason = _WORDING.get(outcome.code_of(update.ref)) or reason_for_git
+        ref, reason_for_git = next(iter(outcome.rejections), (updates[0].ref, outcome.reason))
+        reason = _WORDING.get(outcome.code_of(ref)) or reason_for_git
         hook_output = " ".join(output.split())
-        raise NotRestored(f"{reason}: {hook_output}" if hook_output else reason)
+        named = ref if is_several and outcome.rejections else ""
+        raise NotRestored(": ".join(filter(None, (named, reason, hook_output))))
     return outcome

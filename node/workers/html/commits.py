@@ -125,6 +125,9 @@ def compare(git: Git, job: PageJob) -> PageResult:
     git.budget.preview = lambda: PageResult(title, commit=topic)
     compared = Comparison.of(git, base, topic)
     commits = git.commits(f"-n{SHOWN}", *compared.only_in_head) if compared.ahead else []
+    # The list of pushes links here with two IDs, and a force push has removed these commits.
+    shows_lost = compared.behind and (job.base == base or not compared.ahead)
+    lost = git.commits(f"-n{SHOWN}", base, "--not", *compared.merge_bases) if shows_lost else []
     has_diff = bool(compared.fork and compared.ahead)
     try:
         diff = diffs.between(git, job, compared.fork, topic) if has_diff else None
@@ -141,6 +144,7 @@ def compare(git: Git, job: PageJob) -> PageResult:
         related=bool(compared.fork),
         command=git.advice,
         commits=commits,
+        lost=lost,
         diff=diff,
         new=topic,
     )

@@ -29,6 +29,7 @@ OPEN = {
     "/commit/main": 200,
     "/commit/main.patch": 200,
     "/compare/main...topic": 200,
+    "/compare?base=main": 200,
     "/refs": 200,
     "/pulls": 200,
     "/pull/1": 200,
@@ -56,6 +57,7 @@ ADMINS = {
     "/settings/reviews.csv": 200,
     "/pull/1/edit": 200,
     f"/restore?ref=refs/heads/topic&to={'1' * 40}": 200,
+    "/restore/push?version=1&id=none": 404,
 }
 
 OF_A_REPOSITORY = OPEN | SIGNED_IN | ADMINS

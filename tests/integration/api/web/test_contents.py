@@ -42,7 +42,7 @@ async def test_the_front_page_shows_files_their_last_changes_and_the_readme(
     here: WebSite, you: Visitor
 ) -> None:
     await here.create(WEB)
-    assert "git push -u origin HEAD:main" in await you.reads(f"/{WEB}")
+    assert "git init -b main" in await you.reads(f"/{WEB}")
     await here.commit(
         WEB, {"README.md": "# Shop\nHello", "z/a.py": "1", "z/b.py": "1", "a": "1"}, "First"
     )
