@@ -24,9 +24,7 @@ def run(*command: str) -> None:
         )
 
 
-@pytest.mark.parametrize(
-    "part", ["settings", "metrics", "levels", "asyncapi", "architecture", "commands"]
-)
+@pytest.mark.parametrize("part", ["settings", "metrics", "asyncapi", "architecture", "commands"])
 def test_the_generated_parts_of_the_manual_are_up_to_date(part) -> None:
     run(sys.executable, "-m", f"tools.generate.{part}", "--check")
 

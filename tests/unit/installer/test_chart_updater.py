@@ -44,6 +44,7 @@ def test_a_pod_below_the_lowest_level_keeps_its_image(
     monkeypatch.setenv("CONVERSION", "the steps")
     (tmp_path / "namespace").write_text("dev")
     kind = runpy.run_path(str(UPDATER))["Updater"]
+    assert kind.step.__globals__["LEVEL_MIN"] == LOWEST
     kind.step.__globals__.update(
         ACCOUNT=tmp_path, DONE=tmp_path / "done", METRICS_PORT=metrics.server_port
     )
