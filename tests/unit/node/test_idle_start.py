@@ -10,11 +10,15 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from shutil import copytree
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from node.common.platform.operator_files import RESCUED
-from node.protocol.levels import FINAL
+from node.migrations.lists import ListBuilder
+from node.placement.moves.rebalancer import Rebalancer
+from node.storage.list_index import SqliteIndexFolder
+from tests.longruns.crash import subject
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import A, config
 from tests.support.cluster.idle_repositories import Idlers, name_of
@@ -22,9 +26,10 @@ from tests.support.waiting import until
 
 
 async def idle(data_dir: Path, count: int) -> None:
-    async with running(data_dir) as node:
-        await node.journal.levels.raise_to(FINAL)
-        settings = config(data_dir, (A,))
+    """Founds a cluster with idle repositories. Its next start lists them."""
+    with patch.object(ListBuilder, "_build", return_value=""):
+        async with running(data_dir):
+            settings = config(data_dir, (A,))
     await Idlers(settings.voters).add(data_dir, A, settings.cluster, range(count))
 
 
@@ -32,8 +37,10 @@ async def idle(data_dir: Path, count: int) -> None:
 async def running(data_dir: Path) -> AsyncIterator[Subject]:
     """Starts a node and waits until it has computed the root hash for its heartbeats."""
     node = Subject(data_dir, (A,), lambda kind, **facts: None, None, [], "idle")
-    await node.start()
+    with patch.object(subject, "MemoryIndexFolder", lambda: SqliteIndexFolder(data_dir)):
+        await node.start()
     try:
+        await until(lambda: node.runtime.readiness.lists.is_open, every_s=0.01)
         await until(
             lambda: not node.journal.sequence or bool(node.runtime.repairs.anti_entropy.root()),
             every_s=0.01,
@@ -43,7 +50,7 @@ async def running(data_dir: Path) -> AsyncIterator[Subject]:
         await node.stop()
 
 
-async def work_of_a_start(data_dir: Path, patch: pytest.MonkeyPatch) -> Counter[str]:
+async def work_of_a_start(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     """Counts the work done at startup: SQLite VM steps, and file system calls on repository or
     owner paths."""
     steps = list[None]()
@@ -62,8 +69,10 @@ async def work_of_a_start(data_dir: Path, patch: pytest.MonkeyPatch) -> Counter[
 
         return counting
 
-    with patch.context() as patched:
+    with monkeypatch.context() as patched:
         patched.setattr(sqlite3, "connect", connected)
+        # It counts the repositories in the background, after each start.
+        patched.setattr(Rebalancer, "run", lambda _: asyncio.Event().wait())
         for name in ("open", "stat", "lstat", "listdir", "scandir"):
             patched.setattr(os, name, counted(getattr(os, name)))
         async with running(data_dir):
@@ -80,6 +89,8 @@ async def test_startup_work_does_not_grow_with_the_number_of_idle_repositories(
         async with running(tmp_path / str(count)):
             # The first start builds the hash tree, and checks the forks of earlier releases.
             await until((tmp_path / str(count) / ".journal/forks-checked").exists, every_s=0.01)
+        async with running(tmp_path / str(count)):
+            await asyncio.sleep(0.3)  # with the list of nodes, the hash tree is built again
         work[count] = await work_of_a_start(tmp_path / str(count), monkeypatch)
     assert work[300]["paths"] == work[5]["paths"] == 0
     assert abs(work[300]["steps"] - work[5]["steps"]) < 300 - 5, (
