@@ -3,19 +3,17 @@ Visibility follows the REST API's rules."""
 
 from functools import partial
 from typing import Any
-from urllib.parse import urlencode
 
 from api.freshness import VERSION_MAX
 from api.rest.transactions import base_of, find, is_at_outpost, state_of
 from api.web.page_request import NotFound, Page, PageRequest
+from api.web.pushes import undo
 from api.web.pushes.push_rows import push_rows
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, Right
 from node.common import timeline
 from node.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import Base
-from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import BadIdentifier, RepositoryName, check_txn_id
 from node.service.cluster.overview import Push
 from node.workers.links import Links
@@ -38,28 +36,13 @@ async def of_repository(req: PageRequest) -> Page:
         "pushes": rows.pushes,
         "others": rows.others,
         "copies": copies,
-        "restore_link": partial(_restore_link, req),
+        "requests": rows.requests,
+        "ref_link": partial(undo.link_for_ref, req),
+        "push_link": partial(undo.link_for_push, req),
         "newer": until < newest,
         "older": rows.older if rows.older > floor else 0,
     }
     return req.page("pushes.html", "Pushes", tab="pushes", **values)
-
-
-def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
-    """Returns a link that undoes the update, if the viewer may push and the ref is not already back
-    at its old value."""
-    register = req.register
-    current = register.refs.get(update.ref)
-    if update.old == ZERO_OID or (current and current.oid == update.old):
-        return ""
-    if (push.version or 0) <= register.deleted_at_version:
-        return ""
-    archived = req.service.access.state.repository(register.repository).archived
-    if archived or register.repository == ACCESS_REPOSITORY.key:
-        return ""
-    if not req.may(Right.WRITE, register.repository):
-        return ""
-    return f"{req.links('restore')}?{urlencode({'ref': update.ref, 'to': update.old})}"
 
 
 async def one(req: PageRequest) -> Page:
