@@ -1080,11 +1080,10 @@ class AdminServices:
         locks: LockService,
     ) -> None:
         env, storage, cluster, _ = base.parts
-        levels = storage.journal.levels
         access = placement.access
         edits = admin.edits
-        self.hooks = HookService(env.clock, levels, access, edits, placement.hooks)
-        self.mirrors = MirrorService(cluster, levels, access, self.hooks, placement.hooks)
+        self.hooks = HookService(env.clock, access, edits, placement.hooks)
+        self.mirrors = MirrorService(cluster, access, self.hooks, placement.hooks)
         self.sign_ins = SignIns(env.config, access, edits, git.directory, admin.writer)
         self.restorations = Restorations(env, storage, access, admin.writer)
         self.access_log = AccessLogReader(replication.history, replication.old_records, git.reads)

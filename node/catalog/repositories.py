@@ -18,7 +18,6 @@ from msgspec.structs import replace
 
 from node.access.entries import PART_PREFIX
 from node.access.records import ACCESS_REPOSITORY, KEYS_TAG, RepositoryRecord
-from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import Policy
@@ -33,10 +32,6 @@ LIST_PREFIXES = (ENTRY_PREFIX, CLUSTER_PREFIX)
 # The tags of names and rights sort between these bounds. In ASCII, "0" follows "/".
 ON_DISK_AFTER = "refs/tags/cluster0"
 ON_DISK_BEFORE = "refs/tags0"
-
-IN_MEMORY_MAX = 5000
-"""At level 3, names and rights are kept on disk only if ``gitquorum/access`` has more refs than
-this (N7)."""
 
 ENABLED = "lists/enabled"
 """A cluster record with the founding members' ids.
@@ -333,10 +328,6 @@ class Lists:
 
 NO_ENTRY = Entry()
 decode_entry = msgspec.json.Decoder(Entry).decode
-
-
-def is_long_list(level: int, length: int) -> bool:
-    return Feature.LIST_ON_DISK.allowed_at(level) and length > IN_MEMORY_MAX
 
 
 def stays_on_disk(tag: str) -> bool:

@@ -54,7 +54,7 @@ class Restoration(msgspec.Struct, frozen=True, omit_defaults=True):
     """If the saved cluster had been restored too, its origin, then the origin of that cluster, and
     so on."""
     run: Run | None = None
-    """``None`` if the restore began without ``Feature.RESTORE_RUNS``."""
+    """``None`` if a release before 0.9.0 began the restore."""
     writes: int = 0
     """The number of writes that have restored accounts and rights."""
     credentials_revoked: bool = False

@@ -21,8 +21,6 @@ from node.client.sending.push import MEGABYTE
 from node.client.sending.ref_batches import may_be_split, portions, written
 from node.client.sending.splitter import Splitter
 from node.common.text.wording import counted
-from node.protocol.features import Feature
-from node.protocol.levels import LOWEST
 from node.protocol.model.names import INCOMPLETE_PREFIXES, PIECES_PREFIXES, TEMPORARY_PREFIXES
 from node.protocol.model.object_format import ObjectFormat, is_zero
 
@@ -60,9 +58,8 @@ class Sender:
         self._name = name
         self._reporter = reporter
         self._local = LocalRepository(git_dir)
-        usual, lowest = PIECES_PREFIXES if live else INCOMPLETE_PREFIXES
-        self._level = self.limits.get("level", LOWEST)
-        self._prefix = f"{usual if Feature.MORE_REFS.allowed_at(self._level) else lowest}{purpose}/"
+        prefixes = PIECES_PREFIXES if live else INCOMPLETE_PREFIXES
+        self._prefix = f"{prefixes[0]}{purpose}/"
         self._own_prefixes = tuple(f"{prefix}{purpose}/" for prefix in TEMPORARY_PREFIXES)
         self._needs_marker = not live
         self._before_marking = before_marking
@@ -126,10 +123,6 @@ class Sender:
     def _send_pieces(self, splitter: Splitter, tips: set[str]) -> Path:
         """Sends every piece except the last, and returns the last piece's pack.
         Packing overlaps with sending."""
-        what = f"{self._name} is larger than pack_bytes_max, and sending it in pieces"
-        refusal = Feature.INCOMPLETE_REPOSITORIES.refusal(what, self._level)
-        if refusal and self._prefix.startswith(INCOMPLETE_PREFIXES):
-            raise CommandError(refusal)
         self._reporter.progress(
             f"{self._name} is larger than one push may be, so it is sent in pieces"
         )

@@ -25,12 +25,11 @@ from node.peers.peers import Peers
 from node.ports.errors import NodeError
 from node.ports.journal import Journal
 from node.ports.mirrors import DataStamp, DataStampFile
-from node.protocol.features import Feature
 from node.service.access.authorizer import Access
 from node.service.records.writer import RecordWriter
 
 ROUND_S = 5.0
-"""How soon the stamp follows a new level or incarnation."""
+"""How soon the stamp follows a new incarnation."""
 RETRY_S = 1.0
 
 log = structlog.get_logger()
@@ -64,7 +63,7 @@ class MirrorRollbacks:
         self._changed.set()
 
     async def on_loss_accepted(self) -> None:
-        """Raises ``StorageError``. An emptied node knows neither the level nor the mirrors yet."""
+        """Raises ``StorageError``. An emptied node does not know the mirrors yet."""
         self._delivery.suspects_rollback = True
         stamp = self._suspicious = replace(self._present(), loss_accepted=True)
         async with self._turn:
@@ -89,17 +88,13 @@ class MirrorRollbacks:
                 async with asyncio.timeout(ROUND_S):
                     await self._changed.wait()
 
-    @property
-    def _is_needed(self) -> bool:
-        return self._journal.levels.current.allows(Feature.PUSH_MIRRORS) and not self._access.open
-
     def _present(self) -> DataStamp:
         generation = generation_of(self._access.state.lists)
         return DataStamp(self._journal.identity.incarnation, generation)
 
     async def _settle(self) -> None:
         stamp = self._suspicious
-        if stamp and self._is_needed:
+        if stamp and not self._access.open:
             if await self._writer.change(
                 SYSTEM, lambda access: self._new_generation(access, stamp)
             ):
@@ -109,7 +104,7 @@ class MirrorRollbacks:
         self._delivery.suspects_rollback = self._suspicious is not None
         async with self._turn:
             present = self._present()
-            if self._is_needed and not self._suspicious and present != self._saved:
+            if not self._access.open and not self._suspicious and present != self._saved:
                 await self._file.save(present)
                 self._saved = present
 

@@ -18,10 +18,8 @@ from node.catalog.restoration import awaits_takeover, held_back
 from node.hooks.backlog import id_of
 from node.hooks.sender import Sender
 from node.ports.errors import ReadUnavailable
-from node.ports.journal import LevelStore
 from node.ports.mirrors import Cause, MirrorFailed, Remote
 from node.protocol.consensus.outcome import Outcome
-from node.protocol.features import Feature
 from node.protocol.model.times import UNDECIDED
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
@@ -40,14 +38,12 @@ class MirrorService:
     def __init__(
         self,
         cluster: ClusterView,
-        levels: LevelStore,
         access: Access,
         hooks: HookService,
         sender: Sender,
     ) -> None:
         self._peers = cluster.peers
         self._catalog = cluster.catalog
-        self._levels = levels
         self._access = access
         self._hooks = hooks
         self._sender = sender
@@ -63,9 +59,6 @@ class MirrorService:
         refs: Sequence[str] = (),
     ) -> tuple[Hook, Outcome]:
         """Adds a mirror. The targets of the repositories that it names must accept the token."""
-        refusal = Feature.PUSH_MIRRORS.refusal("a push mirror", self._levels.current.active)
-        if refusal:
-            raise RecordRefused(refusal)
         check_token(token)
         check_address(url, token)
 

@@ -17,7 +17,6 @@ from node.access.hooks.hook_events import EVENTS, PUSH, fields_for
 from node.access.hooks.hook_rights import Named, administers, of_pattern
 from node.access.hooks.hooks import (
     HOOKS_MAX,
-    IMPORTED_MAX,
     OPERATOR,
     SECRET_BYTES_MAX,
     Format,
@@ -36,9 +35,7 @@ from node.hooks.sender import Sender
 from node.peers.clocks import ClusterClock
 from node.ports.errors import Busy, ReadUnavailable, RepositoryAbsent
 from node.ports.hooks import Reception
-from node.ports.journal import LevelStore
 from node.protocol.consensus.outcome import Outcome
-from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.times import UNDECIDED
@@ -76,13 +73,11 @@ class HookService:
     def __init__(
         self,
         clock: ClusterClock,
-        levels: LevelStore,
         access: Access,
         edits: AccessEdits,
         sender: Sender,
     ) -> None:
         self._clock = clock
-        self._levels = levels
         self._access = access
         self._edits = edits
         self._sender = sender
@@ -110,10 +105,6 @@ class HookService:
         unknown = set(events).difference(EVENTS)
         if unknown or not events:
             raise RecordRefused(f"choose one or more of these events: {', '.join(EVENTS)}")
-        level = self._levels.current.active
-        refusal = Feature.PULL_REQUESTS.refusal("a webhook for pull requests", level)
-        if refusal and set(events) != {PUSH}:
-            raise RecordRefused(refusal)
         return fields_for(events)
 
     async def create(
@@ -145,9 +136,7 @@ class HookService:
             each if known.lists.holder(each) else hook_edits.present_pattern(known, each)
             for each in repos
         ]
-        level = self._levels.current.active
-        owned = Feature.OWNED_HOOKS.allowed_at(level)
-        absent = await self._absent(by, repos) if owned else []
+        absent = await self._absent(by, repos)
 
         def wished(access: AccessState, who: Who) -> Changed:
             now = self._clock.bounds()
@@ -155,9 +144,7 @@ class HookService:
                 raise ReadUnavailable(
                     f"{UNDECIDED}, so the hook was not added: try again, or use another node"
                 )
-            names = [
-                _present(access, each) if owned and each not in absent else each for each in repos
-            ]
+            names = [each if each in absent else _present(access, each) for each in repos]
             hook = new_hook(
                 access=access,
                 name=record,
@@ -167,9 +154,8 @@ class HookService:
                 now_ms=now.earliest_ms,
                 format_=format_,
             )
-            if owned:
-                hook = msgspec.structs.replace(hook, owned=True)
-            _check_room(access, hook, level)
+            hook = msgspec.structs.replace(hook, owned=True)
+            _check_room(access, hook)
             made[:] = [completed(hook)]
             return {record: made[0]}
 
@@ -258,10 +244,6 @@ class HookService:
                     f"invalid webhook secret: must be at most {SECRET_BYTES_MAX} bytes"
                 )
             fields = {**fields, "secret": delivery.encrypted(secret)}
-        keeps_pushes = fields.get("pushes", hook.pushes)
-        if keeps_pushes and not self._levels.current.allows(Feature.UNUSED_EVENTS):
-            # At this level, the hook sends the same events without this field.
-            fields = {**fields, "unused_events": ()}
         try:
             changed = msgspec.convert(msgspec.to_builtins(hook) | fields, Hook)
         except msgspec.ValidationError as error:
@@ -407,16 +389,13 @@ class HookService:
         )
 
 
-def _check_room(access: AccessState, hook: Hook, level: int) -> None:
+def _check_room(access: AccessState, hook: Hook) -> None:
     for pattern in hook.repos:
         if len(of_pattern(access, pattern)) >= HOOKS_MAX:
             raise RecordRefused(
                 f"{pattern} has {HOOKS_MAX} hooks already: remove one, "
                 "or let one receiver pass the events on"
             )
-    refusal = Feature.OWNED_HOOKS.refusal(f"having more than {IMPORTED_MAX} hooks", level)
-    if refusal and len(access.hooks) >= IMPORTED_MAX:
-        raise RecordRefused(refusal)
 
 
 def _present(access: AccessState, pattern: str) -> str:

@@ -27,7 +27,6 @@ from tests.support.waiting import until
 
 LIMITS = {
     "node.backup.folder.backup_set.INLINE_MAX": 3,
-    "node.catalog.repositories.IN_MEMORY_MAX": 3,
     "node.service.read.directory.NAMES": 2,
     "node.service.repositories.snapshots.COPIES_PAGE": 3,
     "node.quorum_loss.survey.EXAMINED_MAX": 2,

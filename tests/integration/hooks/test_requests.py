@@ -10,8 +10,6 @@ from structlog.testing import capture_logs
 
 from node.access.hooks.hook_events import EVENTS, REQUEST_EVENTS
 from node.hooks import outboxes
-from node.protocol.features import Feature
-from node.protocol.levels import HIGHEST
 from node.protocol.model.names import RepositoryName
 from tests.support.github import WEB, Api, files
 from tests.support.in_process.forwarding import forwarding_site, switch_off
@@ -295,9 +293,6 @@ async def test_a_hook_learns_nothing_from_before_it_asked_or_after_it_lost_its_r
         await t.propose("topic")
         await comment(t, 1, "Before it asked")
         await hooks.settle()
-        with monkeypatch.context() as earlier:
-            earlier.setattr(Feature.PULL_REQUESTS, "level", HIGHEST + 1)
-            await t.ada("PATCH", f"hooks/{hook['id']}", {"events": ["issue_comment"]}, 422)
         changed = await t.ada("PATCH", f"hooks/{hook['id']}", {"events": ["issue_comment"]})
         assert changed.json["events"] == ["issue_comment"]
         await t.ada("PATCH", f"hooks/{hook['id']}", {"events": ["issues"]}, 422)
@@ -366,13 +361,6 @@ async def test_the_command_and_the_form_choose_events(tmp_path, capsys, monkeypa
     async with site(tmp_path, hook_targets=(TARGET,)) as here, terminal(here, capsys) as shell:
         add = f"hook add ci {TARGET} --repos '*'"
         assert "choose among push" in (await shell.run(f"{add} --events pulls", code=2)).err
-        with monkeypatch.context() as earlier:
-            earlier.setattr(Feature.PULL_REQUESTS, "level", HIGHEST + 1)
-            refused = await shell.run(f"{add} --events pull_request", code=2)
-            wish = {"name": "ci", "url": TARGET, "repos": ["*"], "events": ["pull_request"]}
-            assert "upgrade finalize" in (await shell.rest("POST", "/hooks", wish)).body["detail"]
-        assert "upgrade finalize" in refused.err
-        assert "was not added" not in refused.err, "a node of 0.8.0 would give no advice"
         await shell.run(f"{add} --format slack --events issue_comment,push --events pull_request")
         assert "(slack; push, pull_request, issue_comment)" in (await shell.run("hook list")).out
 

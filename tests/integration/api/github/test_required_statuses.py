@@ -3,6 +3,7 @@ writing."""
 
 import asyncio
 import json
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -10,7 +11,6 @@ from node.access.protection import reporters
 from node.access.rules import Credential
 from node.ports.errors import FetchFailed
 from node.ports.objects import EMPTY_PACK
-from node.protocol.features import Feature
 from node.protocol.messages import Commit, Pong, Prepare
 from node.protocol.model.names import RepositoryName
 from node.service.metadata import statuses
@@ -402,7 +402,7 @@ async def refusal_of(api, commit):
 async def test_a_failure_without_stored_rights_counts_until_a_reporter_replaces_it(
     tmp_path, monkeypatch, reporter
 ):
-    monkeypatch.setattr(Feature.REPORTED_RIGHTS, "level", 1000)
+    monkeypatch.setattr("api.github.statuses.rights_of_report", AsyncMock(return_value=None))
     async with site(tmp_path) as here:
         _, commit = await furnished(here, {})
         rule = {"statuses": ["ci"], "reporters": [reporter]}
