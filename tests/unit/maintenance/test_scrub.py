@@ -40,6 +40,7 @@ from tests.support.in_process.runtime import (
     oid,
     simulated,
 )
+from tests.support.waiting import until
 
 TWO_DIGESTS = SetAside(Cause.HISTORY, "version 2 has two digests")
 
@@ -519,8 +520,8 @@ async def test_the_scrub_repairs_a_replica_that_was_set_aside_during_a_short_rej
         membership = box.runtime.membership
         began = asyncio.get_running_loop().time()
         membership.lose("a test says so")
-        while membership.refusal:  # noqa: ASYNC110  (there is nobody who could tell)
-            await asyncio.sleep(0.01)
+        fence = box.runtime.storage.fence
+        await until(lambda: not fence.refusal and not fence.unrestored(KEY), every_s=0.01)
         assert asyncio.get_running_loop().time() - began < 1
         box.store.failures.clear()
         await cluster.settle(60)

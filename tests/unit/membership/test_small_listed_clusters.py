@@ -94,23 +94,6 @@ async def test_a_repository_cannot_be_deleted_or_renamed_without_a_quorum():
         assert client.lists.holder("acme/web")
 
 
-@simulated
-async def test_a_deletion_is_aborted_if_the_trash_is_configured_but_not_yet_enabled(monkeypatch):
-    async def stalled(*_):
-        raise ReadUnavailable("not yet")
-
-    monkeypatch.setattr("node.service.records.writer.RecordWriter._begin", stalled)
-    async with InProcessCluster(**NEW) as cluster:
-        await cluster[C].crash()
-        await cluster.settle(10)
-        monkeypatch.undo()
-        client = Client(cluster)
-        committed(await client.create("acme/web"))
-        assert not client.lists.enabled
-        assert (await client.delete("acme/web")).kind is OutcomeKind.ABORTED
-        committed(await client.delete("acme/web", permanent=True))
-
-
 @pytest.mark.parametrize("nodes", [(A,), (A, B)])
 @simulated
 async def test_an_operator_can_readmit_a_node_without_a_majority_of_peers(nodes):

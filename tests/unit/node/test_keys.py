@@ -8,8 +8,8 @@ from node.access.credentials import operators
 from node.crypto.keys import Keyring, public_text
 from node.ports.transport import TaggedMessage
 from node.protocol.messages import Ping
-from node.protocol.model.ids import NodeId
 from node.protocol.model.times import Now
+from node.service.cluster.nodes import NodeUpdate
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 from tests.support.values.broker import codec
 
@@ -33,16 +33,22 @@ async def test_a_node_that_lost_its_disk_accepts_history_signed_with_a_retired_k
         await cluster.create(B)
         for number in range(5):
             await cluster.push(B, number + 1, number)
-        keys = {node: Ed25519PrivateKey.generate() for node in cluster.nodes}
-        public = {node: (public_text(key),) for node, key in keys.items()}
-        retired = {NodeId(member.id): member.public_keys for member in cluster.members}
-        for node, key in keys.items():
-            await cluster[node].crash()
-            cluster.signers[node] = Keyring(node, key, public, retired)
+        await cluster.settle(2)
+        key = Ed25519PrivateKey.generate()
+        await cluster[B].crash()
+        public = {each.id: each.public_keys for each in cluster.members} | {B: (public_text(key),)}
+        cluster.signers[B] = Keyring(B, key, public)
+        cluster.members = tuple(
+            each.model_copy(update={"public_keys": public[each.id]}) for each in cluster.members
+        )
+        await cluster[B].start()
+        await cluster[A].service.nodes.update("ada", B, NodeUpdate(public_key=public_text(key)))
+        await cluster.settle(2)
+        await cluster[C].crash()
         cluster[C].wipe()
-        for node in cluster.nodes:
-            await cluster[node].start()
+        await cluster[C].start()
         await cluster.settle(30)
+        assert cluster[C].runtime.nodes.records[B].retired_keys
         assert len(await cluster.positions()) == 1
         history = await cluster[C].journal.history(NAME.key, 0, 9)
         assert [entry.certificate is not None for entry in history] == [True] * 6

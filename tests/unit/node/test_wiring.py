@@ -43,6 +43,7 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
         await cluster.create(A)
         await asyncio.sleep(1)
         assert sorted(kept(cluster[A].runtime, set())) == [
+            "Adapters.commits",  # calls an adapter
             "Adapters.show_voucher",  # calls an adapter
             "AddressFinder._probe",  # calls an adapter
             "Catalog._subscribers",
@@ -53,15 +54,20 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             "Heartbeats._on_stall",
             "Heartbeats._since",
             "HookEdges.keys",  # calls an adapter
+            "HookUpkeep._migrate",  # a migration, which services may not import
             # Stays within one layer, shared by webhooks and maintenance.
             "IncomingCopies._copy_cursors",
             "Locator._answer",  # the same function answers local and remote queries
             "Membership._on_losses",
             "MirrorDelivery._download",  # the service checks a bucket's files while it reads them
             "NodeService._probe",  # calls an adapter
+            "NodeSnapshots._make_provable",  # a migration, which services may not import
             "Nodes._save",  # calls an adapter
             "Nodes._subscribers",
             "Peers._on_pongs",
             "Peers._on_suspicion",
+            "PullWriter._commits_for",  # calls an adapter
+            "StoredBlobs._blob_of",  # reads the index of names and rights
+            "StoredEntries._entry_of",  # the same
             "Vouchers._show",  # calls an adapter
         ]

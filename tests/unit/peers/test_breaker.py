@@ -407,8 +407,7 @@ async def test_a_push_waits_for_a_skipped_peer_if_the_fast_peer_refuses_it(
     C is slow, but its vote completes the quorum."""
     async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.rule = lambda sender, to, message: 0.4 if C in (sender, to) else 0.001
-        await push_for(cluster, 3.0, [])
-        assert C in peers(cluster[A].runtime).late
+        await until(lambda: C in peers(cluster[A].runtime).late)
         outbox = peers(cluster[B].runtime).outbox
         monkeypatch.setattr(
             outbox,
@@ -424,7 +423,7 @@ async def test_a_push_waits_for_a_skipped_peer_if_the_fast_peer_refuses_it(
 async def test_a_claim_waits_for_a_skipped_peer_if_the_fast_peer_cannot_store_its_promise() -> None:
     async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.rule = lambda sender, to, message: 0.4 if C in (sender, to) else 0.001
-        await push_for(cluster, 3.0, [])
+        await until(lambda: C in peers(cluster[A].runtime).late)
         assert (await cluster.push(B, 1)).kind is OutcomeKind.COMMITTED
         await asyncio.sleep(0.1)
         assert C in peers(cluster[A].runtime).late

@@ -233,7 +233,7 @@ async def test_f3_the_journal_keeps_packs_until_the_repository_is_synced() -> No
         ]
         packs = [outcome.change.packs[0] for outcome in outcomes]
         await cluster.settle(DEFERRED_DELAYS * SYNC_DELAY_S + 0.5)
-        assert runs == [5]
+        assert runs in ([5], [4, 1]), "the last commit may be recorded after the first run"
         assert all([await cluster[B].journal.inline_pack(pack) for pack in packs])
         store.failures.clear()
         await cluster.settle(10)

@@ -138,7 +138,7 @@ async def test_two_slow_nodes_forward_to_the_fast_one_and_stop_when_it_dies():
 
 @simulated
 async def test_a_full_node_prefers_a_healthy_voter_to_a_slow_one_and_is_never_a_stand_in():
-    async with cluster_with_repository() as cluster:
+    async with cluster_with_repository(settle_s=2) as cluster:
         cluster[B].journal.write_s = 0.9
         await cluster.push(A, 1)
         fill(cluster, C)

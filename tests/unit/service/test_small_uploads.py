@@ -101,7 +101,10 @@ async def test_a_group_is_written_although_its_first_upload_is_cancelled(after_s
     """The cancellation comes while the group is open, or while it is being written."""
     async with one_repository() as cluster:
         cluster[A].store.files.write_s = 1.0
-        uploads = [asyncio.create_task(upload(cluster, A, each)) for each in FILES]
+        uploads = []
+        for each in FILES:
+            uploads.append(asyncio.create_task(upload(cluster, A, each)))
+            await asyncio.sleep(0.01)  # so that they arrive in this order
         await asyncio.sleep(after_s)
         assert uploads.pop(1).cancel()
         assert {each.kind for each in await asyncio.gather(*uploads)} == {OutcomeKind.COMMITTED}

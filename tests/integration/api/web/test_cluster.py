@@ -18,8 +18,9 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import Oid
 from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command
+from node.service.write.request import always
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import OPERATOR, A, B, C, push_to
+from tests.support.in_process.runtime import MAIN, OPERATOR, A, B, C, push_to
 from tests.support.in_process.site import Visitor, WebSite, site
 from tests.support.waiting import until
 
@@ -109,7 +110,7 @@ async def test_only_cluster_admins_see_the_pushes_of_a_deleted_repository(here: 
     await here.create("ada/Web", {"a": "1"})
     refused = await refuse(here, "refs/heads/topic")
     earlier = await listed(ada)
-    await here.service.names.delete(WEB, by=OPERATOR, key=None)
+    await here.service.names.delete(WEB, by=OPERATOR, key=None, permanent=True)
     await here.create("ada/Web")
     for path in ("/-/cluster", "/ada/Web/pushes"):
         assert len(await listed(ada, path)) == 1
@@ -178,13 +179,12 @@ async def test_without_a_majority_the_push_page_lists_the_missing_nodes(tmp_path
         await here.create("ada/Web", {"a": "1"})
         operator = Visitor(here.apps[A], here.service.access.begin_session(OPERATOR))
         here.cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
-        outcome = await here.service.writes.delete(WEB, by=OPERATOR, key=None)
+        outcome = await here.service.writes.point_head(WEB, MAIN, "ada", always)
         assert outcome.kind in (OutcomeKind.UNKNOWN, OutcomeKind.ABORTED)
         assert (await listed(operator))[0] == f"/-/push/{outcome.txn}"
         said = await operator.reads(f"/-/push/{outcome.txn}")
         assert all(
-            words in said
-            for words in ("Deletion of ada/Web", "node-2 ! no answer", "node-3 ! no answer")
+            words in said for words in ("ada/Web", "node-2 ! no answer", "node-3 ! no answer")
         )
         assert ("outcome unknown" in said) == (outcome.kind is OutcomeKind.UNKNOWN)
         assert "node-3 ✗ does not answer" in await operator.reads("/ada/Web/pushes")

@@ -3,14 +3,14 @@
 import asyncio
 import json
 import sqlite3
-from contextlib import closing
+from contextlib import AsyncExitStack, closing
 from datetime import UTC, datetime, timedelta
+from itertools import count
 from unittest.mock import Mock, patch
 
 import pytest
 
 from node.access import parts
-from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
 from node.command.audit.writers import Json
 from node.common.period import Period
@@ -21,6 +21,7 @@ from node.storage.journal import inspection
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.tables import dated
 from tests.support.audit import Recorded, keep, run
+from tests.support.fakes.fakes import LoopClock, SeededEntropy
 from tests.support.in_process.insides import alone
 from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, simulated
 from tests.support.values.access import user
@@ -37,7 +38,12 @@ def day(number):
 
 @simulated
 async def live(recorded):
-    async with InProcessCluster(access="tokens") as cluster:
+    founding_txns = (f"{day(-1):%Y%m%d}-{each:020}" for each in count())
+    async with AsyncExitStack() as stack:
+        stack.enter_context(patch.object(SeededEntropy, "txn_id", side_effect=founding_txns))
+        founded_ms = int(day(-1).timestamp()) * 1000
+        stack.enter_context(patch.object(LoopClock, "ahead_ms", founded_ms - LoopClock().wall_ms()))
+        cluster = await stack.enter_async_context(InProcessCluster(access="tokens"))
         edits = cluster[A].service.edits
         env = edits._writer._env
         for number in DAYS:
@@ -47,7 +53,8 @@ async def live(recorded):
             await edits.edit(OPERATOR, {f"u{number}": user(f"u{number}")})
         await asyncio.sleep(1)
         recorded.entries += await cluster[A].journal.history(ACCESS, 0, 100)
-        wanted = set().union(*(blobs_of(entry.change) for entry in recorded.entries))
+        requests = (request for entry in recorded.entries for request in entry.change.requests)
+        wanted = {update.new for request in requests for update in request.updates}
         recorded.blobs = await cluster[A].store.reader.read_blobs(ACCESS, wanted)
         recorded.config = cluster.config(A)
 
@@ -83,18 +90,19 @@ def whats(result):
     return [each["what"] or each["problem"] for each in result["changes"]]
 
 
-def test_only_the_period_is_read_but_all_rights_are_shown(audited):
+def test_only_the_period_is_read_but_all_rights_are_shown(audited, recorded):
+    total = len(recorded.entries)
     whole = audited()
     part = audited(20, 22)
     assert whats(part) == ["u20", "u21"]
     assert part["verified"] == {
-        "total": 41,
-        "unread": 34,
+        "total": total,
+        "unread": total - 7,
         "changes": 7,
         "failed": 0,
         "warnings": [],
     }
-    assert whole["verified"]["changes"] == 41
+    assert whole["verified"]["changes"] == total
     assert part["accounts"] == whole["accounts"]
     assert part["tokens"] == [{**each, "made": None, "age_days": None} for each in whole["tokens"]]
 

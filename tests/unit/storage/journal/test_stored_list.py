@@ -237,7 +237,7 @@ def check_rights(stored, model):
 
 
 @asynccontextmanager
-async def node_with_stored_list(folder, seed=0):
+async def node_with_stored_list(folder, seed=0, *, reloaded=True):
     node = Node(folder, seed)
     await node.start()
     try:
@@ -246,6 +246,8 @@ async def node_with_stored_list(folder, seed=0):
         node.register = node.register.applied(first)
         node.model = node.model.applied(first)
         await node.write(TAGS)
+        if reloaded:
+            await node.load()
         yield node
     finally:
         await node.stop()
@@ -336,7 +338,7 @@ async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
 
 
 async def test_the_list_stays_on_disk_from_its_first_version_on(tmp_path, monkeypatch):
-    async with node_with_stored_list(tmp_path) as node:
+    async with node_with_stored_list(tmp_path, reloaded=False) as node:
         assert set(node.register.refs.resident) <= set(RESIDENT)
         check_refs(node.register, node.model)
         monkeypatch.delattr("node.storage.journal.tables.stored_list._all")
