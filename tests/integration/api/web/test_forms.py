@@ -173,7 +173,7 @@ async def test_a_form_sent_twice_concurrently_is_applied_once(
     await all_done(three)
     after = await three.versions()
     assert after["ada/shop"] == 1
-    assert after[str(ACCESS_REPOSITORY)] - before[str(ACCESS_REPOSITORY)] == len(FORMS) - 1
+    assert after[str(ACCESS_REPOSITORY)] - before[str(ACCESS_REPOSITORY)] == len(FORMS)
 
 
 async def test_a_form_preserves_concurrent_changes_to_the_same_record(three: SignedInSite) -> None:
@@ -292,7 +292,8 @@ async def test_an_unknown_outcome_is_reported_and_the_form_can_be_resubmitted(
         lost = []
 
         def rule(sender: Any, to: Any, message: Any) -> float | None:
-            if "ada/shop" in repr(message) and (lost or type(message).__name__ == "Prepare"):
+            is_about_shop = getattr(message, "repository", None) == "ada/shop"
+            if is_about_shop and (lost or type(message).__name__ == "Prepare"):
                 lost.append(message)
                 return None
             return usual(sender, to, message)
