@@ -32,7 +32,7 @@ LIMITS = {
     "node.quorum_loss.survey.EXAMINED_MAX": 2,
     "node.deploy.running.availability.HEALTHY_PAGES_MAX": 1,
     "node.client.repositories.LONG_PAGE": 2,
-    "node.client.repositories.LIST_MAX": 2,
+    "node.command.repo.repositories.LIST_MAX": 2,
     "node.diagnose.verify.LONG_PAGE": 2,
     "node.client.disk_map.PAGE": 2,
     "node.client.disk_lists.PAGE": 8,
