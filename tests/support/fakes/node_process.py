@@ -41,7 +41,8 @@ def main(config: Path) -> None:
                     {
                         "repositories": [
                             {"repo_id": "alice/project", "version": 4, "head": "refs/heads/main"}
-                        ]
+                        ],
+                        "next": None,
                     },
                 )
             elif self.path.startswith(("/-/outposts", "/-/renames", "/-/departures")):
