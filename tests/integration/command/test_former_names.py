@@ -73,7 +73,7 @@ token revoke all --user {user} --yes
 """
 """These say that there was a rename."""
 ELSEWHERE = {
-    "audit": "unit/command/audit/test_renames.py",
+    "audit": "unit/diagnose/audit/test_renames.py",
     "restore": "backup/test_renamed_owners.py",
     "tx show": "the test of routes below",
     "repo purge": "finds the repository as repo undelete does",
