@@ -19,6 +19,7 @@ from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import MAIN, NAME, A, packed
 from tests.support.in_process.insides import replicas
 from tests.support.values.git import git
+from tests.support.waiting import until
 
 
 def subject(tmp_path: Path, epoch: str) -> Subject:
@@ -69,9 +70,16 @@ async def test_a_repository_whose_row_is_damaged_is_not_removed_from_the_disk(
         await node.stop()
 
 
+OF_PROJECT = " WHERE repository = 'alice/project'"
 DAMAGES: list[tuple[str, tuple[str, ...]]] = [
-    ("value", ("UPDATE registers SET head = 'refs/heads/x', synced = 0",)),
-    ("refs", ("UPDATE refs SET peeled = 'x'", "UPDATE registers SET synced = 1")),
+    ("value", ("UPDATE registers SET head = 'refs/heads/x', synced = 0" + OF_PROJECT,)),
+    (
+        "refs",
+        (
+            "UPDATE refs SET peeled = 'x'" + OF_PROJECT,
+            "UPDATE registers SET synced = 1" + OF_PROJECT,
+        ),
+    ),
     (
         "who needs which pack",
         ("INSERT INTO pack_uses VALUES ('aa', 'alice/project', 'accepted', 1, 12345)",),
@@ -89,7 +97,7 @@ async def test_a_damaged_row_does_not_prevent_startup(
     await node.start()
     try:
         assert folder.is_dir()
-        assert node.runtime.service.status.state().ready
+        await until(lambda: node.runtime.service.status.state().ready, every_s=0.01)
     finally:
         await node.stop()
 
@@ -109,7 +117,7 @@ async def test_accepting_data_loss_sets_aside_a_repository_that_the_journal_does
             while node.runtime.membership.refusal:  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
         assert not folder.exists(), "the journal does not know it"
-        (kept,) = (tmp_path / "data" / RESCUED).iterdir()
+        (kept,) = (tmp_path / "data" / RESCUED).glob("*project*")
         assert git("-C", kept, "rev-parse", MAIN).strip() == tip
         assert "error" not in git("-C", kept, "fsck", "--strict", "--full")
     finally:

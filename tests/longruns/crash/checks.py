@@ -3,10 +3,13 @@ done."""
 
 import os
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
+from node.access.records import ACCESS_REPOSITORY
+from node.ports.errors import RepositoryAbsent
 from node.protocol.model.ids import Ballot, RepoId, TxnId
 from node.protocol.model.register import Register
 from node.storage.git.locations import QUARANTINE, STAGE, TRASH
@@ -18,7 +21,11 @@ from tests.support.in_process.insides import held_packs
 from tests.support.values.git import git, refs_by_git, refs_of
 
 RecordedEvents = Iterable[Mapping[str, Any]]
-REPOSITORIES = [NAME.key, *(RepoId(f"{NAME.key}-{number}") for number in range(1, PUSHES_MAX))]
+REPOSITORIES = [
+    ACCESS_REPOSITORY.key,
+    NAME.key,
+    *(RepoId(f"{NAME.key}-{number}") for number in range(1, PUSHES_MAX)),
+]
 
 
 async def promises(node: Subject, told: RecordedEvents) -> list[str]:
@@ -26,7 +33,11 @@ async def promises(node: Subject, told: RecordedEvents) -> list[str]:
     effect."""
     journal = node.journal
     wrong = []
-    replica = await node.replica()
+    try:
+        replica = await node.replica()
+    except RepositoryAbsent:
+        promised = (message for message in told if message["kind"] in ("committed", "pushed"))
+        return [f"the repository is not listed, despite {message}" for message in promised]
     record = replica.voter.record
     register = replica.applied_register
     pushed: dict[str, str] = {}
@@ -110,7 +121,7 @@ async def visible(node: Subject, told: RecordedEvents) -> list[str]:
                     f"{one.name}: applied {replica.applied}, "
                     f"committed {replica.register.position.version}"
                 )
-            if asked:
+            if asked and one.repository != ACCESS_REPOSITORY.key:
                 wrong += [
                     f"{ref} is {oid}"
                     for ref, oid in refs_of(replica.register).items()
@@ -136,8 +147,9 @@ def _repository(node: Subject, register: Register) -> list[str]:
     if "warning" in said or "error" in said:
         return [f"{register.name}: git for-each-ref: {said}"]
     there = refs_by_git(folder)
-    if there != refs_of(register):
-        wrong.append(f"{register.name}: refs on disk {there}, in the journal {refs_of(register)}")
+    expected = refs_of(replace(register, refs=register.refs.resident))
+    if there != expected:
+        wrong.append(f"{register.name}: refs on disk {there}, in the journal {expected}")
     head = git("-C", folder, "symbolic-ref", "HEAD").strip()
     if head != register.head:
         wrong.append(f"{register.name}: HEAD is {head}")

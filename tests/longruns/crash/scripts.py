@@ -82,12 +82,11 @@ class Script:
 async def _create(script: Script, node: Subject) -> bool:
     for number in range(PUSHES_MAX):
         name = RepositoryName("alice", f"project-{number}" if number else "project")
-        replica = await node.replica(name.key)
-        if replica.register.exists:
+        if (await node.register(name.key)).exists:
             continue
         if await node.create(name):
             return True
-        if not replica.register.exists:
+        if not (await node.register(name.key)).exists:
             return False
     raise AssertionError("all names are taken")
 
@@ -142,11 +141,11 @@ async def _fork(script: Script, node: Subject) -> bool:
     """Completes an interrupted fork. If no fork was interrupted, creates a new one."""
     for number in range(1, PUSHES_MAX):
         name = RepositoryName("alice", f"project-{number}")
-        if (await node.replica(name.key)).register.refs:
+        if (await node.register(name.key)).refs:
             continue
         if await node.fork(name):
             return True
-        if not (await node.replica(name.key)).register.refs:
+        if not (await node.register(name.key)).refs:
             return False
     raise AssertionError("all names are taken")
 

@@ -17,7 +17,7 @@ from node.common.backoff import Backoff
 from node.hooks.receivers import HttpReceivers
 from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.peers.epochs import SeenEpochs
-from node.ports.errors import NodeError, PeerUnreachable
+from node.ports.errors import NodeError, PeerUnreachable, RepositoryAbsent
 from node.ports.hooks import HookEdges
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import (
@@ -35,6 +35,8 @@ from node.protocol.messages import (
 )
 from node.protocol.model.ids import ZERO_OID, NodeId, RefName, RepoId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.snapshot import Snapshot
 from node.replica import applier, syncer
@@ -54,6 +56,7 @@ from tests.support.in_process.insides import breakers, replicas
 from tests.support.in_process.messaging import reply_to
 from tests.support.in_process.runtime import push_to
 from tests.support.values.lfs import file_of
+from tests.support.waiting import until
 
 Tell = Callable[..., None]
 """A callback that receives ``(kind, **facts)``. See ``checks.py`` for the kinds."""
@@ -167,7 +170,8 @@ class Subject:
             SqliteJournal.open, self.data_dir, node=A, cluster=settings.cluster, linger_s=LINGER_S
         )
         # Bootstrap the cluster without any peers.
-        if self.journal.epochs.member_record.state is MemberState.NEW:
+        is_new = self.journal.epochs.member_record.state is MemberState.NEW
+        if is_new:
             await self.journal.epochs.found((self.journal.identity.journal,), 1)
         self.store = await asyncio.to_thread(
             DiskObjects, self.data_dir, replace(LIMITS, free_bytes_min=self.free_bytes_min)
@@ -190,6 +194,8 @@ class Subject:
         # it for history and packs.
         breakers(self.runtime).admits = lambda node: True  # type: ignore[method-assign]
         await self.runtime.start()
+        if is_new and len(self._nodes) == 1:
+            await until(lambda: self.runtime.readiness.lists.is_open, every_s=0.005)
 
     async def stop(self) -> None:
         await self.runtime.stop()
@@ -227,6 +233,13 @@ class Subject:
     async def replica(self, repository: RepoId = NAME.key) -> ReplicaHost:
         return await replicas(self.runtime).get(repository)
 
+    async def register(self, repository: RepoId = NAME.key) -> Register:
+        """Returns the committed value, which is blank if the repository is not listed."""
+        try:
+            return (await self.replica(repository)).register
+        except RepositoryAbsent:
+            return Register(repository, VoterSet.of(self._nodes))
+
     # ------------------------------------------------------------ what clients and peers ask
 
     async def create(self, name: RepositoryName = NAME, tell: Tell | None = None) -> bool:
@@ -237,7 +250,9 @@ class Subject:
 
     async def delete(self, name: RepositoryName = NAME, tell: Tell | None = None) -> bool:
         return _told(
-            await self.runtime.service.names.delete(name, by=Credential(), key=None),
+            await self.runtime.service.names.delete(
+                name, by=Credential(), key=None, permanent=True
+            ),
             tell or self.tell,
         )
 
