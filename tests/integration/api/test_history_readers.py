@@ -254,7 +254,7 @@ def staged(tmp_path, monkeypatch, unpaced_queries):
     @asynccontextmanager
     async def stage(seed, count, **settings):
         try:
-            async with site(tmp_path, node_ids(count), trash_days=7, **settings) as here:
+            async with site(tmp_path, node_ids(count), **settings) as here:
                 await until(lambda: here.cluster[A].runtime.cluster.catalog.complete)
                 scene = Scene(here, seed)
                 scene.gate = Gate(monkeypatch)

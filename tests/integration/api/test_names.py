@@ -45,7 +45,7 @@ async def test_access_rules_also_apply_to_former_names_and_trashed_repositories(
     """A user who owned the repository before it was renamed must not retain access through the
     former name (N4)."""
     monkeypatch.setattr("node.service.access.authorizer.PAUSE_S", 0)
-    async with site(tmp_path, trash_days=7) as here:
+    async with site(tmp_path) as here:
 
         async def answer(method, path, name, who):
             headers = {"Host": BROWSER["Host"]} | (
@@ -142,7 +142,7 @@ async def test_the_cli_can_rename_delete_and_undelete_a_repository(tmp_path, cap
 
 
 async def test_the_web_ui_asks_for_the_token_to_rename_delete_or_undelete(tmp_path):
-    async with site(tmp_path, trash_days=7) as here:
+    async with site(tmp_path) as here:
         ada = await here.account("ada")
         eve = await here.account("eve")
         await here.create("ada/web")
@@ -182,7 +182,7 @@ async def test_the_web_ui_asks_for_the_token_to_rename_delete_or_undelete(tmp_pa
 
 
 async def test_the_github_api_shows_current_names(tmp_path):
-    async with site(tmp_path, access="open", trash_days=7) as here:
+    async with site(tmp_path, access="open") as here:
 
         async def call(method, path, body=None):
             return (
@@ -208,7 +208,7 @@ async def test_the_github_api_shows_current_names(tmp_path):
 @pytest.mark.slow
 async def test_ssh_urls_resolve_correctly_after_a_rename(tmp_path):
     need("ssh")
-    async with ssh_site(tmp_path, trash_days=7) as here:
+    async with ssh_site(tmp_path) as here:
         client = Client(here.site.cluster)
         renamed = here.url.replace("/web", "/site")
         committed(await client.rename("ada/web", "ada/site"))

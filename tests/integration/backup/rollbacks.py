@@ -115,7 +115,7 @@ class Operator:
 @asynccontextmanager
 async def operator(folder, capsys, **settings):
     async with InProcessCluster(
-        (A,), disks=folder / "nodes", access="tokens", trash_days=7, **settings
+        (A,), disks=folder / "nodes", access="tokens", **settings
     ) as cluster:
         made = Operator(cluster, folder, capsys)
         with patch("os.fsync"):

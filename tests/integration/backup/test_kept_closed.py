@@ -33,7 +33,7 @@ def user(*names, **fields):
 def saved(tmp_path_factory):
     """Returns a folder whose backup 2 closes access of every kind, and the records of backup 1."""
     top = tmp_path_factory.mktemp("original")
-    with operated(top / "node", hook_targets=(TARGET,), trash_days=7) as node:
+    with operated(top / "node", hook_targets=(TARGET,)) as node:
         people = {
             "bob": user("bob-1"),
             "carol": user("carol-1", "carol-2", admin=True),

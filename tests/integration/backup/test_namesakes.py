@@ -28,7 +28,7 @@ async def tip_of(shell, name, folder):
 @pytest.mark.slow
 async def test_a_restore_suggests_a_working_command_if_a_name_is_taken(tmp_path, capsys):
     folder = tmp_path / "my backups"
-    async with site(tmp_path / "old", trash_days=7) as here, terminal(here, capsys) as shell:
+    async with site(tmp_path / "old") as here, terminal(here, capsys) as shell:
         tips = {
             name: await here.create(name, {"name": name}, about=name)
             for name in (*LOSSES, "acme/moved", "acme/kept")

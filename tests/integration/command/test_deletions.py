@@ -22,7 +22,7 @@ ART = file_of(b"art")
 async def store(folder, capsys):
     """``APP`` has a wiki, an orphan and no commit.
     ``kim`` is an admin of ``APP`` only, and ``bob`` a writer."""
-    async with site(folder, trash_days=7) as here, terminal(here, capsys) as shell:
+    async with site(folder) as here, terminal(here, capsys) as shell:
         await here.edit({"bob": user("bob"), "kim": user("kim"), "acme": group(root="admin")})
         await here.create(APP, grants={"bob": "write", "kim": "admin"})
         await here.create(f"{APP}.wiki")

@@ -65,7 +65,7 @@ class Leaver:
 
 @asynccontextmanager
 async def leaving(tmp_path, capsys):
-    async with site(tmp_path, replicas=1, trash_days=7) as here, terminal(here, capsys) as shell:
+    async with site(tmp_path, replicas=1) as here, terminal(here, capsys) as shell:
         yield Leaver(here, shell, tmp_path / "saved")
 
 

@@ -120,7 +120,7 @@ async def renamed(folder, capsys):
             assert (await here.service.owners.rename(old, new, by=OPERATOR)).finished
 
     async with (
-        site(folder, hook_targets=["https://ci.example.org"], trash_days=7) as here,
+        site(folder, hook_targets=["https://ci.example.org"]) as here,
         terminal(here, capsys) as shell,
     ):
         acme = group(bob="write") | {"protect": {"refs/heads/stable": {"push": ["bob"]}}}

@@ -28,7 +28,7 @@ from tests.support.interruptions import killed_at_each_step, killed_before
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with operated(tmp_path_factory.mktemp("node"), replicas=3, trash_days=7) as made:
+    with operated(tmp_path_factory.mktemp("node"), replicas=3) as made:
         made.source = made.server.work("source")
         import_(made.url, str(made.source), "acme/web", Recorder())
         yield made

@@ -76,7 +76,7 @@ async def test_a_backup_is_complete_and_can_be_restored_by_repository_name(
     await check(shell, "acme/web")
 
     async with (
-        site(tmp_path / "new", replicas=3, trash_days=7) as new,
+        site(tmp_path / "new", replicas=3) as new,
         terminal(new, capsys) as rescue,
     ):
         assert json.loads((await rescue.run(f"restore {folder} --json")).out)["restored"] == [

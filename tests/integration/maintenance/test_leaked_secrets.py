@@ -95,7 +95,7 @@ async def test_a_sweep_names_the_remaining_copies_and_what_it_cannot_list(
     def refuse(url, name):
         raise CommandError("no majority")
 
-    async with site(tmp_path, trash_days=7) as here, terminal(here, capsys) as shell:
+    async with site(tmp_path) as here, terminal(here, capsys) as shell:
         await here.edit({"ada": user("ada")})
         await here.create(APP)
         await here.service.backups.set("operator", Plan("s3://company/git"), "")

@@ -25,7 +25,7 @@ def is_on_disk(box):
 async def test_the_repository_list_on_disk_survives_restart_repair_and_rejoin(
     tmp_path, monkeypatch
 ):
-    cluster = InProcessCluster(disks=tmp_path, trash_days=7)
+    cluster = InProcessCluster(disks=tmp_path)
     box = cluster[A]
     folder = tmp_path / A / "gitquorum/access.git"
 

@@ -101,7 +101,7 @@ async def test_a_push_must_satisfy_the_rules_of_the_owner_and_of_the_repository(
 
 @simulated
 async def test_only_an_owners_admin_can_move_a_repository_or_its_head_away_from_the_rules():
-    async with InProcessCluster(access="tokens", trash_days=7) as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         c = Company(cluster)
         await c.begin({"HEAD": {"push": ["qa", "admin"]}})
         names = c.service.names

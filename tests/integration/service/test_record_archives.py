@@ -39,7 +39,7 @@ def _small_archives(monkeypatch):
 @asynccontextmanager
 async def edited_often(folder, nodes):
     """Yields a cluster, and the blob of a record's first version."""
-    settings = {"access": "tokens", "trash_days": 7, "replaced_packs_keep_s": 0.05}
+    settings = {"access": "tokens", "replaced_packs_keep_s": 0.05}
     async with InProcessCluster(nodes, disks=folder, **settings) as cluster:
         committed(await Client(cluster, A, OPERATOR).create(WEB))
         await describe(cluster, "first")

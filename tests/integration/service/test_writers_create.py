@@ -73,7 +73,7 @@ async def test_a_writer_creates_a_repository_and_becomes_its_admin(tmp_path, cap
 
 
 async def test_a_writer_cannot_take_a_name_that_others_have_used(tmp_path):
-    async with site(tmp_path, trash_days=7) as here:
+    async with site(tmp_path) as here:
         await here.edit({**PEOPLE, "acme": {**ACME, "writers_create": True}})
         ada, bob, carol, _ = (Api(here, token=f"{name}-all") for name in PEOPLE)
         for name in ("renamed", "trashed", "erased"):
@@ -106,7 +106,7 @@ async def test_a_writer_cannot_take_a_name_that_others_have_used(tmp_path):
 
 
 async def test_a_writer_cannot_move_a_protected_tag_by_creating_its_repository_again(tmp_path):
-    async with site(tmp_path, trash_days=7) as here:
+    async with site(tmp_path) as here:
         await here.edit(
             {
                 **PEOPLE,

@@ -14,7 +14,7 @@ TARGET = "https://ci.example.org"
 
 @asynccontextmanager
 async def with_web(**settings):
-    async with InProcessCluster(**{"trash_days": 7, **settings}) as cluster:
+    async with InProcessCluster(**settings) as cluster:
         client = Client(cluster)
         committed(await client.create(WEB))
         committed(await client.push(WEB, 1))

@@ -110,7 +110,7 @@ async def forwarding_site(folder, nodes=NODES, *, limits=None, tls=False, **sett
         cluster = InProcessCluster(
             nodes,
             disks=folder / "nodes",
-            **{"access": "tokens", "replicas": 3, "trash_days": 7, **settings},
+            **{"access": "tokens", "replicas": 3, **settings},
         )
         cluster.members = tuple(
             each.model_copy(update={"url": f"{host}:{sockets[each.id].getsockname()[1]}"})

@@ -80,7 +80,7 @@ async def race(rounds, seed):
     Counts the wins for each pair of operations."""
     chance = random.Random(seed)
     wins = Counter()
-    async with InProcessCluster(trash_days=7) as cluster:
+    async with InProcessCluster() as cluster:
         cluster.network.rule = lambda *_: chance.uniform(0.0002, 0.003)
         for n in range(rounds):
             ways = chance.choices(("create", "rename", "undelete"), (2, 2, 1), k=2)

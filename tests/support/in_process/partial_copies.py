@@ -19,7 +19,7 @@ class Placed(InProcessCluster):
 
     def __init__(self, count=6):
         nodes = tuple(f"node-{number + 1}" for number in range(count))
-        super().__init__(nodes, access="tokens", replicas=3, trash_days=7, hook_targets=(TARGET,))
+        super().__init__(nodes, access="tokens", replicas=3, hook_targets=(TARGET,))
 
     async def __aenter__(self):
         await super().__aenter__()

@@ -63,7 +63,7 @@ async def test_a_hook_for_a_future_repository_follows_the_rename_of_its_owner():
 @simulated
 async def test_a_hook_outlives_its_creator_in_the_trash_while_its_owner_is_renamed(monkeypatch):
     monkeypatch.setattr(owner_renames, "WORK_S", 0.0)
-    async with HookCluster(trash_days=7) as world:
+    async with HookCluster() as world:
         await world.edit(ACME)
         await world.make("acme/web")
         await world.hook("acme/web")

@@ -33,7 +33,7 @@ class MirrorCluster(HookCluster):
     """bob/web exists, and so does its empty target."""
 
     def __init__(self, **settings):
-        super().__init__(mirror_targets=(ORIGIN,), trash_days=7, **settings)
+        super().__init__(mirror_targets=(ORIGIN,), **settings)
         self.theirs = self.other_host.repositories[WEB] = {}
 
     async def __aenter__(self):

@@ -98,7 +98,7 @@ async def test_only_the_owner_can_add_a_hook_for_the_next_repository_of_a_name()
 @pytest.mark.parametrize(("to", "told"), [("eve/site", ["before", "after"]), ("bob/web", [])])
 @simulated
 async def test_a_hook_pauses_in_the_trash_and_resumes_under_the_same_owner(to, told):
-    async with HookCluster(trash_days=7) as world:
+    async with HookCluster() as world:
         await world.make("eve/web")
         await world.service.hooks.add(EVE, "ci", URL, ["eve/web"], "github")
         world.receiver.status = lambda posted: 503
@@ -120,7 +120,7 @@ async def test_a_hook_pauses_in_the_trash_and_resumes_under_the_same_owner(to, t
 
 @simulated
 async def test_the_record_of_an_ended_hook_is_removed_once_its_last_event_has_had_time(monkeypatch):
-    async with HookCluster(trash_days=7) as world:
+    async with HookCluster() as world:
         await world.make("eve/web", "eve/api")
         await world.hook("eve/web", by=EVE)
         await world.hook("eve/web", "eve/api", name="both", by=EVE)
@@ -230,7 +230,7 @@ async def test_a_hook_that_is_limited_to_refs_reports_no_other_push():
 @simulated
 async def test_the_migration_keeps_secrets_and_cursors_and_gives_no_hook_more_rights(monkeypatch):
     monkeypatch.setattr(hook_upkeep, "PAGE", 0)  # holds the migration back
-    async with HookCluster(trash_days=7) as world:
+    async with HookCluster() as world:
         await world.make("eve/web", "eve/lost", "eve/read", "eve/gone")
         for name in ("web", "lost", "read", "gone"):
             await world.edit({f"eve/{name}": {"grants": {"bob": "admin"}}})

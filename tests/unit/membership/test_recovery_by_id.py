@@ -27,7 +27,7 @@ from tests.support.waiting import until
 async def stored_on_abc(nodes=FIVE):
     """Yields a cluster, a client connected to node C, and a repository ID. The repository contains
     one push."""
-    async with InProcessCluster(nodes, replicas=3, trash_days=7) as cluster:
+    async with InProcessCluster(nodes, replicas=3) as cluster:
         key = (await created_on(cluster, A, B, C)).key
         if len(nodes) > len(FIVE):
             await cluster.rebalanced()

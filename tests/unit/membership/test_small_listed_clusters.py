@@ -9,7 +9,7 @@ from tests.support.in_process.names import Client, committed
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 from tests.support.waiting import until
 
-NEW = {"replicas": 3, "trash_days": 7}
+NEW = {"replicas": 3}
 
 
 async def continue_from_a(cluster):

@@ -130,7 +130,7 @@ async def test_a_node_that_restarts_in_a_partition_adopts_a_peers_bounds_but_era
 
 @simulated
 async def test_a_fast_clock_does_not_empty_the_trash_while_a_node_is_down():
-    async with InProcessCluster(trash_days=7, **SLOW_HEARTBEATS) as cluster:
+    async with InProcessCluster(**SLOW_HEARTBEATS) as cluster:
         committed(await Client(cluster).create(str(NAME)))
         await trashed(cluster)
         await undecided(cluster, 500)
@@ -147,7 +147,7 @@ async def test_a_fast_clock_does_not_empty_the_trash_while_a_node_is_down():
 @either_way
 @simulated
 async def test_a_deletion_through_a_wrong_clock_stays_in_the_trash_for_the_usual_time(days):
-    async with InProcessCluster(trash_days=7, **SLOW_HEARTBEATS) as cluster:
+    async with InProcessCluster(**SLOW_HEARTBEATS) as cluster:
         committed(await Client(cluster).create(str(NAME)))
         await undecided(cluster, days)
         await trashed(cluster, B)

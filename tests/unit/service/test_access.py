@@ -182,7 +182,7 @@ async def test_clients_that_queue_behind_a_failing_query_do_not_wait_twice() -> 
 @simulated
 async def test_names_and_rights_are_written_and_confirmed_on_slow_disks() -> None:
     write_s = 4.0
-    async with closed(trash_days=7) as cluster:
+    async with closed() as cluster:
         await edit(cluster, ADA)
         for box in cluster.boxes.values():
             box.journal.write_s = write_s

@@ -19,7 +19,7 @@ def alive(kind):
 @simulated
 async def test_no_component_keeps_an_old_value_of_the_access_refs():
     """With the real journal, one such value keeps the rows of all later changes (N7)."""
-    async with HookCluster(trash_days=7) as world:
+    async with HookCluster() as world:
         await world.edit({"first-sign": {"kind": "user"}})
         for box in world.boxes.values():
             await box.release().stop()

@@ -299,7 +299,7 @@ async def test_stalled_targets_do_not_delay_the_mirror_of_another_account(monkey
         await world.service.mirrors.add(by, name, url, [repository], "secret-token")
 
     monkeypatch.setattr(sender.MirrorDelivery, "deliver", stall)
-    async with HookCluster(mirror_targets=(TARGET,), trash_days=7) as world:
+    async with HookCluster(mirror_targets=(TARGET,)) as world:
         other = await _two_repositories_with_one_sender(world)
         for number in range(sender.MIRRORS_AT_ONCE + 2):
             await add(BOB, f"stalled-{number}", "bob/web")

@@ -101,7 +101,7 @@ async def test_a_voter_does_not_take_a_late_duplicate_of_a_request_that_it_has_r
 @pytest.mark.parametrize("operation", ["create", "delete"])
 @simulated
 async def test_a_copy_is_dropped_if_its_node_was_replaced_while_it_stalled(monkeypatch, operation):
-    async with Placed(trash_days=7) as cluster:
+    async with Placed() as cluster:
         other = Client(cluster, cluster.first)
         if operation == "create":
             committed(await other.delete(NAME.key, permanent=True))

@@ -45,7 +45,7 @@ SETTINGS = {
 
 @asynccontextmanager
 async def company():
-    async with HookCluster(trash_days=7) as world:
+    async with HookCluster() as world:
         await world.edit(RECORDS)
         await world.make(*REPOSITORIES)
         await world.edit(SETTINGS)

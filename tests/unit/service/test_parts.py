@@ -135,7 +135,7 @@ async def test_a_flood_of_requests_for_tokens_cannot_delay_or_outlive_a_revocati
 @simulated
 async def test_parts_follow_their_repository_and_are_removed_with_it(monkeypatch):
     monkeypatch.setattr(part_removal, "IDLE_S", 2)
-    async with HookCluster(trash_days=7) as world:
+    async with HookCluster() as world:
         await crowded(world)
         names = world.service.names
         token = Credential.of("p5")
@@ -206,7 +206,7 @@ async def test_the_log_shows_the_changed_entries_and_the_audit_reads_all_entries
 
 @simulated
 async def test_the_log_of_an_account_shows_that_it_lost_a_grant_together_with_a_whole_part():
-    async with HookCluster(trash_days=7) as world:
+    async with HookCluster() as world:
         await crowded(world)
         since = (await world.service.edits.edit(BOB, {WEB: {"about": "Web"}})).position.version
         await world.service.names.rename(

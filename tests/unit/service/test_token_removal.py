@@ -31,7 +31,7 @@ async def test_a_job_token_is_removed_a_week_after_it_has_expired(monkeypatch, i
     monkeypatch.setattr(parts, "INLINE_MAX", 1 if in_part else 100)
     monkeypatch.setattr("node.service.records.token_removal.PURGED_MAX", 1)
     lifetimes = {"daily": None, "job-1": 1, "job-2": 1, "long-job": 5 * 1440}
-    async with InProcessCluster(access="tokens", trash_days=7) as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         committed(await Client(cluster, A, OPERATOR).create(WEB))
         for name, minutes in lifetimes.items():
             wish = TokenRequest(WEB, name, "write", days=1, rotate=False, minutes=minutes)
@@ -47,7 +47,7 @@ async def test_a_job_token_is_removed_a_week_after_it_has_expired(monkeypatch, i
 @simulated
 async def test_no_node_keeps_the_superseded_records_of_past_jobs():
     """A component that held on to an old state would keep all later records in memory."""
-    async with InProcessCluster(access="tokens", trash_days=7) as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         committed(await Client(cluster, A, OPERATOR).create(WEB))
         indexes = [box.service.access._follower._list for box in cluster.boxes.values()]
         superseded = [weakref.ref(index.superseded) for index in indexes]

@@ -53,7 +53,7 @@ async def test_an_approval_survives_what_leaves_the_result_alone_and_nothing_els
 
 
 async def test_only_the_rights_at_the_merge_count_and_a_renamed_account_stays_itself(tmp_path):
-    async with team(tmp_path, trash_days=7) as t:
+    async with team(tmp_path) as t:
         number = await t.propose("topic")
         await t.review(number, by=t.bob, status=422)
         await t.review(number, by=t.rita, status=403)

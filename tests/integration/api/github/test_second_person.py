@@ -21,7 +21,7 @@ MADE_BY_ADA = f"ada has made the credential {WEB}/ci"
 
 @pytest.fixture
 async def t(tmp_path):
-    async with team(tmp_path, trash_days=7) as made:
+    async with team(tmp_path) as made:
         await made.site.edit({WEB: {"grants": ROLES | {"dave": "admin"}}})
         yield made
 

@@ -424,7 +424,7 @@ async def test_an_idempotency_key_creates_one_commit_across_all_nodes(tmp_path, 
 
 
 async def test_an_idempotency_key_still_works_after_the_repository_is_renamed(tmp_path):
-    async with site(tmp_path, trash_days=7) as here:
+    async with site(tmp_path) as here:
         await here.edit({"acme": {"kind": "user"}})
         await here.create(WEB)
         token = await here.service.edits.create_token(

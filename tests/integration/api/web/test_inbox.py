@@ -77,7 +77,7 @@ async def test_a_request_waits_while_a_review_is_requested_or_a_verdict_is_outda
 
 
 async def test_the_page_follows_rights_names_the_trash_and_a_restart(tmp_path, capsys):
-    async with team(tmp_path, trash_days=7) as t, terminal(t.site, capsys) as shell:
+    async with team(tmp_path) as t, terminal(t.site, capsys) as shell:
         await ask_carol(t, "topic")
         assert await lists_of(t, "carol") == [links(1), []]
         await t.site.edit({WEB: {"grants": {"carol": None}}})

@@ -14,7 +14,7 @@ LISTS = (f"/{WEB}/pulls", "/-/pulls")
 
 @pytest.fixture
 async def t(tmp_path):
-    async with team(tmp_path, trash_days=7) as made:
+    async with team(tmp_path) as made:
         await made.propose("topic", "text", text(l5="ours"))
         yield made
 

@@ -14,7 +14,7 @@ RULE = {"protect": {"refs/heads/main": {"push": ["admin"]}}}
 
 @simulated
 async def live(recorded):
-    async with InProcessCluster((A,), access="tokens", trash_days=7) as cluster:
+    async with InProcessCluster((A,), access="tokens") as cluster:
         service = cluster[A].service
 
         async def edit(patch):
