@@ -30,12 +30,12 @@ from node.client.rest import (
 )
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
 from node.protocol.model.change import Change, ChangeKind, PackRef
-from node.protocol.model.ids import NodeId, Position, RepoId
+from node.protocol.model.ids import Position, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused
-from node.service.repositories.snapshot_reports import LISTED, Signers
+from node.service.repositories.snapshot_reports import Signers
 
 SILENCE_S = 30.0
 IN_MEMORY_BYTES_MAX = 4 * 1024**2
@@ -63,7 +63,6 @@ class Source:
         except CommandError:
             self.close()
             raise
-        self._listed = False
 
     def _signers(self) -> Signers:
         body = self._get("", "backups cannot be made or restored", Response.read)
@@ -86,38 +85,14 @@ class Source:
         return get(self.url, "/health").body_as(Health).get("cluster_id", "")
 
     def repositories(self) -> Iterator[RepoId]:
-        """Yields the id of every repository, even a deleted one. An id may repeat. If the cluster
-        has no list of repositories, queries a majority of the nodes."""
-        needed = len(self.signers.keys) // 2 + 1
-        refusals = dict[str, str]()
-        for member in self.signers.keys:
-            try:
-                yield from self._known(member)
-            except CommandError as error:
-                refusals[member] = str(error)
-                continue
-            needed -= 1
-            if self._listed or not needed:
-                return
-        said = (
-            f"a backup needs a majority of the nodes, and has no list from {', '.join(refusals)}; "
-            "see: gitquorum status"
-        )
-        raise CommandError(f"{said}\n{refusals.popitem()[1]}", Exit.UNAVAILABLE)
-
-    def _known(self, member: NodeId) -> Iterator[RepoId]:
-        """Yields a member's repositories.
-        Paging skips none, because a repository that changes moves to the last page."""
+        """Yields the id of every repository, even a deleted one. An id may repeat."""
+        member = next(iter(self.signers.keys))  # the list is the same for every member
         since = 0
         more = True
         while more:
-            body = self._get(f"/{member}?since={since}", member, Response.read)
+            what = "repositories cannot be listed"
+            body = self._get(f"/{member}?since={since}", what, Response.read)
             page = msgspec.json.decode(body, type=SummaryPage)
-            # Repository lists were enabled during paging: restart.
-            if since and self._listed != (page.journal == LISTED):
-                since = 0
-                continue
-            self._listed = page.journal == LISTED
             yield from (each.repository for each in page.summaries)
             since = page.sequence
             more = len(page.summaries) == SUMMARY_PAGE
@@ -125,8 +100,6 @@ class Source:
     def names(self) -> Mapping[RepoId, RepoId]:
         """Maps repository IDs to lower-case names, for every repository that may exist."""
         listed = all_copies(self.url, fresh=True)
-        if listed is None:
-            return {each: each for each in self.repositories()}
         return DiskMap(
             RepoId,
             ((each.id, RepoId(each.name.lower())) for each in listed if each.state == "live"),
@@ -135,10 +108,7 @@ class Source:
     def named(self, name: RepoId) -> Register | None:
         """Returns the repository that currently has this name."""
         listed = copies(self.url, name=name, fresh=True)
-        if listed is None:
-            ids = [name]
-        else:
-            ids = [each.id for each in listed if each.state == "live" and each.name.lower() == name]
+        ids = [each.id for each in listed if each.state == "live" and each.name.lower() == name]
         found = self.snapshot(ids[0]) if ids else None
         return found[0] if found else None
 

@@ -17,22 +17,18 @@ repositories that would lose data.
 
 import json
 import sqlite3
-import sys
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import Any
-from urllib.parse import quote
 
 from node.access.records import ACCESS_REPOSITORY
-from node.answers.repositories import RefPage
 from node.catalog.references import reference
 from node.client.copies import TIMEOUT_S, all_copies
 from node.client.disk_map import DiskMap, disk_set
 from node.client.errors import CommandError
-from node.client.repositories import list_repos
-from node.client.rest import Connection, NodeSilent, at_once, authorization, get
+from node.client.rest import Connection, NodeSilent, at_once, authorization
 from node.deploy.local.home import ClusterNode
 from node.diagnose.journals import copied
 from node.ports.errors import StorageError
@@ -67,9 +63,6 @@ class Holding:
     accepted: tuple[tuple[str, str | None], ...] = ()
     """The refs and new values in the undecided change.
     Creating or deleting the repository is listed as ``repository``."""
-    spelled: str = ""
-    """The repository's name in its original letter case, for querying a node.
-    If it is empty, the query uses the ID."""
     voters: VoterSet | None = None
     next_voters: VoterSet | None = None
     """The new voters of a handover that is still undecided."""
@@ -168,11 +161,8 @@ def _certain(name: str, sources: list[Source], known: list[Source]) -> bool:
 
 def _source(node: ClusterNode) -> Source:
     try:
-        listed = all_copies(node.url)
-        if listed is None:
-            return Source(node.id, "answers", holds=_queried_holdings(node))
         source = Source(node.id, "answers")
-        for each in listed:
+        for each in all_copies(node.url):
             source.copies[each.id] = each
             if each.unrestored:
                 source.unrestored[each.id] = True
@@ -188,17 +178,6 @@ def _source(node: ClusterNode) -> Source:
         return Source(node.id, "nothing", f"{said}; its disk: {error}")
 
 
-def _queried_holdings(node: ClusterNode) -> dict[str, Holding]:
-    """Asks the node for the version and digest of each of its replicas.
-    Used if the cluster has no repository list."""
-    listed, _ = list_repos(node.url, sys.maxsize)
-    return {
-        repo["repo_id"].lower(): Holding(repo["version"], repo["digest"], spelled=repo["repo_id"])
-        for repo in listed
-        if repo["version"] and repo["digest"]
-    }
-
-
 def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: Iterable[str]) -> None:
     """Loads the refs that ``_repository`` compares.
     Raises ``CommandError`` if a node is now unreadable or has changed."""
@@ -206,15 +185,8 @@ def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: Iterab
     lists: dict[str, Mapping[str, str]] = {}
     for node, source in zip(nodes, sources, strict=True):
         holdings = ((name, source.holds.get(name)) for name in compared)
-        wanted = disk_set(
-            held.spelled or name for name, held in holdings if held and held.refs is None
-        )
-        if source.copies:
-            read = _stored_refs
-        elif source.how == "answers":
-            read = _queried_refs
-        else:
-            read = _read_refs
+        wanted = disk_set(name for name, held in holdings if held and held.refs is None)
+        read = _stored_refs if source.how == "answers" else _read_refs
         try:
             for name, refs in read(node, wanted) if wanted else ():
                 if name == ACCESS_REPOSITORY.key:
@@ -277,22 +249,6 @@ def _received_refs(
             if line.endswith(b"}"):
                 return
     raise NodeSilent(f"the refs of {repository} arrived incomplete", sent=True)
-
-
-def _queried_refs(node: ClusterNode, names: Iterable[str]) -> Iterator[tuple[str, dict[str, str]]]:
-    for name in names:
-        first = f"/repos/{quote(name)}/refs?limit={PAGE}&incomplete=true"
-        path: str | None = first
-        refs: dict[str, str] = {}
-        while path is not None:
-            answer = get(node.url, path, local=True)
-            if not answer.ok:
-                raise CommandError(f"{name} on {node.id}: {answer.reason}")
-            page = answer.body_as(RefPage)
-            refs |= {ref["name"]: ref["oid"] for ref in page["refs"]}
-            cursor = page["next"]
-            path = cursor and f"{first}&cursor={quote(cursor)}"
-        yield name, refs
 
 
 def _read_refs(node: ClusterNode, names: Iterable[str]) -> Iterator[tuple[str, Mapping[str, str]]]:

@@ -273,7 +273,7 @@ class Identity:
 
     @cached_property
     def _listed(self) -> DiskMap[RepoId, tuple[str, RepoId]]:
-        listed = all_copies(self._source.url, fresh=True) or ()
+        listed = all_copies(self._source.url, fresh=True)
         return DiskMap(
             tuple[str, RepoId],
             ((each.id, (each.state, RepoId(each.name.lower()))) for each in listed),

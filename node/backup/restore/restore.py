@@ -483,7 +483,7 @@ class RestoreRun:
         """Suggests the newest backup that has the name, or else the repository that the name leads
         to."""
         advice = "check the name and --number"
-        ids = [each.id for each in listing.copies(self._source.url, name=name) or ()]
+        ids = [each.id for each in listing.copies(self._source.url, name=name)]
         for number, backup in self._folder.newest_first() if name != ACCESS_REPOSITORY.key else ():
             if any(owners.repository(backup.key_of(key)) == name for key in backup.repositories):
                 command = replace(order, number=number, only=(name,)).command(self._folder)

@@ -120,8 +120,6 @@ class RestoredRepositories:
     def _ever_listed(self) -> Iterator[tuple[RepoId, str, bool]]:
         """Yields the ID and the last name of each repository, and whether it may be live."""
         listed = all_copies(self._source.url, fresh=True)
-        if listed is None:
-            return ((key, key, True) for key in self._source.names())
         states = ("live", "trash", "erasing", "erased")
         return (
             (each.id, each.name.lower(), each.state == "live")
@@ -167,12 +165,9 @@ class RestoredRepositories:
 
     @cached_property
     def _names(self) -> DiskMap[RepoId, RepoId]:
-        """A cluster without a list of repositories has renamed none."""
         queries = [{"name": name} for name in self._only] or [{}]
         listed = (
-            copy
-            for query in queries
-            for copy in all_copies(self._source.url, fresh=True, **query) or ()
+            copy for query in queries for copy in all_copies(self._source.url, fresh=True, **query)
         )
         return DiskMap(RepoId, _live(listed))
 

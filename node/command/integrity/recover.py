@@ -96,5 +96,5 @@ def recover(
 
 
 def _best_source(url: str, name: str, by_id: bool) -> str | None:
-    ids = [name] if by_id else [each.id for each in copies(url, name=name) or ()]
+    ids = [name] if by_id else [each.id for each in copies(url, name=name)]
     return stored(url, ids[0]).source if ids else None

@@ -33,9 +33,6 @@ from node.quorum_loss.reports import Stored
 from node.service.repositories.snapshot_reports import Copy
 
 ANSWER_S = 3.0
-WITHOUT_LIST = (
-    "every node stores every repository: start the lost nodes empty, and use gitquorum rejoin"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,8 +55,6 @@ def recover_all(
         survivors = [members[name] for name in alive]
     else:
         survivors = _region(url, source, members, alive)
-    if copies(url, name=ACCESS_REPOSITORY.key) is None:
-        raise CommandError(WITHOUT_LIST)
     cut_off = {name for name in alive if not members[name]["reachable"]}
     lost = [each for each in stranded(url) if not _has_majority(each, cut_off)]
     if not lost:
@@ -219,9 +214,7 @@ def _newest(urls: Mapping[str, str]) -> dict[RepoId, Best]:
     """Finds the newest copy of each repository.
     Names and states come from the newest list of repositories."""
     found = dict(zip(urls, at_once(copies, list(urls.values())), strict=True))
-    lists = {node: {each.id: each for each in listed} for node, listed in found.items() if listed}
-    if not lists:
-        raise CommandError(WITHOUT_LIST)
+    lists = {node: {each.id: each for each in listed} for node, listed in found.items()}
     newest = max(lists.values(), key=lambda listed: listed[ACCESS_REPOSITORY.key].position.version)
     best = {}
     for key, named in newest.items():

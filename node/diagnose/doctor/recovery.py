@@ -23,7 +23,6 @@ from node.checks.nodes import disk_full
 from node.client.copies import copies
 from node.client.errors import CommandError
 from node.client.records import record
-from node.client.repositories import each_listed
 from node.client.rest import NodeSilent
 from node.common.text.wording import counted
 from node.deploy.local.folders import is_lost
@@ -314,7 +313,7 @@ def _lost_history(cluster: Availability) -> list[Check]:
     lacking: dict[str, dict[str, Copy]] = {}
     for name in cluster.lacking_history:
         with suppress(CommandError, NodeSilent):
-            for copy in copies(cluster.by_id[name].url, lambda each: each.history_missing) or ():
+            for copy in copies(cluster.by_id[name].url, lambda each: each.history_missing):
                 lacking.setdefault(copy.id, {})[name] = copy
     found = []
     for holders in lacking.values():
@@ -371,14 +370,8 @@ def _losses(cluster: Availability, repositories: Sequence[Stored]) -> tuple[Loss
 
 
 def _unlisted_losses(cluster: Availability) -> tuple[Loss, ...]:
-    """Returns the possible losses in a cluster that has no list of nodes, where every member votes
-    on every repository."""
+    """Returns the possible losses in a cluster that has lost its majority before it could build its
+    lists. Its nodes cannot name their repositories."""
     if len(cluster.working) >= blocking(len(cluster.members)):
         return ()
-    versions: dict[str, int] = {}
-    for name in cluster.working:
-        with suppress(CommandError, NodeSilent):
-            for each in each_listed(cluster.by_id[name].url):
-                known = versions.get(each["repo_id"], 0)
-                versions[each["repo_id"]] = max(each["version"] or 0, known)
-    return tuple(Loss(name.lower(), name, version) for name, version in sorted(versions.items()))
+    return (Loss("*", "any repository", 0),)

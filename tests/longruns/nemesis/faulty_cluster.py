@@ -288,9 +288,9 @@ class FaultyCluster:
             return {"id": peer.name, "url": url, "public_keys": [peer.key]}
 
         settings = read_toml(node.place.config)
-        # Either setting would enable the repository list and the node list.
-        for name in ("replicas", "trash_days"):
-            settings.pop(name, None)
+        # Every node stores everything, and deletions are permanent, until a run changes that.
+        settings.pop("replicas", None)
+        settings["trash_days"] = 0
         port = self.network.link(node.name, BROKER).port
         password = self.passwords[node.name]
         settings |= {

@@ -29,7 +29,9 @@ class Nodes:
         for host in HOSTS:
             path = folder / name(host) / "node.toml"
             # A deleted repository must not move along with that of a later case.
-            path.write_text(_SETTINGS + path.read_text().replace("trash_days = 7", ""))
+            path.write_text(
+                _SETTINGS + path.read_text().replace("trash_days = 7", "trash_days = 0")
+            )
             self._start(host)
         wait(lambda: all(readiness(host) == 200 for host in HOSTS), 180, "the nodes start", 0.5)
         self.account = Account(folder, self.gitquorum)

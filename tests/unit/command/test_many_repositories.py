@@ -145,7 +145,7 @@ def test_dataloss_loads_only_the_relevant_entries_of_the_repository_list(monkeyp
     disks = {"node-2": {**stays, "moved": "6", "new": "7"}, "node-3": {"same": "0"}}
     del disks["node-2"]["deleted"]
     monkeypatch.setattr(
-        dataloss, "_queried_refs", lambda node, names: [(ACCESS_REPOSITORY.key, stays)]
+        dataloss, "_stored_refs", lambda node, names: [(ACCESS_REPOSITORY.key, stays)]
     )
     monkeypatch.setattr(
         dataloss, "_read_refs", lambda node, names: [(ACCESS_REPOSITORY.key, disks[node.id])]

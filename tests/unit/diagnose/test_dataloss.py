@@ -160,20 +160,15 @@ async def test_dataloss_reads_every_page_of_repositories(
     for change in (*created, update(created[-1], "t-push", point(new=5))):
         await journal.write(commit(change), at_ms=1)
     await journal.close()
-    holds = {
-        str(change.repository): Holding(
-            1, change.position.digest, spelled=change.repository.upper()
-        )
-        for change in created
-    }
+    holds = {str(change.repository): Holding(1, change.position.digest) for change in created}
     sources = [
         Source("node-1", "disk", holds=_read(place)[0]),
         Source("node-2", "answers", holds=holds),
     ]
     monkeypatch.setattr(
         dataloss,
-        "_queried_refs",
-        lambda node, names: [(name, {}) for name in names if name.isupper()],
+        "_stored_refs",
+        lambda node, names: [(name, {}) for name in names],
     )
     _add_refs([place, place], sources, sorted(holds))
     assert [
