@@ -18,6 +18,7 @@ class Feature(Enum):
     MERGED_TITLES = 9, "keeping the title with which a pull request was merged"
     ISSUED_CREDENTIALS = 9, "stopping the credentials that a departed admin has issued to accounts"
     SCHEDULE_MAKERS = 9, "recording who has chosen the bucket of a backup schedule"
+    FILE_COMMENTS = 9, "comments about a whole file of a pull request"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level
