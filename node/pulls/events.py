@@ -12,7 +12,7 @@ from node.access.rules import client_of
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID
 from node.pulls import notes
-from node.pulls.records import Pull, branch_ref
+from node.pulls.records import Pull, State, branch_ref
 
 EVENTS_MAX = 250
 """So many of the latest pushes are kept, and as many of the other events."""
@@ -38,16 +38,16 @@ class Timeline:
 
     events: tuple[Event, ...] = ()
     base: str = ""
-    """The base according to the latest note."""
+    state: State | None = None
+    """``base`` and ``state`` are those of the latest note."""
     has_opening: bool = False
     """If not, the history begins later, as it does after a restore."""
     is_cut: bool = False
     """Whether early events were dropped because of ``EVENTS_MAX``."""
-    is_merged: bool = False
 
     def after(self, pull: Pull, request: Request, *, is_copy: bool) -> Self:
         """Adds the history's next write. ``is_copy`` says that a restore or a recovery made it."""
-        if self.is_merged:
+        if self.state == "merged":
             return self
         timeline = self
         for event in self._moves(pull, request, is_copy=is_copy):
@@ -56,12 +56,12 @@ class Timeline:
         if note is None or note.number != pull.number:
             return timeline
         if notes.Act("pull_request", "opened") in note.acts:
-            return type(self)(base=note.base, has_opening=True)
+            return type(self)(base=note.base, state=note.state, has_opening=True)
 
         timeline = timeline._with_base(note.former_base[0] if note.former_base else note.base)
         for event in _acts(note, request):
             timeline = timeline._with(event)
-        return replace(timeline, base=note.base, is_merged=note.state == "merged")
+        return replace(timeline, base=note.base, state=note.state)
 
     def shown(self, pull: Pull) -> tuple[Event, ...]:
         """Returns the events up to the pull request's present state. What happens to the branches

@@ -37,9 +37,12 @@ class _Search(NamedTuple):
     """``version`` and ``at_ms`` are those of the last change that was read."""
 
     def covers(self, register: Register, pull: Pull) -> bool:
-        if self.timeline.is_merged or self.version >= register.position.version:
+        state = self.timeline.state
+        if state == "merged" or self.version >= register.position.version:
             return True
-        return not pull.is_open and self.at_ms > pull.closed_ms + CLOCK_MARGIN_MS
+        # A change with a wrong time must not end the search before the close.
+        is_closed = not pull.is_open and state in (None, pull.state)
+        return is_closed and self.at_ms > pull.closed_ms + CLOCK_MARGIN_MS
 
 
 class PullEvents:

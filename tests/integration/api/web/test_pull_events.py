@@ -12,7 +12,9 @@ from node.workers.pulls.pushes import forced
 from tests.integration.api.web.test_pull_forms import browser
 from tests.integration.workers.test_file_diffs import commits_of
 from tests.support.github import WEB
-from tests.support.pulls import team
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import terminal
+from tests.support.pulls import Team, team
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
@@ -106,6 +108,21 @@ async def test_the_search_ends_soon_after_a_pull_request_was_closed(t, monkeypat
     monkeypatch.setattr(searches, "CLOCK_MARGIN_MS", 0)
     await t.propose("later")
     assert await events(bob) == ["carol closed this pull request"]
+
+
+@pytest.mark.slow
+async def test_a_restore_is_no_push_and_the_page_says_what_it_has_lost(t, tmp_path, capsys):
+    await set_state(t, "closed", "open")
+    async with terminal(t.site, capsys) as shell:
+        await shell.run(f"backup {tmp_path / 'saved'}")
+    async with site(tmp_path / "new") as here, terminal(here, capsys) as shell:
+        await shell.run(f"restore {tmp_path / 'saved'} --trust-names")
+        restored = Team(here, t.tokens)
+        await set_state(restored, "closed")
+        assert await events(await browser(restored, "bob")) == [
+            "Early events, such as force-pushes, are no longer known.",
+            "carol closed this pull request",
+        ]
 
 
 def test_a_push_whose_old_commit_was_collected_was_forced(tmp_path):
