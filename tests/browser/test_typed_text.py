@@ -160,6 +160,31 @@ def test_the_choices_for_a_new_pull_request_outlast_a_reload(team):
         assert page.evaluate("localStorage.length") == 0
 
 
+def test_a_draft_follows_a_renamed_repository(team):
+    _, pull = team.propose("renamed")
+    with team.tab(team.rob) as page:
+        page.goto(pull)
+        page.get_by_label("Add a comment").fill("Half a thought")
+        team.pia.call("PATCH", REPOSITORY, {"name": "store"})
+        try:
+            page.reload()
+            assert "/pia/store/" in page.url
+            expect(page.get_by_label("Add a comment")).to_have_value("Half a thought")
+        finally:
+            team.pia.call("PATCH", "pia/store", {"name": "shop"})
+
+
+def test_a_setting_outlasts_a_reload_until_it_is_sent(team):
+    with team.tab(team.pia) as page:
+        page.goto(f"/{REPOSITORY}/settings")
+        page.locator("#about-text").fill("The shop")
+        page.reload()
+        expect(page.locator("#about-text")).to_have_value("The shop")
+        press(page, "Save the description")
+        assert page.evaluate("localStorage.length") == 0
+    assert team.pia.call("GET", REPOSITORY)["description"] == "The shop"
+
+
 def test_a_comment_is_deleted_only_after_a_question(team):
     number, pull = team.propose("delete")
     team.call(team.rob, "POST", f"issues/{number}/comments", {"body": "Long thought"})

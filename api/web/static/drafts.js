@@ -5,6 +5,7 @@
 // A draft has:
 //   texts   the value of each field that was changed
 //   shown   for an edit, the fingerprint of the text that each change began with (the hidden field shown-NAME, or shown)
+//   of      the pull request, in a form that a rename of its repository does not change
 //   id      the name of the last attempt to send it, which the node repeats once that is written
 //   sent    the key and the texts of that attempt
 
@@ -16,6 +17,7 @@ const { account, root } = script.dataset;
 const prefix = `draft ${root} `;
 const path = location.pathname.slice(root.length);
 const [pull] = path.match(/^\/[^/]+\/[^/]+\/pull\/(\d+|new\/.*)/) ?? [];
+const identity = document.querySelector("[data-pull]")?.dataset.pull;
 const forms = [...document.querySelectorAll("form[data-draft]")];
 
 // ---- fields
@@ -68,12 +70,20 @@ function nameOf(form) {
 }
 
 function load(form) {
-  return { account, texts: {}, shown: {}, ...JSON.parse(localStorage.getItem(nameOf(form))) };
+  return { account, of: identity, texts: {}, shown: {}, ...JSON.parse(localStorage.getItem(nameOf(form))) };
 }
 
 function save(name, draft) {
   if (Object.keys(draft.texts).length) localStorage.setItem(name, JSON.stringify({ ...draft, at: Date.now() }));
   else localStorage.removeItem(name);
+}
+
+/** The name of a draft has its page's path, so it must follow a renamed repository. */
+function followRename(form) {
+  const [name, draft] = stored().find(([each, { of }]) => of === identity && each.endsWith(` ${form.dataset.draft}`)) ?? [];
+  if (!identity || !name || localStorage.getItem(nameOf(form))) return;
+  save(nameOf(form), draft);
+  localStorage.removeItem(name);
 }
 
 // ---- saving
@@ -221,7 +231,9 @@ removeWritten();
 for (const form of forms) {
   // After Back, the browser would otherwise fill in texts that are written already.
   form.setAttribute("autocomplete", "off");
-  if (account) adoptPrinted(form);
+  if (!account) continue;
+  followRename(form);
+  adoptPrinted(form);
 }
 // By then, the page's other modules listen for the events.
 addEventListener("DOMContentLoaded", showAll);
