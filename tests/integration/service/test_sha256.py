@@ -227,7 +227,7 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
         # A repository's format cannot change once chosen, and the error messages explain what to
         # do.
         other = new_work(tmp_path / "other", "sha1")
-        key = {"key": "1" * 32, "owner": "acme", "branch": "main"}
+        key = {"key": "1" * 32, "owner": "acme", "branch": "main", "sure": "yes"}
         assert (
             await visitor.post("/-/new", key | {"name": "form", "object_format": "md5"})
         ).status == 422
