@@ -103,7 +103,7 @@ async def test_access_rules_also_apply_to_former_names_and_trashed_repositories(
 async def test_the_cli_can_rename_delete_and_undelete_a_repository(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         tip = await here.create("root/web", {"README": "hello"}, protect={"refs/heads/stable": {}})
-        assert "deletion is permanent" in (await shell.run("repo trash")).out
+        assert "7 days" in (await shell.run("repo trash")).out
         await shell.run("repo rename root/web root/bad..name", code=2)
         assert (
             "renamed root/web to root/Site"

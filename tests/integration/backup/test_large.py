@@ -55,7 +55,7 @@ def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, t
     backup(node.url, node.backup, None, Recorder())
     push_file(node, "later", b"later")
     backup(node.url, node.backup, None, Recorder())
-    node.do("DELETE", f"/repos/{BIG}")
+    node.do("DELETE", f"/repos/{BIG}?permanent=true")
     written = pieces.written
     sizes = []
     stops = [1, 3]

@@ -155,6 +155,9 @@ async def _delete(script: Script, node: Subject) -> bool:
     Retries once if the attempt only completed an earlier change."""
     replica = await node.replica()
     for _ in range(2):
+        with suppress(NodeError):  # the node would finish an interrupted deletion a little later
+            await node.runtime.service.access.refresh()
+            await node.runtime.service.names.transitions.finish(NAME.key)
         existed = replica.register.exists
         if await (node.delete() if existed else node.create()):
             return True
