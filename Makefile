@@ -98,7 +98,7 @@ test-crash: setup ## a crash at every step, and power cuts (root); CUTS=500 SEED
 	$(PY) -m tests.longruns.crash.steps --workers 2
 	if [ "$$(id -u)" = 0 ]; then $(PY) -m tests.longruns.crash.powercut --cuts $(or $(CUTS),500) --seed $(or $(SEED),1); fi
 
-test-upgrade: setup ## a rolling upgrade from the latest release under load; RELEASE=COMMIT
+test-upgrade: setup ## a rolling upgrade from the latest release under load; RELEASE=CHECKOUT
 	$(PY) -m tests.longruns.rolling_upgrade $(RELEASE) $(ARGS)
 
 test-tx-show: setup ## whether tx show names the cause of slow pushes
