@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from node.config import Config
+from node.migrations.settings import without_retired
 from tests.compatibility import checkout, interface, machines
 from tests.compatibility.checkout import PACKAGES, ROOT
 from tests.compatibility.fixtures import (
@@ -27,18 +28,21 @@ INTENDED_BREAKS = {
         for side in ("before", "after")
         for field in ("by", "owned", "refs", "repos", "since", "url")
     ],
-    "Four steps that could fail are gone, and so are the events that reported their failures.": [
-        "event not noted as applied",
-        "event the process of a slow fetch did not end well",
-        "event git judges every pack from now on",
-        "event git refused a plain pack",
-    ],
     "An import fails if it may not read the rules of the source's protected branches.": [
         "$URL/alice copies --jobs 2 --json => exit 0",
         "$URL/alice copies --jobs 2 --json => $.counts.imported",
     ],
-    "An import counts the pull requests of a gitquorum source, so this list is empty.": [
-        "$URL/alice copies --jobs 2 --json => $.left_behind.pull_requests.uncounted_in[]",
+    "`repo export` no longer has a second name, which was easily taken for `push-mirror`.": [
+        "gitquorum repo mirror",
+    ],
+    "A setting without an effect is no longer listed. A node still accepts it.": [
+        "setting plain_packs",
+    ],
+    "A webhook goes only through its proxy.": ["event hook proxy bypassed"],
+    "Each event is logged once, under one name.": ["event reply to … of … not sent: …"],
+    "Every cluster has its lists on disk, so two steps that could fail are gone.": [
+        "event access record not removed",
+        "event list not moved to disk",
     ],
 }
 """Maps what users gain to the facts that are given up for it.
@@ -90,7 +94,7 @@ def test_all_old_defaults_are_accepted_as_explicit_settings(tmp_path):
     added = {name: value for name, value in values.items() if f"\n{name} = " not in text}
     path.write_text("".join(f"{name} = {value}\n" for name, value in added.items()) + text)
     loaded = Config.from_file(path).model_dump(mode="json", include=set(added))
-    for name, value in added.items():
+    for name, value in without_retired(added).items():
         assert loaded[name] in (json.loads(value), str(path.parent / value.strip('"'))), name
 
 
