@@ -142,7 +142,7 @@ class ListBuilder:
         elif self._is_my_turn():
             await self._list_journal()
             await self._write(partial(self._completion, done=self._env.config.me))
-        if self._catalog.complete:
+        if await self._has_lists():
             return ""
         late = ", ".join(self._late(self._catalog.lists))
         return f"more founders to list their repositories; these have not: {late}"
