@@ -34,7 +34,13 @@ def costly_queries(repository):
 
     # An error's position is found by counting lines.
     lines = "\n" * 14_000
-    lookups = " ".join(f"a{n}:pullRequests(first:{n}){{totalCount}}" for n in range(90))
+    lists = " ".join(f"a{n}:pullRequests(first:{n}){{totalCount}}" for n in range(50))
+    details = (
+        "comments{totalCount} reviews{totalCount} headRef{branchProtectionRule{__typename}} "
+        "commits(last:1){nodes{commit{message statusCheckRollup{state}}}}"
+    )
+    scans = f"owner{{{copies('repositories(first:100){totalCount}', 4)}}}"
+    lookups = f"{lists} pullRequests(first:{PULLS}){{nodes{{{details}}}}} {scans}"
     pages = " ".join(f'a{n}:files(first:1,after:"{n}00"){{nodes{{path}}}}' for n in range(8))
     return {
         "all fields": Costly(repeated(copies("name", 100), 16)),

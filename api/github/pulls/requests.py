@@ -10,6 +10,7 @@ from api.github.pulls import shapes
 from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, written
 from api.github.request import ApiRequest
 from api.problems import Problem, problem
+from api.rest.bodies import too_large
 from api.web.pulls.calls import commits_of
 from api.web.revisions import Rev
 from node.pulls.decision import review_decision
@@ -19,6 +20,9 @@ from node.service.pulls.merging import MergeOptions
 from node.service.pulls.reads import Selection
 from node.service.pulls.requests import Changes, Proposal
 from node.workers.objects.calls import CallResult
+
+REVIEWERS_BYTES_MAX = 16 * 1024
+"""A longer list of reviewers is refused without being decoded, which would block the event loop."""
 
 _NO_FORKS = "Validation Failed: the head must be a branch of this repository, and not of a fork."
 
@@ -221,6 +225,8 @@ async def remove_reviewers(req: ApiRequest) -> Response:
 
 
 def _reviewers_in(req: ApiRequest) -> tuple[str, ...]:
+    if len(req.body) > REVIEWERS_BYTES_MAX:
+        raise too_large(REVIEWERS_BYTES_MAX)
     asked = req.decode_body(_Reviewers)
     if asked.team_reviewers:
         raise problem(

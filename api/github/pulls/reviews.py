@@ -1,7 +1,8 @@
 """Lists, sends and dismisses the reviews of a pull request."""
 
-from typing import Literal
+from typing import Annotated, Literal
 
+from msgspec import Meta, Raw, Struct
 from starlette.responses import Response
 
 from api.github.pulls import comments, shapes
@@ -12,7 +13,7 @@ from api.problems import problem
 from node.github.values import Json
 from node.pulls.edits import review_of
 from node.pulls.records import Review, Verdict
-from node.service.pulls.reviews import NewReview
+from node.service.pulls.reviews import LINE_COMMENTS_MAX, NewReview
 from node.service.pulls.store import Stored
 
 _VERDICTS: dict[str, Verdict] = {
@@ -31,6 +32,12 @@ class _NewReview(Body):
     body: str | None = None
     commit_id: str | None = None
     comments: tuple[OnLine, ...] | None = None
+
+
+class _Undecoded(Struct):
+    """Lets a review's comments be counted before they are decoded, which costs far more."""
+
+    comments: Annotated[list[Raw], Meta(max_length=LINE_COMMENTS_MAX)] | None = None
 
 
 class _Text(Body):
@@ -72,6 +79,7 @@ async def comments_of(req: ApiRequest) -> Response:
 
 
 async def create(req: ApiRequest) -> Response:
+    req.decode_body(_Undecoded)
     asked = req.decode_body(_NewReview)
     if asked.event not in _VERDICTS:
         raise problem("invalid-request", _NO_DRAFTS)

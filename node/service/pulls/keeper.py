@@ -54,6 +54,7 @@ from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency, Reads
 
 RECORDS_PER_WRITE = 128
+_HEADS = "refs/heads/"
 _INDEXES = (*OPEN_REFS, *CLOSED_REFS)
 
 
@@ -124,7 +125,8 @@ class CommitKeeper:
 
     async def before_push(self, name: RepositoryName, updates: Sequence[RefUpdate]) -> None:
         """Records the last head of the open pull requests whose branches these updates delete."""
-        deleted = {update.ref.removeprefix("refs/heads/") for update in updates if update.deletes}
+        refs_deleted = (update.ref for update in updates if update.deletes)
+        deleted = {ref.removeprefix(_HEADS) for ref in refs_deleted if ref.startswith(_HEADS)}
         if not deleted:
             return
         refs = (await self._replicas.get(name.key)).register.refs

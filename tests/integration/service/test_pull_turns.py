@@ -16,6 +16,7 @@ from node.workers.pulls.commits import WorkerCommits
 from tests.support.github import WEB, Api
 from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.runtime import A, B, C
+from tests.support.page_forms import FormPage
 from tests.support.pulls import ROLES, Team, team, text
 from tests.support.waiting import until
 
@@ -185,6 +186,18 @@ async def test_nodes_whose_writes_compete_send_them_to_one_voter(tmp_path, monke
             for api in (first, second, third):
                 await api("POST", "issues/1/comments", {"body": "é" * 60_000}, 201)
         assert len(set(here.forwarded)) == 1
+
+        # A form is forwarded too.
+        here.forwarded.clear()
+        for node in voters:
+            visitor = here.stranger(node)
+            await visitor.post("/-/sign-in", {"token": tokens["rita"]})
+            page = await FormPage.open(visitor, f"/{WEB}/pull/1")
+            page.type("body", f"Sent to {node}")
+            for _ in range(2):
+                here.cluster[node].service.pulls.keeper._turns.races.on_lost(WEB)
+            assert f"Sent to {node}" in (await page.press("Comment")).words
+        assert len(here.forwarded) == 2
 
 
 async def test_deleted_bases_are_looked_for_once_and_never_by_a_push(tmp_path, monkeypatch):
