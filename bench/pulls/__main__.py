@@ -7,10 +7,13 @@ goal is missed.
     size    the first part's calls and the first page of the list, with 500 open and 20,000 closed
             requests against 30 open ones; a push and a clone against a repository with none; the
             growth of the nodes' memory; twenty approved requests that are merged at once
+    neighbors
+            pushes and merges while one reader repeats the most costly GraphQL queries and another
+            edits a comment, against quiet phases in between
 
 Clients use the nodes in turn. The times are medians of interleaved rounds, after a warm-up. Each
 branch is 1 to 10 commits behind main, changes one file and adds another, and main needs one
-approval. The repositories of the last part have the same branches, and differ only in their
+approval. The repositories of the part size have the same branches, and differ only in their
 requests. Pushes are sent without running git. Gitea's background work is awaited, but not timed.
 """
 
@@ -23,6 +26,7 @@ import time
 from pathlib import Path
 
 from bench.github_api import COMMITS
+from bench.pulls.neighbors import beside_readers
 from bench.pulls.operations import against_gitea
 from bench.pulls.pages import pages_against_gitea
 from bench.pulls.seeds import AUTHOR, REVIEWER
@@ -32,7 +36,7 @@ from node.client.rest import request
 from tests.support.cluster.lab import keeping_logs, lab, machine, tell
 from tests.support.values.access import user
 
-PARTS = ("gitea", "pages", "size")
+PARTS = ("gitea", "pages", "size", "neighbors")
 
 
 def main() -> int:
@@ -74,6 +78,8 @@ def main() -> int:
             sys.stderr.write(f"{time.strftime('%T')} the part pages is done\n")
         if options.only in (None, "size"):
             figures += against_few(cluster, source, options.rounds, options.open, options.closed)
+        if options.only in (None, "neighbors"):
+            figures += beside_readers(cluster, source)
     sizes = {"open": options.open, "closed": options.closed, **machine()}
     result = {"figures": [each._asdict() for each in figures], **sizes}
     tell(result, options.json, "\n".join([*map(str, figures), json.dumps(sizes)]))
