@@ -6,8 +6,8 @@ turns are given in the order of arrival. Nobody holds the turn of an index while
 
 Writers on different nodes race. Two rules keep a quick writer from winning every time:
 
-    a ref that this node has moved many times without a break rests for a moment
-    a node that keeps losing or resting forwards its writes to the first voter (``write/races.py``)
+    a node that keeps losing, or keeps moving one ref, forwards its writes to the first voter
+    a ref that has moved many times without a break rests, for writes that cannot be forwarded
 
 Safety rests on compare-and-set alone.
 """
@@ -26,8 +26,11 @@ from node.service.write.races import Races
 
 TURNS_MAX = 4096
 """How many turns a node's writers may hold, and for how many they may wait."""
+STREAK_FORWARDED = 8
+"""From so many turns of one ref without a break, each counts as a lost race."""
 STREAK_MAX = 100
-"""How many turns of one ref follow each other without a rest."""
+STREAK_S_MAX = 5.0
+"""A ref rests after so many turns without a break, or once they have taken so long."""
 REST_S = 0.1
 REST_TURNS = 4
 """Where turns are slow, a rest lasts as long as this many of them."""
@@ -36,6 +39,7 @@ REST_S_MAX = 2.0
 
 class _Streak(NamedTuple):
     turns: int = 0
+    held_s: float = 0.0
     rests_until: float = -inf
     """A turn that begins after this time begins a new streak."""
 
@@ -73,14 +77,18 @@ class RefTurns:
         await self._limiter.acquire(key, "", 0.0)
         streak = self._streaks.get(key, _Streak())
         rest_s = streak.rests_until - now()
-        if streak.turns >= STREAK_MAX and rest_s > 0:
+        if streak.turns >= STREAK_FORWARDED and rest_s > 0:
+            # This node would win every race, so it must join the others at the first voter.
             self.races.on_lost(repository)
+        is_long = streak.turns > 1 and streak.held_s >= STREAK_S_MAX
+        must_rest = is_long or streak.turns >= STREAK_MAX
+        if must_rest and rest_s > 0:
             try:
                 await asyncio.sleep(rest_s)
             except BaseException:
                 self._limiter.release(key, "")
                 raise
-        if streak.turns >= STREAK_MAX or rest_s <= 0:
+        if must_rest or rest_s <= 0:
             self._streaks.pop(key, None)
         self._began_at[key] = now()
 
@@ -89,7 +97,8 @@ class RefTurns:
         now = asyncio.get_running_loop().time()
         held_s = now - self._began_at.pop(key)
         rest_s = min(max(REST_S, REST_TURNS * held_s), REST_S_MAX)
-        self._streaks[key] = _Streak(self._streaks.get(key, _Streak()).turns + 1, now + rest_s)
+        streak = self._streaks.get(key, _Streak())
+        self._streaks[key] = _Streak(streak.turns + 1, streak.held_s + held_s, now + rest_s)
         self._limiter.release(key, "")
 
 

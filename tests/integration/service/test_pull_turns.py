@@ -171,8 +171,7 @@ async def test_writers_on_other_nodes_succeed_beside_a_reader_who_keeps_editing(
             await t.merge(number)
 
 
-async def test_nodes_whose_writes_compete_send_them_to_one_voter(tmp_path, monkeypatch):
-    monkeypatch.setattr(turns, "STREAK_MAX", 3)
+async def test_nodes_whose_writes_compete_send_them_to_one_voter(tmp_path):
     async with forwarding_site(tmp_path) as here:
         tokens = {name: (await here.account(name)).token for name in ("bob", "ada", "rita")}
         await here.create(WEB, {"text": text()}, grants={name: ROLES[name] for name in tokens})
@@ -180,6 +179,12 @@ async def test_nodes_whose_writes_compete_send_them_to_one_voter(tmp_path, monke
         _, voters = await here.places(WEB)
         here.forwarded.clear()
         first, second, third = (Api(here, node, tokens["rita"]) for node in voters)
+        # A writer who is alone never loses, and yet would make all others lose.
+        for api in (first, second, third):
+            async with edits(api, 1, connections=2) as done:
+                await until(lambda done=done: len(done) > 2 * turns.STREAK_FORWARDED)
+        assert here.forwarded
+        here.forwarded.clear()
         async with edits(first, 1), edits(second, 1), edits(third, 1):
             await until(lambda: len(here.forwarded) > 20)
             # A node keeps only a small body, so it must write a large one itself.
