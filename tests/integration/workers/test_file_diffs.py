@@ -8,6 +8,8 @@ from node.pulls.commits import Place
 from node.workers.git import Git
 from node.workers.html import diffs
 from node.workers.pulls import lines
+from node.workers.pulls.jobs import PullJob
+from node.workers.pulls.pushes import forced
 from tests.support.in_process.git_node import git
 
 STEPS = "".join(f"step {number}\n" for number in range(30))
@@ -54,3 +56,11 @@ def test_a_new_byte_order_mark_is_visible(tmp_path):
     commits = commits_of(tmp_path, {"run": "#!/bin/sh\n"}, {"run": "\ufeff#!/bin/sh\n"})
     (file,) = shown(tmp_path, commits)
     assert "\\ufeff" in file.html
+
+
+def test_a_push_whose_old_commit_was_collected_was_forced(tmp_path):
+    first, second = commits_of(tmp_path, {"a": "1\n"}, {"a": "2\n"})
+    gone = "1" * 40
+    pushes = (first, second), (second, first), (gone, second), (first, gone)
+    job = PullJob(str(tmp_path), (0, 0), "HEAD", "", operation="forced", base="", pushes=pushes)
+    assert forced(Git(str(tmp_path)), job).forced == (False, True, True, None)

@@ -6,19 +6,13 @@ import pytest
 
 from node.pulls import events as timelines
 from node.service.pulls import events as searches
-from node.workers.git import Git
-from node.workers.pulls.jobs import PullJob
-from node.workers.pulls.pushes import forced
-from tests.integration.api.web.test_pull_forms import browser
-from tests.integration.workers.test_file_diffs import commits_of
+from tests.integration.api.web.pull_helpers import PULL, browser
 from tests.support.github import WEB
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.pulls import Team, team
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
-
-PULL = f"/{WEB}/pull/1"
 
 
 @pytest.fixture
@@ -123,11 +117,3 @@ async def test_a_restore_is_no_push_and_the_page_says_what_it_has_lost(t, tmp_pa
             "Early events, such as force-pushes, are no longer known.",
             "carol closed this pull request",
         ]
-
-
-def test_a_push_whose_old_commit_was_collected_was_forced(tmp_path):
-    first, second = commits_of(tmp_path, {"a": "1\n"}, {"a": "2\n"})
-    gone = "1" * 40
-    pushes = (first, second), (second, first), (gone, second), (first, gone)
-    job = PullJob(str(tmp_path), (0, 0), "HEAD", "", operation="forced", base="", pushes=pushes)
-    assert forced(Git(str(tmp_path)), job).forced == (False, True, True, None)

@@ -7,6 +7,7 @@ from html.parser import HTMLParser
 import pytest
 
 from node.protocol.consensus.outcome import OutcomeKind
+from tests.integration.api.web.pull_helpers import PULL, browser, comments
 from tests.support.github import WEB, Api
 from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.runtime import A, B, C
@@ -15,7 +16,6 @@ from tests.support.pulls import propose, team
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
-PULL = f"/{WEB}/pull/1"
 TEXT = '\r\nFirst </textarea><script>"&amp;\r\n\r\n\tü \u202e 😀 '
 COMMENT = {"do": "comment", "key": "1", "body": TEXT}
 
@@ -43,16 +43,6 @@ def given_back(answer):
     form = _Form()
     form.feed(answer.body.decode().partition("<main")[2].partition("</main>")[0])
     return form.fields
-
-
-async def browser(t, name, node=A):
-    visitor = t.site.stranger(node)
-    await visitor.post("/-/sign-in", {"token": t.tokens[name]})
-    return visitor
-
-
-async def comments(api):
-    return [each["body"] for each in await api.get("issues/1/comments")]
 
 
 @pytest.fixture
