@@ -520,8 +520,8 @@ def decide(
         return Decision(Ruling.ALLOWED, who)
 
     # The request is refused. The rest chooses what the client is told.
-    target = "the cluster" if on == CLUSTER else shown
-    needs = "this needs an account" if on == SELF else f"this needs {right} on {target}"
+    target = "the cluster" if key == CLUSTER else shown
+    needs = "this needs an account" if key == SELF else f"this needs {right} on {target}"
     if who is ANONYMOUS:
         return Decision(Ruling.UNIDENTIFIED, who, f"{needs}: sign in with a token")
     if credential.unsure:
