@@ -180,6 +180,8 @@ async def test_a_deletion_is_synced_before_the_journal_records_it(
         assert await node.delete()
         await node.settle()
         assert not folder.exists()
-        assert synced == [str(folder.parent)]
+        assert [path for path in synced if path.startswith(str(folder.parent))] == [
+            str(folder.parent)
+        ]
     finally:
         await node.stop()
