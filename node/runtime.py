@@ -854,6 +854,7 @@ class Administration:
             writes=writes,
             writer=writer,
             quotas=git.quotas,
+            tasks=base.tasks,
         )
 
         self.carrier = Carrier(

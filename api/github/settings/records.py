@@ -57,6 +57,12 @@ async def grant(req: ApiRequest, holder: str, default: str) -> None:
 
 
 async def committed(req: ApiRequest, outcome: Outcome | None) -> None:
+    """Like ``require_saved``, and then loads the edited records."""
+    require_saved(req, outcome)
+    await req.service.access.try_refresh()
+
+
+def require_saved(req: ApiRequest, outcome: Outcome | None) -> None:
     """Raises unless the edit was committed.
     Leaves the version headers unchanged, because they refer to the repository."""
     headers = dict(req.headers)
@@ -64,7 +70,6 @@ async def committed(req: ApiRequest, outcome: Outcome | None) -> None:
     req.headers = headers | {
         name: value for name, value in req.headers.items() if name == NOTES_HEADER
     }
-    await req.service.access.try_refresh()
 
 
 def record_name(req: ApiRequest) -> str:

@@ -78,11 +78,10 @@ async def replace_topics(req: ApiRequest) -> Json:
 async def _renamed(req: ApiRequest, name: RepositoryName) -> ApiRequest:
     """Renames the repository, and returns a copy of the request that refers to the new name."""
     try:
-        await records.committed(
-            req, await req.service.names.rename(await req.target(), name, by=req.by)
-        )
+        outcome = await req.service.names.rename(await req.target(), name, by=req.by)
     except NameTaken as taken:
         raise fixed.invalid(f"Cannot rename the repository: {taken}.") from taken
+    records.require_saved(req, outcome)
     req = replace(req, created=req.name)
     await req.read_repository()
     return req

@@ -32,8 +32,10 @@ async def serve(handler: Handler, req: ApiRequest) -> Response:
     recreate a resource."""
     if req.found is None and "repo" in req.parts:
         await req.read_repository()
-    if not req.service.access.open:
-        await req.service.access.refresh()
+    access = req.service.access
+    if not access.open:
+        is_write = req.signed_in and not req.reads
+        await (access.refresh_for_write() if is_write else access.refresh())
     content = await handler(req)
     if isinstance(content, Response):
         return content

@@ -7,7 +7,7 @@ A decision needs no other node, except in two cases:
   that is cut off, frozen or rolled back therefore stops serving after that time.
 - Before the node refuses a client with a credential, it queries a majority, since the right may
   just have been granted. The query starts after the request arrived, and all waiters share it. The
-  limit is ten queries per second, plus one per change.
+  limit is ten queries per second, plus one per change and one per authorized write.
 
 A client waits for the query like any read: while a majority is working, and at most for
 ``Timing.limit_s``. It also waits through a short outage, which makes no record valid for longer.
@@ -83,7 +83,7 @@ QUERY_TIMEOUT_S = 1.0
 """How long a client keeps waiting although a query has failed, and how long a probe waits at
 all."""
 PAUSE_S = 0.1
-"""The minimum interval between two queries."""
+"""The minimum interval between two queries, except after a change or before a write."""
 FOLLOW_SHARE = 0.4
 """The node queries a majority again after this fraction of ``access_max_age_s``, in case it has
 missed a change. This leaves time to retry a failed query."""
@@ -151,6 +151,7 @@ class Access:
         self._age = AccessAge(env, stamp)
         self._queried_at = float("-inf")
         self._querying = asyncio.Lock()
+        self._skip_pause = asyncio.Event()
         self._applying = asyncio.Lock()
         self._next: asyncio.Task[bool] | None = None
         self._failures = 0
@@ -578,6 +579,7 @@ class Access:
     async def require_fresh(self) -> None:
         """Like ``try_refresh``, for a write. Even "not found" or "unchanged" needs this.
         Raises ``ReadUnavailable``."""
+        self._skip_pause.set()
         if not await self.try_refresh(needed=True):
             raise ReadUnavailable("access rights cannot be changed without a majority")
 
@@ -592,6 +594,12 @@ class Access:
         while not await self._shared_query():
             if not await retry.after(self._failure):
                 raise ReadUnavailable(str(self._failure))
+
+    async def refresh_for_write(self) -> None:
+        """Like ``refresh``, but skips the pause between queries.
+        The caller must have checked the client's rights."""
+        self._skip_pause.set()
+        await self.refresh()
 
     async def load(self, at_least: int = 0) -> None:
         """Loads the records that this node has applied. Raises ``NodeError``."""
@@ -632,9 +640,12 @@ class Access:
     async def _query(self) -> bool:
         clock = self._env.clock
         async with self._querying:  # waits for the previous query
-            await asyncio.sleep(self._queried_at + PAUSE_S - clock.now())
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._queried_at + PAUSE_S - clock.now()):
+                    await self._skip_pause.wait()
             # Requests that arrive from now on need a later query.
             self._next = None
+            self._skip_pause.clear()
             self._queried_at = clock.now()
             try:
                 await self._read_repair.wait_in_service(ACCESS_REPOSITORY.key)
@@ -682,7 +693,7 @@ class Access:
             self.changed.set()
             if version > self._version:
                 # Skip the pause, so that a client who just lost access is refused at once.
-                self._queried_at = float("-inf")
+                self._skip_pause.set()
             self.refs = refs
             self._loaded = (incarnation, version)
             read = {**cluster_records, **followed.changed}

@@ -147,7 +147,7 @@ class RecordWriter:
             NotWritten, ReadUnavailable, Busy, and whatever ``edit`` and ``admit`` raise.
         """
         for _ in range(TRIES):
-            await self._access.refresh()
+            await self._access.refresh_for_write()
             old = self._access.refs
             tags = edit(self._access.stored)
             if all(content is None and tag not in old for tag, content in tags.items()):

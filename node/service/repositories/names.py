@@ -34,6 +34,7 @@ from node.catalog.owner_edits import present_name
 from node.catalog.repositories import TRASH_DAYS, Listing, Lists, requested_name
 from node.catalog.repository_edits import Tags
 from node.catalog.wiki_edits import Followed
+from node.common.tasks import Tasks
 from node.peers.catalog import live_listing
 from node.ports.errors import (
     AccessRefused,
@@ -89,8 +90,9 @@ class NameService:
         writes: Writes,
         writer: RecordWriter,
         quotas: QuotaService,
+        tasks: Tasks,
     ) -> None:
-        self.transitions = Transitions(env, cluster, writes, writer)
+        self.transitions = Transitions(env, cluster, reads, writes, writer, tasks)
         self._env = env
         self._cluster = cluster
         self._catalog = cluster.catalog
@@ -254,6 +256,9 @@ class NameService:
         without any other change."""
         repository = self._catalog.id_of(name.key)
         listing = self._catalog.get(repository)
+        if listing and listing.state == "trash" and listing.pending:
+            await self.transitions.finish(repository)
+            listing = self._catalog.get(repository)
         if listing is None or listing.state != "trash" or listing.pending:
             return None
         found = await self._cluster.locator.find(repository, fresh=True)
@@ -503,9 +508,9 @@ class NameService:
         if written is None:
             return None
         try:
-            outcome = await self.transitions.finish(repository) or written
+            outcome = await self.transitions.finish(repository, early=True) or written
             if made.wiki:
-                await self.transitions.finish(made.wiki)
+                await self.transitions.finish(made.wiki, early=True)
             return with_notes(outcome, made.notes, changes)
         except NodeError as error:
             reason = (

@@ -2,7 +2,8 @@
 
 The change is already committed in the list of repositories. Three idempotent steps remain, which
 any node may run: write the label, delete the repository if it is being erased, and clear
-``pending``. Normally the node that got the request runs them.
+``pending``. Normally the node that got the request runs them. Its client does not wait for the last
+step, except after an erasure, where that step also changes the state.
 
 The time in the trash starts at the latest time that the clocks allow, and ends by the earliest. If
 a fast clock has put the start in the future, it is corrected once a majority agrees.
@@ -10,6 +11,8 @@ a fast clock has put the start in the future, it is corrected once a majority ag
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
+from contextvars import Context
 from dataclasses import replace
 from math import inf
 
@@ -22,6 +25,7 @@ from node.catalog import repository_edits as naming
 from node.catalog.index import Kind
 from node.catalog.repositories import Action, Event, Listing, Transition
 from node.catalog.repository_edits import DAY_MS, Tags, Unfinished
+from node.common.tasks import Tasks
 from node.ports.errors import Busy, NodeError, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Label, Request
@@ -31,6 +35,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
 from node.protocol.model.times import AGREE_MS, UNDECIDED, Now
 from node.replica.parts import ClusterView, Environment
+from node.service.read.reads import Reads
 from node.service.records.writer import TRIES, RecordWriter
 from node.service.write.request import Admit, WriteRequest, always
 from node.service.write.unused_key import UnusedKey
@@ -39,6 +44,9 @@ from node.service.write.writes import Writes
 ROUND_S = 5.0
 """The interval between checks.
 A transition that is pending at two consecutive checks counts as abandoned."""
+CLEAR_AFTER_S = 0.5
+"""How long after the answer ``pending`` is cleared, so that this write does not compete with the
+client's next one."""
 EXPIRY_ROUNDS = 12
 """The number of rounds between two checks of the trash."""
 
@@ -49,13 +57,21 @@ class Transitions:
     """Finishes this node's transitions, and any transitions abandoned by other nodes."""
 
     def __init__(
-        self, env: Environment, cluster: ClusterView, writes: Writes, writer: RecordWriter
+        self,
+        env: Environment,
+        cluster: ClusterView,
+        reads: Reads,
+        writes: Writes,
+        writer: RecordWriter,
+        tasks: Tasks,
     ) -> None:
         self._env = env
         self._cluster = cluster
         self._catalog = cluster.catalog
+        self._reads = reads
         self._writes = writes
         self._writer = writer
+        self._tasks = tasks
 
     def step(
         self, action: Action, before: Listing, actor: str, key: str | None = None
@@ -83,38 +99,79 @@ class Transitions:
         admit: Admit = always,
         unused: UnusedKey | None = None,
     ) -> Outcome | None:
-        """Calls ``RecordWriter.change``.
-        If an earlier transition blocks the change, finishes that transition first."""
+        """Calls ``RecordWriter.change``. If an earlier transition blocks the change, makes sure of
+        its label first, and clears its ``pending`` in the same write.
+
+        The writer reads the list after that label is known. So the new transition records a version
+        that is at least the label's, and its own label is not taken for a duplicate."""
+        labeled: dict[RepoId, Transition] = {}
+
+        def after_labeled(access: AccessState) -> Tags:
+            cleared: Tags = {}
+            for repository, step in labeled.items():
+                cleared |= naming.finished(access.lists, repository, step)
+            tags = edit(access.updated(cleared) if cleared else access)
+            return cleared | tags if tags else {}
+
         for _ in range(TRIES):
             try:
-                return await self._writer.change(actor, edit, admit, unused)
+                return await self._writer.change(actor, after_labeled, admit, unused)
             except Unfinished as earlier:
-                await self.finish(earlier.repository)
+                listing = self._catalog.get(earlier.repository)
+                if listing is None or not listing.pending or listing.last is None:
+                    continue
+                if listing.last.action == "erased":
+                    await self.finish(earlier.repository)
+                else:
+                    await self._label(earlier.repository, listing, listing.last)
+                    labeled[earlier.repository] = listing.last
         raise Busy("this repository is being renamed or deleted by other requests; try again")
 
-    async def finish(self, repository: RepoId) -> Outcome | None:
-        """Finishes the pending transition.
+    async def finish(self, repository: RepoId, *, early: bool = False) -> Outcome | None:
+        """Finishes the pending transition. With ``early``, it may return once the label is written.
         Returns the outcome, or ``None`` if another node was first. Raises ``NodeError``."""
         listing = self._catalog.get(repository)
         if listing is None or not listing.pending or listing.last is None:
             return None
         step = listing.last
-        label = Label(self._catalog.version, Event(step.action, listing.name, step.previous).text)
-        erases = step.action == "erased"
-        request = replace(self._request(step), label=label, key=None if erases else step.key)
-        outcome = await self._submit(
-            ChangeKind.LABEL, repository, request, list_version=step.version
-        )
-        if erases:
+        outcome = await self._label(repository, listing, step)
+        if step.action == "erased":
             outcome = await self._erase(repository, listing, step)
+        elif early and outcome is not None:
+            # The task outlives the request, so it gets none of the request's context.
+            Context().run(self._tasks.spawn, self._clear_later(repository, step))
+            return outcome
         try:
-            await self._writer.change(
-                step.by, lambda access: naming.finished(access.lists, repository, step)
-            )
+            await self._clear(repository, step)
         except NodeError as error:  # the client waits only for the label
             if outcome is None:
                 raise ReadUnavailable(str(error)) from error
         return outcome
+
+    async def _label(
+        self, repository: RepoId, listing: Listing, step: Transition
+    ) -> Outcome | None:
+        """Writes the label. Returns ``None`` if it was written before."""
+        known = self._reads.peek(RepositoryName.parse(repository))
+        if known and known.labeled > step.version:
+            return None
+        label = Label(self._catalog.version, Event(step.action, listing.name, step.previous).text)
+        key = None if step.action == "erased" else step.key
+        request = replace(self._request(step), label=label, key=key)
+        return await self._submit(ChangeKind.LABEL, repository, request, list_version=step.version)
+
+    async def _clear(self, repository: RepoId, step: Transition) -> None:
+        await self._writer.change(
+            step.by, lambda access: naming.finished(access.lists, repository, step)
+        )
+
+    async def _clear_later(self, repository: RepoId, step: Transition) -> None:
+        """After a failure, ``run`` or the next transition clears ``pending``."""
+        await asyncio.sleep(CLEAR_AFTER_S)
+        with suppress(NodeError):
+            listing = self._catalog.get(repository)
+            if listing and listing.pending and listing.last == step:
+                await self._clear(repository, step)
 
     async def _erase(
         self, repository: RepoId, listing: Listing, step: Transition
