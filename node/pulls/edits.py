@@ -40,7 +40,7 @@ class Edited:
         """The last IDs are kept for dismissals, which are exempt."""
         reserved = 0 if is_exempt else REVIEWS_MAX
         if self.pull.last_id + 1 >= IDS_PER_REQUEST - reserved:
-            raise EditRefused("this request has used all of its IDs: open a new one")
+            raise EditRefused("this pull request has used all of its IDs: open a new one")
         self.change(last_id=self.pull.last_id + 1)
         return self.pull.number * IDS_PER_REQUEST + self.pull.last_id
 
@@ -55,8 +55,9 @@ class Edited:
         is_full = len(after) > COMMENTS_MAX or size_bytes > COMMENTS_BYTES_MAX
         if grows and is_full and not is_exempt:
             raise EditRefused(
-                f"a request can have {COMMENTS_MAX:,} comments, with {COMMENTS_BYTES_MAX >> 20} "
-                "MiB in all: delete some, or send a verdict without a text"
+                f"a pull request can have {COMMENTS_MAX:,} comments, with "
+                f"{COMMENTS_BYTES_MAX >> 20} MiB in all: "
+                "delete some, or send a verdict without a text"
             )
         self.change(comments=after)
         self.comments.append(comment)
@@ -68,8 +69,8 @@ class Edited:
         reserved = VERDICTS_RESERVED if review.verdict == "commented" else 0
         if len(self.pull.reviews) >= REVIEWS_MAX - reserved:
             raise EditRefused(
-                f"a request can have {REVIEWS_MAX} reviews, of which the last "
-                f"{VERDICTS_RESERVED} must be verdicts: open a new request"
+                f"a pull request can have {REVIEWS_MAX} reviews, of which the last "
+                f"{VERDICTS_RESERVED} must be verdicts: open a new pull request"
             )
         self.change(reviews=(*self.pull.reviews, review))
 

@@ -81,7 +81,7 @@ def disqualification(
     """Returns why this person cannot be the request's second person, or an empty string.
     ``makers`` has the repository's credentials that are among the pushers."""
     if is_among(access, login, [pull.author]):
-        return "is the request's author"
+        return "is the pull request's author"
     for credential, made_by in makers.items():
         what = (
             f"the credential {credential}, which has pushed to {pull.head}; a bot that pushes to "

@@ -95,7 +95,9 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
 
     unmet = []
     if pull.draft:
-        unmet.append(Unmet(Requirement.DRAFT, "The request is still a draft: mark it as ready"))
+        unmet.append(
+            Unmet(Requirement.DRAFT, "The pull request is still a draft: mark it as ready")
+        )
     verdicts = standing_verdicts(access, pull)
     unmet += [
         _veto(access, facts, each) for each in verdicts if each.verdict == "changes_requested"
@@ -167,7 +169,7 @@ def _only_fast_forward(pull: Pull) -> str:
     return (
         f"A rule requires statuses on the very commit that {pull.base} moves to, so only a "
         "fast-forward can land: rebase the branch, and use the method rebase. With "
-        "the option --approvals 0, the rule judges the request's head instead"
+        "the option --approvals 0, the rule judges the pull request's head instead"
     )
 
 
@@ -191,18 +193,22 @@ def _obstacle(facts: MergeFacts) -> Unmet | None:
     """Returns why there is no result that anybody could approve."""
     pull = facts.pull
     if pull.state == "merged":
-        return Unmet(Requirement.CLOSED, "The request is already merged")
+        return Unmet(Requirement.CLOSED, "The pull request is already merged")
     if pull.state == "closed":
-        return Unmet(Requirement.CLOSED, "The request is closed: reopen it first")
+        return Unmet(Requirement.CLOSED, "The pull request is closed: reopen it first")
     if facts.head is None:
-        reason = f"The branch {pull.head} was deleted: push it again, or close the request"
+        reason = f"The branch {pull.head} was deleted: push it again, or close the pull request"
         return Unmet(Requirement.BRANCH, reason)
     if facts.base is None:
-        reason = f"The base branch {pull.base} was deleted: choose another, or close the request"
+        reason = (
+            f"The base branch {pull.base} was deleted: choose another, or close the pull request"
+        )
         return Unmet(Requirement.BRANCH, reason)
     assert facts.assessment is not None
     if facts.head in facts.assessment.forks:
-        reason = f"The base {pull.base} already has every commit of {pull.head}: close the request"
+        reason = (
+            f"The base {pull.base} already has every commit of {pull.head}: close the pull request"
+        )
         return Unmet(Requirement.NOTHING_TO_MERGE, reason)
     if not facts.assessment.tree:
         return Unmet(Requirement.CONFLICT, facts.assessment.obstacle)
@@ -239,9 +245,11 @@ def _flaw(access: AccessState, facts: MergeFacts, approval: Review, method: Meth
     if pull.pushed_oid != facts.head:
         author = people.present(access, pull.author)
         if people.may_write(access, author, facts.repository):
-            way_out = f"{author} must push to it, or close and reopen the request"
+            way_out = f"{author} must push to it, or close and reopen the pull request"
         else:
-            way_out = "close this request, whose author can no longer write, and open a new one"
+            way_out = (
+                "close this pull request, whose author can no longer write, and open a new one"
+            )
         return f"it is not known whether {name} has pushed to {pull.head}, so {way_out}"
     if approval.base != pull.base:
         return f"{name} has approved a merge into {approval.base}, and must review again"
@@ -258,7 +266,7 @@ def _flaw(access: AccessState, facts: MergeFacts, approval: Review, method: Meth
     if seen in facts.assessment.outgrown and method != "squash":
         return (
             f"the commits have files that were not there when {name} approved "
-            f"{approval.head[:12]}; squash the request, or ask for a new review"
+            f"{approval.head[:12]}; squash the pull request, or ask for a new review"
         )
     if seen in facts.assessment.equal:
         return ""
@@ -291,10 +299,10 @@ def _missing_approvals(
         return ""
     reviews = "1 approving review is" if wanted == 1 else f"{wanted} approving reviews are"
     if for_guest:
-        return f"At least {reviews} required, and the request has {len(counted)}"
+        return f"At least {reviews} required, and the pull request has {len(counted)}"
     whose = "" if listed == EVERY_WRITER else f" from {' or '.join(listed) or 'nobody'}"
     by_owner = f" by the rules of {rule.owner}" if rule.owner else ""
-    return f"At least {reviews} required{whose}{by_owner}, and the request has {len(counted)}"
+    return f"At least {reviews} required{whose}{by_owner}, and the pull request has {len(counted)}"
 
 
 def _missing_author(access: AccessState, who: Who, pull: Pull, approvers: Sequence[str]) -> str:
@@ -307,5 +315,5 @@ def _missing_author(access: AccessState, who: Who, pull: Pull, approvers: Sequen
     author = people.present(access, pull.author)
     return (
         f"The base was changed without {author}, so a second approving review is required, "
-        f"unless {author} merges the request or asks for a review again"
+        f"unless {author} merges the pull request or asks for a review again"
     )

@@ -179,7 +179,7 @@ async def update(req: ApiRequest) -> Response:
 
 async def is_merged(req: ApiRequest) -> Response:
     if (await stored_pull(req)).pull.state != "merged":
-        raise problem("content-absent", "Not Found: the request is not merged.")
+        raise problem("content-absent", "Not Found: the pull request is not merged.")
     return req.answer(None, 204)
 
 

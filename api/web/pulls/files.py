@@ -21,7 +21,7 @@ from node.pulls.commits import Diff
 from node.pulls.records import Review, Side
 from node.workers.pulls.jobs import Changes, PullResult, ShownFile
 
-_GONE = "garbage collection has removed the commits of this request"
+_GONE = "garbage collection has removed the commits of this pull request"
 _UNRELATED = "the branches have no history in common"
 _OTHER_FORKS = "what the other merge bases change in the result, until the branch is updated"
 _UNCHECKED_FORKS = "the check for other merge bases, which has failed: reload the page to repeat it"

@@ -111,7 +111,9 @@ class Merges:
             judgment = judge(self._access.state, attempt.who, facts)
             if judgment.unmet:
                 raise NotMergeable(". ".join(each.reason for each in judgment.unmet))
-            assert landing is not None, "a request without its branches has an unmet requirement"
+            assert landing is not None, (
+                "a pull request without its branches has an unmet requirement"
+            )
             if not landing.commit:
                 raise NotMergeable(landing.obstacle)
 

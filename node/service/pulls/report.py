@@ -281,7 +281,9 @@ class ReviewReport:
         was_open = any(each.ref in OPEN_REFS and each.old != ZERO_OID for each in request.updates)
         if closed and was_open:
             pull = await self._merged(asked, closed, update, request.at_ms)
-            lost = replace(row, finding=Finding.UNKNOWN, detail="the request's record is missing")
+            lost = replace(
+                row, finding=Finding.UNKNOWN, detail="the pull request's record is missing"
+            )
             return _merge(pull) if pull else lost
         if update.old == ZERO_OID:
             return replace(row, detail="the branch was created")
@@ -318,7 +320,7 @@ def _lapse(span: Span) -> Row:
 
 def _merge(pull: Pull) -> Row:
     evidence = pull.evidence
-    assert evidence is not None, "the caller has selected merged requests"
+    assert evidence is not None, "the caller has selected merged pull requests"
     finding = Finding.REVIEWED if evidence.approvers else Finding.UNAPPROVED
     return Row(
         Finding.EXEMPT if evidence.exempt else finding,

@@ -93,7 +93,7 @@ class Requests:
             await self._check_unopened(attempt, proposal.head)
             counter = await self._reader.store.counter(register)
             if counter.last >= NUMBER_MAX:
-                raise EditRefused(f"a request's number can be at most {NUMBER_MAX:,}")
+                raise EditRefused(f"a pull request's number can be at most {NUMBER_MAX:,}")
             counter = replace(counter, last=counter.last + 1, revision=counter.revision + 1)
             pull = Pull(
                 number=counter.last,
@@ -181,7 +181,7 @@ class Requests:
             if (other.head, other.base) == (pull.head, pull.base):
                 raise custom(f"A pull request already exists for {pull.head}: #{other.number}")
         if len(others) >= OPEN_MAX:
-            raise EditRefused(f"a repository can have {OPEN_MAX:,} open requests: close some")
+            raise EditRefused(f"a repository can have {OPEN_MAX:,} open pull requests: close some")
 
         comparison = await attempt.commits.compare(register, base, head)
         if not comparison.forks:
@@ -310,7 +310,7 @@ def _with_fields(pull: Pull, changes: Changes) -> Pull:
         assert changes.base is not None
         check_open(pull, "its base cannot be changed")
         if changes.state == "closed":
-            raise EditRefused("change the base and close the request in two steps")
+            raise EditRefused("change the base and close the pull request in two steps")
         pull = with_base(pull, changes.base)
     if changes.draft not in (None, pull.draft):
         check_open(pull, "it cannot become a draft or ready")

@@ -320,7 +320,7 @@ class _Writer:
     def index(self, entries: Sequence[Entry]) -> MetadataCommit:
         if len(entries) > INDEXED_MAX:
             raise EditRefused(
-                f"a repository can keep about {INDEXED_MAX * CLOSED_INDEXES:,} closed requests"
+                f"a repository can keep about {INDEXED_MAX * CLOSED_INDEXES:,} closed pull requests"
             )
         summaries = tuple(entry.summary for entry in entries)
         return self.commit(summaries, (entry.oid for entry in entries))

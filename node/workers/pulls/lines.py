@@ -102,7 +102,7 @@ def anchors(git: Git, fork: str, head: str, places: Sequence[Place]) -> tuple[An
 def _anchor(git: Git, diff: _Diff, fork: Oid, head: Oid, place: Place) -> Anchor:
     path = place.path
     if path not in diff.files or not is_plain(path):
-        raise Refused(f"the request does not change the file {path}")
+        raise Refused(f"the pull request does not change the file {path}")
     rows = diff.rows(path)
     side = place.side
     line = place.line

@@ -20,7 +20,7 @@ SQUASHED_SHOWN = 100
 """How many commits give their messages to that of a squashed commit."""
 
 _HEADER = re.compile(rb"^(\w+) (.*(?:\n .*)*)", re.MULTILINE)
-_OTHER_METHOD = "merge or squash the request, or rebase the branch yourself"
+_OTHER_METHOD = "merge or squash the pull request, or rebase the branch yourself"
 
 
 class _Commit:
@@ -52,7 +52,7 @@ def size_of(git: Git, head: str, forks: Sequence[str]) -> Size:
 
 def merge(git: Git, job: PullJob, forks: tuple[Oid, ...]) -> Landing:
     if not forks:
-        obstacle = "The branches have no history in common: close the request"
+        obstacle = "The branches have no history in common: close the pull request"
         return Landing(Assessment(forks, obstacle=obstacle))
     with scratch(git, job.folder) as objects:
         work = _Merge(objects, job.base, job.oid, forks)
@@ -188,7 +188,7 @@ class _Merge:
         if tip_tree != tree:
             raise Refused(f"A rebase would give other files than a merge: {_OTHER_METHOD}")
         if tip == self._base:
-            raise Refused("The base already has all of these changes: close the request")
+            raise Refused("The base already has all of these changes: close the pull request")
         return tip
 
     def _own(self, count: int) -> list[_Commit]:

@@ -18,7 +18,7 @@ async def test_an_approval_that_counts_only_for_a_squash_allows_only_that(tmp_pa
         await t.write("topic", "text", "Unseen\n")
         await t.write("topic", "text", text(l5="ours"))
         assert await judged(t) == ("clean", ["squash"])
-        assert "squash the request" in await t.refusal(1)
+        assert "squash the pull request" in await t.refusal(1)
         await t.merge(1, "squash")
 
 

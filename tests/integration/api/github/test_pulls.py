@@ -64,7 +64,7 @@ async def test_only_the_rights_at_the_merge_count_and_a_renamed_account_stays_it
 
         await t.site.edit({"leads": {"kind": "group", "members": {"dave": "read"}}})
         await t.protect(approvers=["leads"])
-        assert "required from leads, and the request has 0" in await t.refusal(number)
+        assert "required from leads, and the pull request has 0" in await t.refusal(number)
         await t.write("topic", "more", "1\n", by=t.dave)
         await t.dave("PATCH", "/api/v3/admin/users/dave", {"login": "david"}, 403)
         await t.site.edit({"ada": {"admin": True}})

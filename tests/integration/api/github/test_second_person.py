@@ -57,7 +57,7 @@ async def test_a_push_with_a_repositorys_token_is_a_push_by_its_maker(t, is_open
         await t.open("topic")
 
     await t.review(1, by=t.ada)
-    assert "and the request has 0; ada " in await t.refusal(1)
+    assert "and the pull request has 0; ada " in await t.refusal(1)
     await t.land(1)
     merged = await record_of(t, 1)
     assert merged.evidence.approvers == ("carol",)
@@ -186,7 +186,7 @@ async def test_no_limit_keeps_an_approval_from_being_withdrawn(t, monkeypatch, n
         await getattr(t, name)("PUT", dismissals, {"message": "Too early"})
     await t.site.edit({WEB: {"quota_bytes": None}})
     await t.bob("PATCH", "pulls/1", {"state": "open"})
-    assert "the request has 0" in await t.refusal(1)
+    assert "the pull request has 0" in await t.refusal(1)
 
 
 async def protect_develop(t, **rule):

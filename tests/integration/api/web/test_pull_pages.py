@@ -61,7 +61,7 @@ async def test_a_request_is_opened_once_with_the_base_that_was_compared(t, monke
 
     page.type("title", "Once more")
     refused = await page.press("Create pull request")
-    assert "already have request #1" in refused.words
+    assert "already have pull request #1" in refused.words
     assert (refused.status, refused.fields["body"]) == (422, SCRIPT)
 
     for name, address, says in (

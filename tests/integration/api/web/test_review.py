@@ -67,7 +67,7 @@ async def test_several_comments_go_with_one_verdict_and_outlast_a_push(t):
 
     second = await t.site.commit(WEB, {"text": "top\n" + text(l5="five")}, branch="topic")
     page = await page.press("Ignore whitespace")
-    assert f"not the present diff of the request, but that of {first[:7]}" in page.words
+    assert f"not the present diff of the pull request, but that of {first[:7]}" in page.words
     page = await page.press("Show the present diff")
     assert f"Pending comment on text, line 5 of {first[:7]}" in page.words
     page = await draft(page, "line 1", "Top.", -1)
