@@ -501,6 +501,8 @@ class NameService:
             )
             return made.tags
 
+        # The label's round is claimed while the list is written (C13).
+        await self._writes.expect_push(RepositoryName.parse(repository))
         try:
             written = await self.transitions.change(who.name, tags, admit, unused)
         except NotWritten as error:

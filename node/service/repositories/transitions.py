@@ -19,7 +19,7 @@ from math import inf
 import structlog
 from msgspec import structs
 
-from node.access.records import SYSTEM
+from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.access.state import AccessState
 from node.catalog import repository_edits as naming
 from node.catalog.index import Kind
@@ -113,6 +113,7 @@ class Transitions:
             tags = edit(access.updated(cleared) if cleared else access)
             return cleared | tags if tags else {}
 
+        await self._writes.expect_push(ACCESS_REPOSITORY)
         for _ in range(TRIES):
             try:
                 return await self._writer.change(actor, after_labeled, admit, unused)

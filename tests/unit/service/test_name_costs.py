@@ -7,6 +7,7 @@ import pytest
 from node.access.rules import Credential, Right
 from node.service.access import authorizer
 from node.service.read.reads import Consistency
+from tests.support.fakes.fakes import LATENCY_S
 from tests.support.in_process.accounts import SITE, WEB, with_web
 from tests.support.in_process.names import Client, committed, parse
 from tests.support.in_process.runtime import OPERATOR, B, C, simulated
@@ -95,3 +96,13 @@ async def test_a_former_name_can_be_taken_at_once():
         committed(await other.create(WEB))
         assert await other.main(SITE) == 1
         assert await other.main(WEB) == 0
+
+
+@simulated
+async def test_both_rounds_of_a_rename_are_claimed_beside_other_work():
+    """The round trips are two reads, the write of the list, and the label."""
+    async with with_web() as (cluster, _):
+        now = asyncio.get_running_loop().time
+        began_at = now()
+        committed(await Client(cluster, B).rename(WEB, SITE))
+        assert round((now() - began_at) / (2 * LATENCY_S)) == 4
