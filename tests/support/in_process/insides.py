@@ -11,6 +11,7 @@ import sqlite3
 from collections.abc import Callable, Iterable, MutableMapping, Sized
 from typing import Any, TypeVar
 
+from node.common.lru_cache import LruCache
 from node.maintenance.housekeeping.garbage_collection import GarbageCollector
 from node.maintenance.housekeeping.obsolete_packs import ObsoletePackRemoval
 from node.maintenance.housekeeping.pack_scheduler import PackScheduler
@@ -160,10 +161,10 @@ def remembered_repositories(store: DiskObjects) -> dict[str, int]:
     repositories = store._repositories
     parts = (repositories, repositories.locations, repositories.writes, repositories.indexes)
     return {
-        name: len(value)
+        name: len(value._entries if isinstance(value, LruCache) else value)
         for part in parts
         for name, value in vars(part).items()
-        if isinstance(value, dict)
+        if isinstance(value, dict | LruCache)
     }
 
 
