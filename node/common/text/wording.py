@@ -23,7 +23,9 @@ def left_out_lines(left_out: Sequence[str]) -> list[str]:
 
 
 def duration(seconds: float) -> str:
-    """Formats a length of time roughly, for example as ``an hour`` or ``45 days``."""
-    from humanize import naturaldelta  # most commands show no duration
-
-    return naturaldelta(seconds, months=False)
+    """Formats a length of time in the largest unit that fits twice, for example as ``47 hours``.
+    humanize calls that "a day", which would make an overdue backup look recent."""
+    for unit, unit_s in (("day", 86_400), ("hour", 3600), ("minute", 60)):
+        if seconds >= 2 * unit_s:
+            return counted(int(seconds // unit_s), unit)
+    return counted(int(seconds), "second") if seconds >= 1 else "a moment"

@@ -108,7 +108,7 @@ async def test_doctor_names_the_clocks_that_keep_a_node_from_deciding(tmp_path):
         )
         (check,) = await checks()
         assert check.detail.startswith(f"{A}, {B} cannot tell the time")
-        assert f"{B} is 1 year, 135 days ahead of {A}; {A} does not hear {C}" in check.detail
+        assert f"{B} is 500 days ahead of {A}; {A} does not hear {C}" in check.detail
         assert check.fix == (
             f"start {C}, or restore the connection; on each node's machine: "
             "timedatectl set-ntp true"
@@ -121,7 +121,7 @@ async def test_doctor_names_the_clocks_that_keep_a_node_from_deciding(tmp_path):
         ((0, 0), "only to cluster admins"),
         ((0, 500), "cannot tell the time"),
         (None, "cannot tell the time"),
-        ((-500, -500), "this machine's clock is 1 year, 135 days ahead of"),
+        ((-500, -500), "this machine's clock is 500 days ahead of"),
     ],
 )
 async def test_doctor_blames_the_clocks_if_they_can_have_hidden_a_nodes_details(

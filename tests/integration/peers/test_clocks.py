@@ -128,7 +128,7 @@ async def test_history_is_compressed_only_when_a_majority_confirms_the_time(monk
         assert round((cluster[A].clock.wall_ms() - cutoffs[0]) / DAY_MS) == 30
 
 
-@pytest.mark.parametrize(("days", "said"), [(30, "30 days ahead of"), (-1, "a day behind")])
+@pytest.mark.parametrize(("days", "said"), [(30, "30 days ahead of"), (-1, "24 hours behind")])
 @simulated
 async def test_a_wrong_clock_is_reported_in_health_in_metrics_and_by_doctor(days, said):
     async with InProcessCluster() as cluster:
