@@ -20,7 +20,7 @@ from node.ports.object_checker import IntegrityChecker
 from node.ports.object_reader import ObjectReader
 from node.ports.packing import ObsoletePacks, Repacker
 from node.ports.stored import Stored
-from node.protocol.messages import TINY_PACK_BYTES_MAX, InlinePack
+from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change, Needs, PackRef, RefUpdate
 from node.protocol.model.ids import Digest, Oid, RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
@@ -287,7 +287,6 @@ class ObjectStore(Protocol):
         write_out: WriteOut = already_on_disk,
         source_bytes: int = 0,
         object_format: ObjectFormat = ObjectFormat.SHA1,
-        inline_bytes_max: int = TINY_PACK_BYTES_MAX,
         client: str,
     ) -> Quarantine:
         """Runs git to index and check the pack of a push. ``head`` is the start of the pack, or all
@@ -295,7 +294,7 @@ class ObjectStore(Protocol):
         ``rest`` propagate. With ``urgent``, all free disk space may be used. If this node builds
         the pack from a stored repository, ``source_bytes`` is that repository's size, and the size
         and CPU limits for client pushes do not apply. The result is inline if the completed pack
-        and its index total at most ``inline_bytes_max`` bytes. The slot is charged to ``client``.
+        and its index total at most ``INLINE_PACK_BYTES_MAX``. The slot is charged to ``client``.
 
         Raises:
             PackRefused: in git's own words; nothing is left behind.

@@ -42,7 +42,6 @@ from node.ports.errors import (
 from node.ports.objects import EMPTY_PACK, Quarantine
 from node.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Digest, RefName, TxnId
 from node.protocol.model.names import RepositoryName
@@ -276,7 +275,6 @@ class Pushes:
             write_out=partial(self._write_out, push),
             source_bytes=push.request.source_bytes,
             object_format=push.object_format,
-            inline_bytes_max=INLINE_PACK_BYTES_MAX,
             client=client_of(push.pusher.actor),
         )
 

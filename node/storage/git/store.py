@@ -24,7 +24,7 @@ from node.common.platform.operator_files import RESCUED
 from node.ports.errors import StorageError
 from node.ports.objects import WriteOut, already_on_disk
 from node.ports.packing import GIT_VERSION_MIN
-from node.protocol.messages import TINY_PACK_BYTES_MAX, InlinePack
+from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change, ChangeKind, Needs, PackRef
 from node.protocol.model.ids import Oid, TxnId
 from node.protocol.model.names import RepositoryName
@@ -130,7 +130,6 @@ class DiskObjects:
         write_out: WriteOut = already_on_disk,
         source_bytes: int = 0,
         object_format: ObjectFormat = ObjectFormat.SHA1,
-        inline_bytes_max: int = TINY_PACK_BYTES_MAX,
         client: str = "",
     ) -> ReceivedObjects:
         path = self.path(str(repository))
@@ -142,7 +141,6 @@ class DiskObjects:
             shallow=shallow,
             write_out=write_out,
             source_bytes=source_bytes,
-            inline_bytes_max=inline_bytes_max,
             client=client,
         )
         return await intake.receive(head, rest, urgent=urgent)

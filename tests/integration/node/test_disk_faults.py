@@ -42,6 +42,7 @@ from tests.support.in_process.runtime import (
     simulated,
 )
 from tests.support.values.git import (
+    LARGE_BYTES,
     MAIN,
     NAME,
     change_of,
@@ -229,7 +230,7 @@ async def test_a_large_push_whose_fsync_fails_is_refused_and_leaves_no_files(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, at: int
 ) -> None:
     register = await created(objects)
-    things = history(1, os.urandom(100_000))
+    things = history(1, os.urandom(LARGE_BYTES))
     failing = FailingSync(monkeypatch, at)
     async with await receive(objects, pack_of(*things)) as received:
         with pytest.raises(DiskFailed):
@@ -307,7 +308,7 @@ def test_a_short_write_is_resumed_and_a_failed_write_leaves_no_file(
 async def test_linking_a_file_onto_itself_leaves_no_temporary_file(objects: DiskObjects) -> None:
     """rename(2) does nothing if both paths are hard links to the same file."""
     register = await created(objects)
-    things = history(1, os.urandom(100_000))
+    things = history(1, os.urandom(LARGE_BYTES))
     async with await receive(objects, pack_of(*things)) as received:
         await received.promote()
         change = moved(register, {RefName(MAIN): things[-1].oid}, packs=received.packs)

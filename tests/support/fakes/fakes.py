@@ -561,11 +561,10 @@ class FakeObjects:
         write_out: WriteOut = already_on_disk,
         source_bytes: int = 0,
         object_format: ObjectFormat = ObjectFormat.SHA1,
-        inline_bytes_max: int = TINY_PACK_BYTES_MAX,
         client: str = "",
     ) -> FakeQuarantine:
-        """Receives a pack. Uses the tiny-pack size limit at all cluster levels, so that tests can
-        make large packs cheaply."""
+        """Receives a pack. Only a tiny one is inline, so that tests can make large packs
+        cheaply."""
         await write_out()
         self.check("receive")
         content = head if rest is None else head + b"".join([chunk async for chunk in rest])

@@ -92,8 +92,7 @@ class Indexed:
     """The object directory that holds the pack."""
     ref: PackRef
     inline: InlinePack | None
-    """The pack's content, or ``None`` if the pack is too large to send inline at any cluster
-    level."""
+    """The pack's content, or ``None`` if the pack is too large to send inline."""
     parents: Parents = field(default_factory=dict)
     """The parents of the commits that were parsed during validation."""
 

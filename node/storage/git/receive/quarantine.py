@@ -28,7 +28,6 @@ from node.protocol.model.change import PackRef, RefUpdate
 from node.protocol.model.ids import Digest, Oid, RefName, TxnId
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import RefTable
-from node.protocol.repack import size_of
 from node.storage.git.packs.pack_files import pack_base
 from node.storage.git.packs.scratch_repository import ScratchRepository, in_scratch
 from node.storage.git.packs.stage import DiskStage
@@ -122,11 +121,9 @@ class Intake:
         shallow: Sequence[Oid],
         write_out: WriteOut,
         source_bytes: int,
-        inline_bytes_max: int,
         client: str,
     ) -> None:
         self.client = client
-        self.inline_bytes_max = inline_bytes_max
         self.shared = shared
         self.repository = repository
         self.object_format = object_format
@@ -278,9 +275,7 @@ class ReceivedObjects:
         self._folder = indexed.folder if indexed else None
         self._parents = indexed.parents if indexed else {}
         self.packs: tuple[PackRef, ...] = (indexed.ref,) if indexed else ()
-        inline = None
-        if indexed and size_of(indexed.ref) <= self._intake.inline_bytes_max:
-            inline = indexed.inline
+        inline = indexed.inline if indexed else None
         self.inline: tuple[InlinePack, ...] = (inline,) if inline else ()
 
     async def examine(

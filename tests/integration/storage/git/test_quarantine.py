@@ -28,6 +28,7 @@ from node.storage.git.store import DiskObjects
 from tests.support.in_process.insides import warm_processes
 from tests.support.values.git import (
     BLOB,
+    LARGE_BYTES,
     MAIN,
     NAME,
     Thing,
@@ -83,7 +84,7 @@ async def test_a_small_pack_is_stored_inline_with_valid_checksums(objects: DiskO
 async def test_promoting_a_large_pack_moves_it_out_of_quarantine(
     objects: DiskObjects, tmp_path: Path
 ) -> None:
-    things = history(1, os.urandom(TINY_PACK_BYTES_MAX))
+    things = history(1, os.urandom(LARGE_BYTES))
     received = await receive(objects, pack_of(*things))
     assert received.inline == ()
     (pack,) = received.packs

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from node.ports.errors import DiskRefused, RepositoryAbsent, StorageError
-from node.protocol.messages import TINY_PACK_BYTES_MAX, InlinePack
+from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change, PackRef
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.names import BadRepositoryName, RepositoryName
@@ -22,6 +22,7 @@ from node.storage.git import repositories, write_tracker
 from node.storage.git import store as store_module
 from node.storage.git.store import DiskObjects
 from tests.support.values.git import (
+    LARGE_BYTES,
     MAIN,
     NAME,
     change_of,
@@ -291,7 +292,7 @@ async def test_a_change_with_missing_objects_is_refused_and_moves_no_ref(
 
 
 async def test_two_repositories_can_share_one_staged_pack(objects: DiskObjects) -> None:
-    things = history(1, os.urandom(TINY_PACK_BYTES_MAX))
+    things = history(1, os.urandom(LARGE_BYTES))
     other = RepositoryName("alice", "other")
     mine = await created(objects)
     theirs = await created(objects, other)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from node.ports.errors import Busy, DiskRefused, NoAnswer, PackRefused
-from node.protocol.messages import TINY_PACK_BYTES_MAX, InlinePack
+from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.names import RepositoryName
@@ -23,7 +23,17 @@ from node.storage.git.process import GitLimits
 from node.storage.git.repair.leftovers import staged
 from node.storage.git.store import DiskObjects
 from tests.support.fakes.journal import MemoryJournal
-from tests.support.values.git import MAIN, NAME, chunked, created, history, moved, pack_of, receive
+from tests.support.values.git import (
+    LARGE_BYTES,
+    MAIN,
+    NAME,
+    chunked,
+    created,
+    history,
+    moved,
+    pack_of,
+    receive,
+)
 from tests.support.waiting import until
 
 
@@ -62,9 +72,7 @@ class Holder:
 
 
 async def large(source: DiskObjects) -> tuple[PackRef, Holder]:
-    async with await receive(
-        source, pack_of(*history(1, os.urandom(3 * TINY_PACK_BYTES_MAX)))
-    ) as received:
+    async with await receive(source, pack_of(*history(1, os.urandom(LARGE_BYTES)))) as received:
         await received.promote()
         (pack,) = received.packs
         content = [
