@@ -345,14 +345,12 @@ def code_field(code: str | Unset) -> dict[str, Any]:
     return {"code": code} if code else {}
 
 
-def raw_answer(
-    slug: str, detail: str = "", *, path: str = "/", request_id: str | None = None
-) -> bytes:
+def raw_answer(slug: str, detail: str) -> bytes:
     """Returns a raw HTTP/1.1 response, for errors below the ASGI layer.
     The connection is closed afterwards."""
     what = problem(slug, detail)
-    request_id = request_id or new_request_id()
-    body = what.body(path=path, request_id=request_id)
+    request_id = new_request_id()
+    body = what.body(path="/", request_id=request_id)
     lines = [
         f"HTTP/1.1 {what.kind.status} {HTTPStatus(what.kind.status).phrase}",
         f"content-type: {CONTENT_TYPE}",

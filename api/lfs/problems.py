@@ -1,6 +1,5 @@
 """Maps errors to the problems that git-lfs receives. git-lfs prints each problem's ``message``."""
 
-from collections.abc import Mapping
 from dataclasses import replace
 
 from api.git import problems as git
@@ -51,8 +50,8 @@ LFS_KINDS = {
 }
 
 
-def lfs_problem(slug: str, detail: str = "", headers: Mapping[str, str] | None = None) -> Problem:
-    return Problem(LFS_KINDS[slug], detail, headers=headers or {})
+def lfs_problem(slug: str, detail: str = "") -> Problem:
+    return Problem(LFS_KINDS[slug], detail)
 
 
 def problem_of(error: Exception) -> Problem:

@@ -83,7 +83,6 @@ LOST_FILES_MAX = 500
 RECORD_BYTES_MAX = 48 * 1024
 """With this limit, a record always fits into a prepare message.
 Entries in parts do not count (``parts.py``)."""
-INLINE_TOKENS_MAX = 100
 ABOUT_MAX = 350
 """The maximum length of a description."""
 
@@ -150,7 +149,7 @@ class Protection(_Strict, frozen=True):
     """Which of these were set through GitHub's API. Both are always enforced."""
 
     def __post_init__(self) -> None:
-        # Only this very object is omitted as the default, and earlier releases refuse the fields.
+        # Only this very object is omitted as the default.
         for name in ("reporters", "approvers"):
             if getattr(self, name) == EVERY_WRITER:
                 msgspec.structs.force_setattr(self, name, EVERY_WRITER)

@@ -14,8 +14,7 @@ _UNSET = {"public": None, "internal": None}
 
 
 def patch_for(visibility: Visibility) -> dict[str, bool]:
-    """Returns the merge patch that sets a visibility.
-    Only ``internal`` uses a field that older nodes reject."""
+    """Returns the merge patch that sets a visibility."""
     return {"internal": True} if visibility == "internal" else {"public": visibility == "public"}
 
 

@@ -38,7 +38,7 @@ Tags = dict[RefName, bytes | None]
 """The new contents of tags. ``None`` deletes a tag."""
 
 SEGMENT_MAX = 64
-"""The longest second half of an ID that is derived from another. Every level can store it."""
+"""The longest second half of an ID that is derived from another."""
 DAY_MS = 86_400_000
 
 

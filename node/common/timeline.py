@@ -1,8 +1,7 @@
 """Shows how a transaction spent its time, with a chart of its phases and voters and a description
 of what made it slow.
 
-``tx show`` and the web UI pass in the response to ``GET /transactions/{id}``. Older nodes omit the
-times of votes.
+``tx show`` and the web UI pass in the response to ``GET /transactions/{id}``.
 """
 
 from collections.abc import Iterator

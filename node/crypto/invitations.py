@@ -66,8 +66,7 @@ class InvitationText(msgspec.Struct, frozen=True, array_like=True):
     inviter_keys: tuple[str, ...]
     seed: bytes = msgspec.field(default_factory=lambda: bytes(SigningKey.generate()))
     url: str = ""
-    """The new node's URL. This and the later fields let ``setup`` check a machine first.
-    Releases before 0.5.0 ignore them."""
+    """The new node's URL. This and the later fields let ``setup`` check a machine first."""
     ssh_port: int | None = None
     expires_at_s: int = 0
     sources: tuple[str, ...] = ()

@@ -81,7 +81,7 @@ class Source:
     """Explains why the node's journal has lost data. It is empty if the journal is complete."""
     copies: MutableMapping[str, Copy] = field(default_factory=lambda: DiskMap(Copy))
     """The cluster's list of repositories, by id.
-    It is empty if the node does not answer or the cluster has no list."""
+    It is empty if the node does not answer, or has no complete list yet."""
     unrestored: MutableMapping[str, bool] = field(default_factory=disk_set)
     """The repositories whose state this node may have lost (P6)."""
 

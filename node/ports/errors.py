@@ -154,9 +154,6 @@ class DamagedPart(Enum):
     INDEX = "index"
     """The index that lists transactions and needed packs is damaged.
     It is rebuilt from history and the acceptor record."""
-    TRANSACTION = "transaction"
-    """An informational transaction record is damaged.
-    It is dropped, since history also records the outcome."""
     DATABASE = "database"
     """SQLite cannot read the database pages.
     Nothing in the journal can be trusted, so the node must rejoin (R4)."""

@@ -142,8 +142,7 @@ class TransactionRecord:
     """Which node settled the transaction and how, if the transaction was in doubt."""
     reason_code: str | Unset = UNSET
     ref_codes: tuple[tuple[RefName, str], ...] | Unset = UNSET
-    """As in ``Outcome``.
-    Older nodes ignore both fields, in their journals and in their peers' reports (U2)."""
+    """As in ``Outcome``. A stored record may lack both fields."""
 
 
 class Journal(Protocol):

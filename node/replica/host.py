@@ -260,13 +260,6 @@ class ReplicaHost:
     def has_clients(self) -> bool:
         return bool(self._answers)
 
-    @property
-    def is_in_use(self) -> bool:
-        """Whether closing this object now would fail a request or interrupt a vote."""
-        return bool(
-            self._answers or self.readers or self._messaging.owed or self.in_doubt or self.lags
-        )
-
     def departed_after(self, version: int) -> bool:
         """Whether this node has deleted its copy of ``version``.
         A peer that still offers it has missed a handover (P7)."""

@@ -193,10 +193,9 @@ class NodeRoutes:
         Redeeming it retires that node's key. It is valid only at this node, until that restarts or
         creates another for the same name."""
         body = await self._body(request, ReplaceNode)
-        actor = request.state.who.name
         with _refusals():
             name, *sources = map(check_node_id, (node, *body.accept_loss_from))
-            text, expires_at_s = await self._service.nodes.invite_replacement(actor, name, sources)
+            text, expires_at_s = await self._service.nodes.invite_replacement(name, sources)
         return answer(
             NodeInvitation(node_id=name, invitation=text, expires_at=at(1000 * expires_at_s)), 201
         )

@@ -48,8 +48,7 @@ def identity(claims: Mapping[str, Any]) -> tuple[str, str]:
 
 def candidates(subject: str, user_id: str) -> list[str]:
     """Returns the subjects by which a login may be linked, in order of precedence. The subject
-    comes first, because earlier releases know no user IDs, and a login must lead to the same
-    account as it does there."""
+    comes first, so that a link that was stored without a user ID keeps leading to its account."""
     return [subject, user_id] if user_id else [subject]
 
 

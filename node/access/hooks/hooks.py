@@ -70,7 +70,7 @@ class Deleted(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
     name: str
     version: Annotated[int, msgspec.Meta(ge=0)]
     """Tells this deletion from others of the same name. It is the version of the list's
-    ``Transition`` or, if the cluster has no list, the repository's version."""
+    ``Transition`` or, if it predates the list, the repository's version."""
     erased_ms: Milliseconds = 0
     """When the repository was erased, or 0 while it is in the trash."""
 

@@ -250,7 +250,7 @@ class NodeService:
         return text.encode(), invitation.expires_at_s
 
     async def invite_replacement(
-        self, actor: str, node: NodeId, sources: Sequence[NodeId] = ()
+        self, node: NodeId, sources: Sequence[NodeId] = ()
     ) -> tuple[str, int]:
         """Like ``invite``, for a machine that takes the place of a lost member. If an operator
         accepts the data of the ``sources`` as complete, no majority is needed."""

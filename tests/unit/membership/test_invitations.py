@@ -94,7 +94,7 @@ async def test_a_lone_founder_refuses_new_nodes_if_its_key_folder_is_read_only()
 
 
 async def replacement(box, node, key, *sources):
-    text, _ = await box.service.nodes.invite_replacement("operator", node, sources)
+    text, _ = await box.service.nodes.invite_replacement(node, sources)
     invitation = InvitationText.parse(text)
     return invitation, invitation.request(public_text(key), HIGHEST, box.clock.wall_ms())
 

@@ -247,8 +247,7 @@ class StoredList:
         elif op.change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
             self.dropping(db, op.repository)
             yield
-            if _has_table(db):
-                write_totals(db, Totals())
+            write_totals(db, Totals())
         else:
             updates = (update for request in op.change.requests for update in request.updates)
             before = {
@@ -293,14 +292,13 @@ def write_totals(db: sqlite3.Connection, totals: Totals) -> None:
 def distrust_totals(db: sqlite3.Connection) -> None:
     """Forces the next load to recompute the totals.
     It keeps the totals row, which ``_may_be_read`` looks for."""
-    if _has_table(db):
-        db.execute("UPDATE list_totals SET sum = 0")
+    db.execute("UPDATE list_totals SET sum = 0")
 
 
 def _update_totals(
     db: sqlite3.Connection, before: Collection[Row | None], after: Collection[Row | None]
 ) -> None:
-    if not before or not _has_table(db):
+    if not before:
         return
     totals = _read_totals(db)
     if not totals:
@@ -325,7 +323,7 @@ def _read_totals(db: sqlite3.Connection) -> Totals | None:
 def _may_be_read(db: sqlite3.Connection) -> bool:
     """Whether a ``StoredRefs`` may depend on the rows.
     A creation or a load stores the totals, even if there are no rows yet."""
-    return _has_table(db) and bool(db.execute("SELECT 1 FROM list_totals").fetchone() or _count(db))
+    return bool(db.execute("SELECT 1 FROM list_totals").fetchone() or _count(db))
 
 
 def _has_table(db: sqlite3.Connection) -> bool:
