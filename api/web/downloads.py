@@ -55,6 +55,8 @@ class Blob:
 
     oid: str
     size_bytes: int
+    content: bytes | None = None
+    """The content, if a worker has already read it."""
 
 
 async def raw(req: PageRequest) -> Page | ASGIApp:
@@ -82,7 +84,7 @@ async def raw(req: PageRequest) -> Page | ASGIApp:
     media_type = IMAGES.get(file.suffix.lower())
     if not media_type and result.charset and not large:
         media_type = f"text/plain; charset={result.charset.lower()}"
-    wanted = large or Blob(result.oid, result.size_bytes)
+    wanted = large or Blob(result.oid, result.size_bytes, result.content)
     if media_type:
         return await download(req, wanted, media_type)
     return await download(req, wanted, "application/octet-stream", save_as=file.name)
@@ -254,8 +256,14 @@ async def download(
 def _part_of_file(req: PageRequest, file: Blob | LargeFile, part: Part) -> Pieces:
     if isinstance(file, LargeFile):
         return content_of(req.service.files, file, part)
+    if file.content is not None:
+        return part.cut(_as_pieces(file.content), 0)
     key = (req.register.repository, file)
     return part.read(req.service.files.ranges, key, partial(_blob_from, req, file))
+
+
+async def _as_pieces(content: bytes) -> Pieces:
+    yield content
 
 
 def _blob_from(req: PageRequest, file: Blob, offset: int) -> Pieces:

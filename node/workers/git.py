@@ -34,6 +34,8 @@ from node.workers.revisions import FULL_ID
 OUTPUT_BYTES_MAX = 8 * 1024**2
 GREP_BYTES_MAX = 2 * 1024**2
 READ_BYTES = 256 * 1024
+READ_AHEAD_BYTES_MAX = 1024**2
+"""``Git.locate`` reads a file of up to this size, because most jobs need it next."""
 WORD_LENGTH_MAX = 16 * 1024
 """The maximum length of an argument to git.
 A file name in a tree can exceed the system's limit for arguments."""
@@ -49,6 +51,8 @@ _UNPARSED_AUTHORS = ("", "%aN", "(unknown)")
 FOLDER = "040000"
 SUBMODULE = "160000"
 LINK = "120000"
+_FILE_MODES = ("100644", "100755", LINK)
+_MODE_OF_TYPE = {"commit": SUBMODULE, "tree": FOLDER}
 T = TypeVar("T")
 Match = tuple[bytes, bytes, bytes]
 """The path, number and text of a line that ``git grep`` found."""
@@ -111,23 +115,44 @@ class ObjectReader:
         """Reads objects; a missing one is ``None``.
         Names must fit in a pipe buffer and lack newlines. Raises ``TooMuch`` for a large object,
         and from then on, because its content would be taken for the next answer."""
+        self._request(*names)
+        return [self._next() for _ in names]
+
+    def object(self, name: str, bytes_max: int) -> tuple[Entry, bytes | None] | None:
+        """Reads one object, with an entry like that of ``Git.object``. If it is larger than
+        ``bytes_max``, its content is ``None``, and later reads raise ``TooMuch``."""
+        self._request(name)
+        entry = _entry_of(self._header())
+        if entry is None:
+            return None
+        if entry.size > bytes_max:
+            self._has_unread_content = True
+            return entry, None
+        return entry, self._content(entry.size)
+
+    def _request(self, *names: str) -> None:
         if self._has_unread_content:
             raise TooMuch
         with suppress(BrokenPipeError):
             os.write(self._requests, "".join(f"{name}\n" for name in names).encode())
-        return [self._next() for _ in names]
 
     def _next(self) -> bytes | None:
-        head = self._answers.readline()
-        if not head:
-            raise EOFError
-        size = head.split()[-1]
+        size = self._header().split()[-1]
         if not size.isdigit():
             return None
         if int(size) > OUTPUT_BYTES_MAX:
             self._has_unread_content = True
             raise TooMuch
-        content = self._answers.read(int(size))
+        return self._content(int(size))
+
+    def _header(self) -> bytes:
+        header = self._answers.readline()
+        if not header:
+            raise EOFError
+        return header
+
+    def _content(self, size: int) -> bytes:
+        content = self._answers.read(size)
         if not self._answers.read(1):
             raise EOFError
         return content
@@ -145,6 +170,7 @@ class Git:
         self.reads_graph = False
         self._folder = folder
         self._work_tree: Path | None = None
+        self._read_ahead: dict[str, bytes] = {}
         self._environment = {**os.environ, "GIT_DIR": folder, "GIT_LITERAL_PATHSPECS": "1"}
 
     @cached_property
@@ -271,19 +297,16 @@ class Git:
     def object(self, oid: str, word: str) -> Entry:
         """Looks up an object by id. A commit has the mode ``SUBMODULE``, as in a tree.
         Raises ``Absent``."""
-        found = []
+        found = None
         if oid and not self.abbreviates_record(oid):
             output = self.output("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode())
-            found = output.decode().split()
-        if len(found) != 3:
+            found = _entry_of(output)
+        if found is None:
             if oid not in ("", word.lower()):
                 # A ref points to the object, so it should exist.
                 raise Unreadable(f"missing object {oid}")
             raise Absent(f"There is no branch, tag or commit {visible(word)}.")
-
-        peeled, kind, size = found
-        mode = {"commit": SUBMODULE, "tree": FOLDER}.get(kind, "100644")
-        return Entry(mode, peeled, int(size), "")
+        return found
 
     def abbreviates_record(self, oid: str) -> bool:
         """Whether this is an abbreviated id of a commit behind a metadata ref, which must then be
@@ -306,6 +329,10 @@ class Git:
     def locate(self, job: Job[Any]) -> tuple[str, Entry]:
         """Returns the commit (empty if the job names a tree or file by id) and the entry at the
         path. Raises ``Absent``."""
+        located = self._locate_in_commit(job.oid, job.path)
+        if located:
+            return located
+
         top = self.object(job.oid, job.rev)
         commit = top.oid if top.mode == SUBMODULE else ""
         if not job.path:
@@ -316,6 +343,30 @@ class Git:
             if entries:
                 return commit, entries[0]
         raise Absent(f"Path {visible(job.path)} does not exist in {visible(job.rev)}.")
+
+    def _locate_in_commit(self, oid: str, path: str) -> tuple[str, Entry] | None:
+        """Finds an ordinary file or folder of a commit with one process. Returns ``None`` in every
+        other case, because this command does not tell an absent path from a lost object."""
+        is_ordinary = is_plain(path) and path.isprintable() and len(path) < select.PIPE_BUF // 8
+        if not (is_ordinary and FULL_ID.fullmatch(oid)):
+            return None
+        folder, slash, name = path.rpartition("/")
+        with self.reader() as reader:
+            top, content = reader.object(oid, READ_AHEAD_BYTES_MAX) or (None, None)
+            if top is None or top.mode != SUBMODULE or content is None:
+                return None
+            _, tree = reader.object(f"{oid}:{folder}{slash}", READ_AHEAD_BYTES_MAX) or (None, None)
+            mode, found = _in_tree(tree or b"", name.encode(), ObjectFormat.of(top.oid))
+            if mode == FOLDER:
+                return top.oid, Entry(mode, found, 0, path)
+            if mode not in _FILE_MODES:
+                return None
+            file, content = reader.object(found, READ_AHEAD_BYTES_MAX) or (None, None)
+        if file is None or not file.is_file:
+            return None
+        if content is not None:
+            self._read_ahead = {file.oid: content}
+        return top.oid, replace(file, mode=mode, path=path)
 
     def entries(self, *words: str) -> list[Entry]:
         return entries_of(self.output("ls-tree", "-z", "-l", *words))
@@ -345,9 +396,11 @@ class Git:
         *,
         regex: bool = False,
         ignore_case: bool = True,
+        enough: Callable[[Match], bool] = lambda match: False,
     ) -> tuple[list[Match], bool]:
-        """Returns the matching lines below ``path``, and whether the search was complete.
-        ``for_s`` limits anonymous callers, and regular expressions, which can be hostile."""
+        """Returns the matching lines below ``path``, and whether the search stayed within its
+        limits. It ends with the first match for which ``enough`` is true. ``for_s`` limits
+        anonymous callers, and regular expressions, which can be hostile."""
         if regex:
             how = ["-E"]
         elif "\\" in query:
@@ -366,18 +419,67 @@ class Git:
             words.append(path)
         if not regex:
             for_s = self.budget.for_walk(for_s)
+        found = _Matches(enough)
         with nullcontext() if regex else self.budget.walking():
-            output, complete = git.limited_output(
-                *words, for_s=for_s, bytes_max=GREP_BYTES_MAX, may_find_nothing=True
+            _, complete = git.limited_output(
+                *words,
+                for_s=for_s,
+                bytes_max=GREP_BYTES_MAX,
+                enough=found.add,
+                may_find_nothing=True,
             )
-        return _MATCH.findall(output), complete
+        return found.matches, complete or found.suffice
 
     def blob(self, oid: str, bytes_max: int) -> bytes:
         """Returns the first ``bytes_max`` bytes of a blob."""
+        if oid in self._read_ahead:
+            return self._read_ahead[oid][:bytes_max]
         output, complete = self.limited_output("cat-file", "blob", oid, bytes_max=bytes_max)
         if not complete and len(output) < bytes_max:
             raise TooMuch
         return output
+
+
+class _Matches:
+    """Parses the output of ``git grep`` as it arrives."""
+
+    def __init__(self, enough: Callable[[Match], bool]) -> None:
+        self.matches: list[Match] = []
+        self.suffice = False
+        self._enough = enough
+        self._unparsed = b""
+
+    def add(self, piece: bytes) -> bool:
+        """Returns whether the matches suffice."""
+        output = self._unparsed + piece
+        at = 0
+        while not self.suffice and (found := _MATCH.match(output, at)):
+            match = found[1], found[2], found[3]
+            self.matches.append(match)
+            self.suffice = self._enough(match)
+            at = found.end()
+        self._unparsed = output[at:]
+        return self.suffice
+
+
+def _entry_of(header: bytes) -> Entry | None:
+    """Parses the line with which ``cat-file`` describes an object, or says that it is missing."""
+    *words, size = header.decode(errors="replace").split() or [""]
+    if not size.isdigit():
+        return None
+    oid, kind = words
+    return Entry(_MODE_OF_TYPE.get(kind, "100644"), oid, int(size), "")
+
+
+def _in_tree(tree: bytes, name: bytes, object_format: ObjectFormat) -> tuple[str, str]:
+    """Returns the mode and the ID of a tree's entry, or empty strings."""
+    entry = re.compile(rb"([0-7]+) ([^\0]+)\0(.{%d})" % object_format.oid_bytes, re.DOTALL)
+    at = 0
+    while found := entry.match(tree, at):
+        if found[2] == name:
+            return found[1].decode().zfill(len(FOLDER)), found[3].hex()
+        at = found.end()
+    return "", ""
 
 
 def _allowing_graph(environment: dict[str, str]) -> dict[str, str]:

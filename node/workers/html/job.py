@@ -17,6 +17,8 @@ class PageResult(Result):
     """The id of the object to download."""
     size_bytes: int = 0
     """The size of a raw file."""
+    content: bytes | None = None
+    """The content of a small raw file."""
     large_file: str = ""
     """If the object is a Git LFS pointer, the large file that it points to."""
     charset: str = ""

@@ -1,5 +1,6 @@
 """Runs one ``PageJob`` in a worker.
-For a download, it only finds the object's ID, and the node then streams the object."""
+For a download, it finds the object's ID, and the node then streams the object unless it is small.
+"""
 
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -46,7 +47,11 @@ def blob(git: Git, job: PageJob) -> PageResult:
     head = git.blob(entry.oid, SAMPLE_BYTES)
     charset = "" if is_binary(head) else charset_of(head)
     return PageResult(
-        oid=entry.oid, size_bytes=entry.size, charset=charset, large_file=file_named_by(head) or ""
+        oid=entry.oid,
+        size_bytes=entry.size,
+        content=head if len(head) == entry.size else None,
+        charset=charset,
+        large_file=file_named_by(head) or "",
     )
 
 

@@ -50,7 +50,7 @@ def show(git: Git, job: PageJob) -> PageResult:
     matches = list[Match]()
     complete = True
     if job.query and not job.names_only:
-        matches, complete = git.grep(job.query, top, entry.path, GREP_S)
+        matches, complete = git.grep(job.query, top, entry.path, GREP_S, enough=_Room().lacks)
     files, all_shown = _lines(matches, job.query)
     odd = [
         path
@@ -64,6 +64,28 @@ def show(git: Git, job: PageJob) -> PageResult:
     )
     html = rendered(oids=oids, files=files, complete=complete and all_shown, searching=False)
     return PageResult(title, html, commit=commit, hurried=not complete)
+
+
+class _Room:
+    """Counts the lines that the page will show, so that git can stop when the page is full."""
+
+    def __init__(self) -> None:
+        self._lines = 0
+        self._path = b""
+        self._file_lines = 0
+
+    def lacks(self, match: Match) -> bool:
+        """Whether the match is in the first file that does not fit."""
+        path, _, _ = match
+        if path != self._path:
+            if self._lines >= LINES_MAX:
+                return True
+            self._path = path
+            self._file_lines = 0
+        self._file_lines += 1
+        if self._file_lines <= FILE_LINES_MAX:
+            self._lines += 1
+        return False
 
 
 def _names(paths: list[str], query: str) -> list[str]:

@@ -5,7 +5,7 @@ from functools import partial
 
 from node.workers.git import Absent, Git, TooMuch
 from node.workers.jobs import RESULT_BYTES_MAX
-from node.workers.objects import history, merge, reads, writes
+from node.workers.objects import history, merge, reads, trees, writes
 from node.workers.objects.calls import Call, CallResult, Refused
 from node.workers.objects.lookup import valid
 
@@ -16,7 +16,7 @@ _READS = (
     reads.contents,
     reads.readme,
     reads.blob,
-    reads.tree,
+    trees.tree,
     reads.git_commit,
     reads.tag,
     reads.ref,

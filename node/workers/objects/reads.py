@@ -16,8 +16,6 @@ from node.workers.submodules import submodules_of
 CONTENT_BYTES_MAX = 1024**2
 BLOB_BYTES_MAX = 6 * 1024**2
 FOLDER_ENTRIES_MAX = 1000
-LISTING_BYTES_MAX = 12 * 1024**2
-"""The limit on the output of ``git ls-tree``, which prints 62 bytes plus the path per entry."""
 
 
 def contents(git: Git, call: Call) -> CallResult:
@@ -54,22 +52,6 @@ def blob(git: Git, call: Call) -> CallResult:
         )
     shown = {**shapes.pointer(call, "blob", entry.oid), "node_id": entry.oid, "size": entry.size}
     return result_of(shown | _base64(git, entry))
-
-
-def tree(git: Git, call: Call) -> CallResult:
-    _, top = git.locate(call)
-    if not top.is_folder:
-        raise Refused(f"{call.rev} is not a tree or a commit.")
-    oid = git.output("rev-parse", f"{top.oid}^{{tree}}").decode().strip()
-    recursion = ("-r", "-t") if call.recursive else ()
-    words = ("ls-tree", "-z", "-l", *recursion, oid)
-    output, complete = git.limited_output(*words, bytes_max=LISTING_BYTES_MAX)
-    if not complete and len(output) < LISTING_BYTES_MAX:
-        raise TooMuch
-    entries = [_tree_entry(call, entry) for entry in entries_of(output)]
-    return result_of(
-        {**shapes.pointer(call, "tree", oid), "tree": entries, "truncated": not complete}
-    )
 
 
 def git_commit(git: Git, call: Call) -> CallResult:
@@ -162,15 +144,5 @@ def _raw(git: Git, entry: Entry) -> CallResult:
 
 
 def _base64(git: Git, entry: Entry) -> Json:
-    content = git.output("cat-file", "blob", entry.oid)
+    content = git.blob(entry.oid, BLOB_BYTES_MAX)
     return {"content": encodebytes(content).decode(), "encoding": "base64"}
-
-
-def _tree_entry(call: Call, entry: Entry) -> Json:
-    kind = shapes.type_of(entry.mode)
-    shown: Json = {"path": valid(entry.path), "mode": entry.mode, "type": kind, "sha": entry.oid}
-    if kind == "blob":
-        shown["size"] = entry.size
-    if kind != "commit":
-        shown |= shapes.pointer(call, kind, entry.oid)
-    return shown

@@ -1,5 +1,7 @@
 """Searches file contents for the REST API."""
 
+from itertools import count
+
 import msgspec
 
 from node.workers.charsets import decode_field
@@ -35,8 +37,15 @@ def run(git: Git, job: Search) -> CallResult:
             return CallResult(
                 problem="invalid-request", detail=f"The regular expression is not valid: {reason}."
             )
+    numbers = count(1)
     found, complete = git.grep(
-        job.query, commit, path, GREP_S, regex=job.regex, ignore_case=job.ignore_case
+        job.query,
+        commit,
+        path,
+        GREP_S,
+        regex=job.regex,
+        ignore_case=job.ignore_case,
+        enough=lambda match: next(numbers) > job.matches_max,
     )
     matches = [
         {

@@ -1,7 +1,7 @@
 """Converts the Git objects that a worker has parsed to GitHub's JSON. ``node/github`` has the
 shapes that need no worker."""
 
-import gzip
+import zlib
 from typing import Any
 
 import msgspec
@@ -22,11 +22,31 @@ COMPRESSED_ABOVE = 256 * 1024
 
 
 def result_of(content: object, **fields: Any) -> CallResult:
-    body = content if isinstance(content, bytes) else msgspec.json.encode(content)
-    large = len(body) > COMPRESSED_ABOVE
-    return CallResult(
-        gzip.compress(body, 1, mtime=0) if large else body, compressed=large, **fields
-    )
+    body = GrowingBody()
+    body.add(content if isinstance(content, bytes) else msgspec.json.encode(content))
+    return body.result(**fields)
+
+
+class GrowingBody:
+    """A body that is compressed while it grows, if it becomes large."""
+
+    def __init__(self) -> None:
+        self._body = bytearray()
+        self._compressor = zlib.compressobj(1, wbits=16 + zlib.MAX_WBITS)
+        self._is_large = False
+
+    def add(self, piece: bytes) -> None:
+        if self._is_large:
+            self._body += self._compressor.compress(piece)
+            return
+        self._body += piece
+        if len(self._body) > COMPRESSED_ABOVE:
+            self._is_large = True
+            self._body = bytearray(self._compressor.compress(self._body))
+
+    def result(self, **fields: Any) -> CallResult:
+        end = self._compressor.flush() if self._is_large else b""
+        return CallResult(bytes(self._body) + end, compressed=self._is_large, **fields)
 
 
 def type_of(mode: str) -> str:

@@ -1,0 +1,141 @@
+"""Counts the git processes of a job, and the output that it reads."""
+
+import gzip
+import json
+
+import pytest
+
+from node.workers import git as git_module
+from node.workers import worker
+from node.workers.budget import Budget
+from node.workers.git import Git
+from node.workers.html import search
+from node.workers.html.job import PageJob
+from node.workers.jobs import Limits
+from node.workers.objects.calls import Call, Search
+from tests.support.in_process.git_node import git
+
+MANY = 2000
+TEXT = "a needle\n" * 12
+LARGE = "x" * (git_module.READ_AHEAD_BYTES_MAX + 1)
+FILES = {
+    "top": ("644", "top"),
+    "top\r": ("644", "with a carriage return"),
+    "src/plain": ("644", "plain"),
+    "src/plain/é": None,
+    "src/empty": ("644", ""),
+    "src/run": ("755", "run"),
+    "src/link": ("120000", "plain"),
+    "src/large": ("644", LARGE),
+    "src/é @{1}/a b": ("644", "odd"),
+    "src/module": None,
+    "src/absent": None,
+    "absent/plain": None,
+    "src": None,
+    "src/é @{1}": None,
+}
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("costs")
+    files = FILES | {f"many/{number:04}": ("644", TEXT) for number in range(MANY)}
+    script = "commit refs/heads/main\ncommitter A <a@b> 1 +0000\ndata 0\n"
+    script += f"M 160000 {'1' * 40} src/module\n"
+    for path, file in files.items():
+        if file:
+            mode, text = file
+            script += f"M {mode} inline {path}\ndata {len(text)}\n{text}\n"
+    git("init", "--bare", str(folder))
+    git("fast-import", cwd=folder, stdin=script.encode())
+    return folder
+
+
+@pytest.fixture
+def place(folder):
+    return str(folder), (), "main", git("rev-parse", "main", cwd=folder).decode().strip()
+
+
+@pytest.fixture
+def commands(monkeypatch):
+    started = []
+    start = Git._start
+
+    def recorded(self, words, errors):
+        started.append(words[0])
+        return start(self, words, errors)
+
+    monkeypatch.setattr(Git, "_start", recorded)
+    return started
+
+
+def run(job):
+    result = worker.run(job, Budget(Limits(60, 60, signed_in=True)))
+    assert (result.fault, result.unreadable) == ("", "")
+    return result
+
+
+def json_of(result):
+    return json.loads(gzip.decompress(result.body) if result.compressed else result.body)
+
+
+@pytest.mark.parametrize("path", FILES)
+def test_a_path_is_located_as_ls_tree_lists_it(place, path):
+    job = PageJob(*place, path, kind="blob", repository="a/b")
+    reader = Git(job.folder)
+    listed = reader.entries(job.oid, "--", path)
+    if not listed:
+        with pytest.raises(git_module.Absent):
+            reader.locate(job)
+        return
+    assert reader.locate(job) == (job.oid, listed[0])
+    if FILES[path]:
+        assert reader.blob(listed[0].oid, len(LARGE)).decode() == FILES[path][1]
+
+
+@pytest.mark.parametrize("path", ["top", "src/plain", "src/empty"])
+def test_one_process_reads_a_small_file(place, commands, path):
+    raw = run(PageJob(*place, path, kind="blob", repository="a/b"))
+    assert raw.content.decode() == FILES[path][1]
+    run(PageJob(*place, path, kind="files", repository="a/b"))
+    run(Call(*place, path, operation="contents", api_url="", web_url=""))
+    assert commands == ["cat-file"] * 3
+
+
+def test_a_large_raw_file_is_left_to_the_node(place):
+    raw = run(PageJob(*place, "src/large", kind="blob", repository="a/b"))
+    assert (raw.content, raw.size_bytes) == (None, len(LARGE))
+
+
+def test_a_search_reads_no_further_than_the_first_match_that_it_does_not_show(place, monkeypatch):
+    read = []
+    grep = Git.grep
+
+    def recorded(*arguments, **options):
+        matches, complete = grep(*arguments, **options)
+        read.append(len(matches))
+        return matches, complete
+
+    monkeypatch.setattr(Git, "grep", recorded)
+    page = run(PageJob(*place, kind="find", repository="a/b", query="needle"))
+    files = search.LINES_MAX // search.FILE_LINES_MAX
+    assert page.html.count(b"and 2 more lines") == files
+    assert b"Results may be incomplete" in page.html
+    assert not page.hurried
+
+    job = Search(*place, query="needle", regex=False, ignore_case=True, matches_max=5)
+    found = json_of(run(job))
+    assert (len(found["matches"]), found["complete"]) == (5, False)
+    assert read == [12 * files + 1, 6]
+
+
+def test_a_tree_that_arrives_in_pieces_is_listed_whole(place, monkeypatch):
+    monkeypatch.setattr(git_module, "READ_BYTES", 101)
+    result = run(Call(*place, operation="tree", api_url="", web_url="", recursive=True))
+    listed = json_of(result)
+    entries = Git(place[0]).entries("-r", "-t", place[3])
+    assert result.compressed
+    assert not listed["truncated"]
+    assert [
+        (each["mode"], each["sha"], each.get("size", 0), each["path"]) for each in listed["tree"]
+    ] == [(each.mode, each.oid, each.size, each.path) for each in entries]
