@@ -786,8 +786,9 @@ class Config(BaseSettings):
         default=50_000,
         ge=0,
         description=(
-            "Object count at which a repository gets a reachability bitmap and a commit-graph, "
-            "which speed up clones and history. 0: no new ones."
+            "Object count at which a repository gets a reachability bitmap, which speeds up "
+            "clones. A commit-graph, which speeds up history, needs a twentieth as many. "
+            "0: no new ones."
         ),
     )
     bundle_bytes_min: int = Field(

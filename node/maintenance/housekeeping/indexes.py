@@ -1,4 +1,4 @@
-"""Decides when to build a large repository's bitmap and commit-graph.
+"""Decides when to build a repository's bitmap and commit-graph.
 Each node builds its own, and they affect only speed (K5).
 
 Only a garbage collection removes commits, and it keeps all that the refs have reached since its
@@ -23,8 +23,9 @@ from node.replica.parts import Environment
 UNCOVERED_MAX = 0.1
 """The maximum fraction of a repository's objects that may be missing from its bitmap."""
 GRAPH_LAG = 0.05
-"""The graph is extended after this fraction of ``bitmap_objects`` has been pushed. By default,
-that is a few hundred commits, which git reads in milliseconds without a graph."""
+"""The graph is built, and later extended, after this fraction of ``bitmap_objects`` has been
+pushed. By default, that is a few hundred commits, which git reads in milliseconds without a graph.
+"""
 RETRY = Backoff(60.0, 3600.0)
 FAILED_MAX = 1024
 
@@ -55,13 +56,16 @@ class Indexes:
         """Returns the indexes to build now, in order. Raises ``NodeError``."""
         least = self._least_bytes(register)
         total = sum(each.pack.index_size_bytes for each in register.packs.values())
-        if not self._store.repacker or not least or total < least or not register.refs:
+        if not self._store.repacker or not least or not register.refs:
+            return []
+        is_large = total >= least
+        if not (is_large or _has_long_history(register, least * GRAPH_LAG)):
             return []
         waiting = self.retries_s(register.repository)
         due = []
         if Index.GRAPH not in waiting and await self._graph_is_due(register):
             due.append(Index.GRAPH)
-        if Index.BITMAP not in waiting and await self._bitmap_is_due(register, total):
+        if is_large and Index.BITMAP not in waiting and await self._bitmap_is_due(register, total):
             due.append(Index.BITMAP)
         return due
 
@@ -169,3 +173,10 @@ class Indexes:
     def _least_bytes(self, register: Register) -> int:
         """The total size of the pack indexes at which a repository counts as large."""
         return self._env.config.bitmap_objects * index_entry_bytes(register.object_format)
+
+
+def _has_long_history(register: Register, least_bytes: float) -> bool:
+    """Judges by single packs, because the index of a small push is mostly overhead.
+    A repository without its default branch may have no commits at all."""
+    sizes = (each.pack.index_size_bytes for each in register.packs.values())
+    return register.head in register.refs and any(size >= least_bytes for size in sizes)

@@ -126,8 +126,17 @@ async def test_a_node_that_catches_up_builds_its_own_indexes(tmp_path: Path) -> 
         assert len(listed(await covered(cluster, 1))) == 300
 
 
+async def test_a_repository_gets_a_graph_long_before_it_gets_a_bitmap(tmp_path: Path) -> None:
+    async with one_repository((A,), disks=tmp_path, bitmap_objects=10_000) as cluster:
+        await grown(cluster, None, 1000)
+        folder = await graphed(cluster)
+        assert len(listed(folder)) == 1000
+        assert not list(folder.rglob("*.bitmap"))
+
+
 async def test_a_small_repository_gets_no_graph(tmp_path: Path) -> None:
-    async with one_repository((A,), disks=tmp_path, join_packs=2, **LARGE) as cluster:
+    settings = LARGE | {"bitmap_objects": 10_000}
+    async with one_repository((A,), disks=tmp_path, join_packs=2, **settings) as cluster:
         with capture_logs() as logs:
             await grown(cluster, await grown(cluster, None, 10), 10)
             await until(lambda: any(line["event"] == "replaced packs deleted" for line in logs))
