@@ -1,5 +1,5 @@
-"""Times small workloads in interleaved rounds, for ``bench.distance``, ``bench.metadata`` and
-``bench.regions``.
+"""Times small workloads in interleaved rounds, for ``bench.distance``, ``bench.everyday``,
+``bench.metadata`` and ``bench.regions``.
 
 A workload is a generator: it prepares a round, and yields the work that is timed. Every push brings
 new objects, and a repository gets a push before each read, so no node answers from a cache.
@@ -26,19 +26,19 @@ Work = Callable[[], object]
 
 
 def measure(
-    works: Mapping[Key, Iterator[Work]], rounds: int, quiet_s: float = QUIET_S
+    works: Mapping[Key, Iterator[Work]], rounds: int, quiet_s: float = QUIET_S, warm_up: int = 1
 ) -> dict[Key, list[float]]:
     """Returns the seconds of each round, by workload.
-    The order is shuffled for each round, and a warm-up round is dropped."""
+    The order is shuffled for each round, and the ``warm_up`` rounds are dropped."""
     times: dict[Key, list[float]] = {name: [] for name in works}
-    for _ in range(1 + rounds):
+    for _ in range(warm_up + rounds):
         for name in random.sample(list(works), len(works)):
             work = next(works[name])
             time.sleep(quiet_s)
             began = time.perf_counter()
             work()
             times[name].append(time.perf_counter() - began)
-    return {name: seconds[1:] for name, seconds in times.items()}
+    return {name: seconds[warm_up:] for name, seconds in times.items()}
 
 
 def push_by_git(remote: Remote, folder: Path, size_bytes: int) -> Iterator[Work]:

@@ -55,10 +55,13 @@ class Browser:
         """Returns the milliseconds, and the page."""
         time.sleep(QUIET_S)
         began = time.perf_counter()
+        page = self.get(url)
+        return 1000 * (time.perf_counter() - began), page
+
+    def get(self, url: str) -> bytes:
         answer = self._send("GET", url)
-        ms = 1000 * (time.perf_counter() - began)
         assert answer.status == 200, (url, answer.status)
-        return ms, answer.data
+        return answer.data
 
     def _send(
         self, method: str, url: str, fields: Mapping[str, str] | None = None, origin: str = ""

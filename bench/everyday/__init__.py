@@ -1,0 +1,1 @@
+"""Times everyday pages and API calls, beside Gitea."""
