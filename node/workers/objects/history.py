@@ -9,18 +9,15 @@ from cachetools import FIFOCache
 from node.github.values import Json, escaped
 from node.workers.charsets import text_of
 from node.workers.comparison import Comparison, merge_bases
-from node.workers.diffs import NO_MODE, ChangedFile, patches_of
+from node.workers.diffs import NO_MODE, ChangedFile
 from node.workers.git import Absent, Entry, Git, is_plain
 from node.workers.jobs import PARTIAL_CACHE_S
-from node.workers.objects import shapes
+from node.workers.objects import patches, shapes
 from node.workers.objects.calls import Call, CallResult, Refused
 from node.workers.objects.lookup import parse, valid
 from node.workers.objects.shapes import result_of
 
 FILES_MAX = 300
-PATHS_LENGTH_MAX = 256 * 1024
-"""The limit on the paths that are passed to git as arguments."""
-PATCHES_BYTES_MAX = 2 * 1024**2
 COUNT_S = 0.05
 """The time limit for counting commits."""
 ONLY_COUNT_S = 3.0
@@ -172,10 +169,8 @@ def _first_files(git: Git, call: Call, old: str, new: str) -> list[Json]:
     listing, _ = git.limited_output(*_DIFF, old, new, "-z", "--name-status")
     changes = list(islice(_CHANGE.finditer(text_of(listing)), FILES_MAX + 1))
     paths = [path for change in changes[:FILES_MAX] for path in change.groups() if path]
-    usable = all(map(is_plain, paths)) and sum(map(len, paths)) <= PATHS_LENGTH_MAX
-    if len(changes) <= FILES_MAX or not usable:
-        paths = []
-    return _diff(git, call, old, new, slice(FILES_MAX), paths)[1]
+    selected = patches.as_arguments(paths) if len(changes) > FILES_MAX else ()
+    return _diff(git, call, old, new, slice(FILES_MAX), selected)[1]
 
 
 def _page_of(call: Call) -> slice:
@@ -197,23 +192,11 @@ def _patches(git: Git, known: str, tip: str) -> CallResult:
 def _diff(
     git: Git, call: Call, old: str, new: str, page: slice, paths: Sequence[str] = ()
 ) -> tuple[list[ChangedFile], list[Json]]:
-    """Returns the changed files among ``paths``, or all of them, and one page of them as JSON.
-    Files beyond the size limit have no patch."""
+    """Returns the changed files among ``paths``, or all of them, and one page of them as JSON."""
     words = (*_DIFF, old, new)
     files = ChangedFile.parse(git.output(*words, "-z", "--raw", "--numstat", "--", *paths))
-    output, complete = git.limited_output(
-        *words, "-p", "--full-index", "--", *paths, bytes_max=PATCHES_BYTES_MAX
-    )
-    if not complete:
-        # The last patch is cut off, so it is dropped.
-        output = output.rpartition(b"\ndiff --git ")[0]
-    patches = dict(patches_of(output.decode(errors="replace")))
-
-    shown = []
-    for file in files[page]:
-        patch = patches.get(file.patch_key)
-        shown.append(_file(call, old, new, file, patch))
-    return files, shown
+    found = patches.read(git, old, new, files[page])
+    return files, [_file(call, old, new, file, found.get(file.patch_key)) for file in files[page]]
 
 
 def _file(call: Call, old: str, new: str, file: ChangedFile, patch: str | None) -> Json:
