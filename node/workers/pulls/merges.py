@@ -14,6 +14,7 @@ from node.workers.objects.calls import Refused
 from node.workers.objects.lookup import content_of, valid
 from node.workers.objects.scratch import Merged, Scratch, scratch
 from node.workers.pulls.coverage import Coverage
+from node.workers.pulls.credits import authors_of, with_co_authors
 from node.workers.pulls.jobs import PullJob
 
 SQUASHED_SHOWN = 100
@@ -159,7 +160,9 @@ class _Merge:
             body = b"\n\n".join(b"* " + _in_utf8(each).strip() for each in commits)
         else:
             body = options.message.encode()
-        return self._write(tree, [self._base], author, committer, _message(options.title, body))
+        authors = authors_of(self._objects.git, self._head, self._forks)
+        message = with_co_authors(_message(options.title, body), author, authors)
+        return self._write(tree, [self._base], author, committer, message)
 
     def _rebased(self, tree: str, committer: bytes) -> str:
         """Fast-forwards if it can, which keeps signatures and statuses. Like ``git rebase``, it
