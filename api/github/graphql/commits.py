@@ -43,6 +43,20 @@ async def _default_branch(work: Work, repository: Json) -> Json | None:
     return await ref(work, repository, f"refs/heads/{repository['shown']['default_branch']}")
 
 
+async def _compare(work: Work, base: Json, head_ref: str) -> Json:
+    """``head_ref`` may begin with an owner. A branch wins over a tag of the same name."""
+    owner, colon, name = head_ref.rpartition(":")
+    if not name:
+        raise problem("invalid-request", "headRef must not be empty.")
+    branch = await ref(work, base, f"refs/heads/{name}")
+    head = branch["target"]["oid"] if branch else name
+    path = f"{base['path']}/compare/{base['target']['oid']}...{owner}{colon}{head}"
+    # Only the first page has the files, which are not needed.
+    shown = await work.read(path, costly=True, per_page=1, page=2)
+    counts = renamed(shown, "aheadBy:ahead_by behindBy:behind_by")
+    return counts | {"status": shown["status"].upper()}
+
+
 async def checks_of(work: Work, path: str, base: str, oid: str = "") -> Json:
     found: Json = await work.read(f"{path}/pulls/checks", base=base, sha=oid)
     return found
@@ -90,6 +104,7 @@ def _context(shown: Json, of_commit: Json) -> Json:
 RESOLVERS: Resolvers = {
     "Repository.ref": ref,
     "Repository.defaultBranchRef": _default_branch,
+    "Ref.compare": _compare,
     "Ref.branchProtectionRule": _rule,
     **{f"Commit.{field}": partial(_described, field) for field in (*_DESCRIBED, "authors")},
     "Commit.statusCheckRollup": _rollup,

@@ -16,6 +16,7 @@ from node.protocol.model.names import check_owner
 _NEW_REPOSITORY = "name description homepageUrl:homepage teamId:team_id"
 _NEW_PULL = "title body draft headRefName:head baseRefName:base"
 _LACKING = ("assigneeIds", "labelIds", "milestoneId", "projectIds")
+_NO_REBASE = "The server does not rebase a branch. Update it with a merge, or rebase it with git."
 
 
 async def _create_repository(work: Work, given: Json) -> Json:
@@ -87,7 +88,16 @@ async def _merge(work: Work, given: Json) -> Json:
     return {"path": found.path, "number": found.number}
 
 
-async def _merged(work: Work, payload: Json) -> Json:
+async def _update_branch(work: Work, given: Json) -> Json:
+    if given.get("updateMethod") == "REBASE":
+        raise problem("invalid-request", _NO_REBASE)
+    found = await _pull_in(work, given)
+    body = _body(given, "expectedHeadOid:expected_head_sha")
+    await work.write("PUT", f"{_path(found)}/update-branch", body)
+    return {"path": found.path, "number": found.number}
+
+
+async def _read_again(work: Work, payload: Json) -> Json:
     return await pulls.numbered(work, payload, payload["number"])
 
 
@@ -143,11 +153,13 @@ _WRITES: Resolvers = {
     "requestReviews": _request_reviews,
     "addPullRequestReview": _review,
     "mergePullRequest": _merge,
+    "updatePullRequestBranch": _update_branch,
     "addComment": _comment,
     "updateIssueComment": _edit_comment,
     "deleteIssueComment": _delete_comment,
 }
 RESOLVERS: Resolvers = {
     **{f"Mutation.{name}": partial(_mutate, write) for name, write in _WRITES.items()},
-    "MergePullRequestPayload.pullRequest": _merged,
+    "MergePullRequestPayload.pullRequest": _read_again,
+    "UpdatePullRequestBranchPayload.pullRequest": _read_again,
 }

@@ -201,6 +201,10 @@ async def close_and_reopen(bob, carol):
 
     await branch(bob, "third")
     await bob("pr create --fill")
+    assert "already up-to-date" in await bob("pr update-branch")
+    assert "rebase it with git" in await bob("pr update-branch 2 --rebase", fails=True)
+    assert "branch updated" in await bob("pr update-branch 2")
+    assert "already up-to-date" in await bob("pr update-branch 2")
     for number, method, parents in ((2, "--rebase", 1), (3, "--merge", 2)):
         await report(bob, await field(bob, number, "headRefOid"), "ci", "success")
         await carol(f"pr review {number} -a")
