@@ -4,7 +4,7 @@
 default value is absent.
 """
 
-from typing import Literal, Required, TypedDict
+from typing import Annotated, Literal, Required, TypedDict
 
 from node.answers.common import Day, Time
 
@@ -103,7 +103,8 @@ class ShownRecord(TypedDict, total=False):
     format: str
     secret: str
     content_type: str
-    unused_events: list[str]
+    events: Annotated[list[str], "Only in logs and in the changes of an edit."]
+    unused_events: Annotated[list[str], "The events other than pushes. Logs have `events` instead."]
     pushes: bool
     active: bool
     owned: bool

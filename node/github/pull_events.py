@@ -10,10 +10,6 @@ from node.pulls.notes import Act
 from node.pulls.records import Anchor, Comment, Pull, Review
 
 _REACTIONS = ("total_count", "+1", "-1", "confused", "eyes", "heart", "hooray", "laugh", "rocket")
-_ISSUE_FIELDS = """
-    id node_id number title body state locked draft user author_association labels assignee
-    assignees milestone active_lock_reason created_at updated_at closed_at html_url comments_url
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +47,7 @@ def payload(shapes: PullShapes, subject: Subject) -> Json:
         case "issue_comment":
             comment = shapes.conversation_comment(pull, subject.text or _deleted(subject))
             shown["comment"] = _without_reactions(comment) | {"performed_via_github_app": None}
-            shown["issue"] = _issue(shapes, pull)
+            shown["issue"] = _without_reactions(shapes.issue(pull))
     return shown | {"repository": shapes.repository, "sender": shapes.user(subject.by)}
 
 
@@ -86,36 +82,19 @@ def _review(shapes: PullShapes, subject: Subject) -> Json:
 def _line_comment(shapes: PullShapes, subject: Subject) -> Json:
     """Lines are not followed through pushes here, so only a comment on the head has a ``line``."""
     pull = subject.pull
-    nowhere = Anchor("", "RIGHT", 0, pull.head_oid, pull.base_oid, "")
+    nowhere = Anchor("", "RIGHT", 1, pull.head_oid, pull.base_oid, "")
     comment = subject.text or _deleted(subject, nowhere)
     anchor = comment.anchor or nowhere
     moved = None
     if subject.text and anchor.head == pull.head_oid:
         moved = Moved(anchor.line, anchor.start_line, anchor.position)
-    absent = {"line": None, "position": None, "original_position": 0}
-    return absent | _without_reactions(shapes.line_comment(pull, comment, moved))
+    return _without_reactions(shapes.line_comment(pull, comment, moved))
 
 
 def _deleted(subject: Subject, anchor: Anchor | None = None) -> Comment:
     """Only the ID and the author of a deleted comment are known."""
     at_ms = subject.pull.updated_ms
     return Comment(subject.act.id, subject.act.login, "", at_ms, at_ms, anchor=anchor)
-
-
-def _issue(shapes: PullShapes, pull: Pull) -> Json:
-    """On GitHub, a request's conversation belongs to an issue with the same number."""
-    request = shapes.full(pull, pull.size)
-    url = request["issue_url"]
-    links = ("url", "html_url", "diff_url", "patch_url", "merged_at")
-    issue = {name: request[name] for name in _ISSUE_FIELDS.split()} | {
-        "url": url,
-        "repository_url": shapes.api_url,
-        "labels_url": f"{url}/labels{{/name}}",
-        "events_url": f"{url}/events",
-        "comments": request["comments"],
-        "pull_request": {name: request[name] for name in links},
-    }
-    return _without_reactions(issue)
 
 
 def _without_reactions(shown: Json) -> Json:

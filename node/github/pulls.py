@@ -20,6 +20,11 @@ _MERGEABLE_STATES = {
     Requirement.BEHIND: "behind",
 }
 _WITHOUT_RESULT = (Requirement.BRANCH, Requirement.NOTHING_TO_MERGE, Requirement.CONFLICT)
+_ISSUE_FIELDS = """
+    id node_id number title body state locked draft user author_association labels assignee
+    assignees milestone active_lock_reason created_at updated_at closed_at html_url comments_url
+    comments
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +105,19 @@ class PullShapes:
             "changed_files": size.changed_files,
         }
 
+    def issue(self, pull: Pull) -> Json:
+        """On GitHub, a pull request's conversation belongs to an issue with the same number."""
+        full = self.full(pull, pull.size)
+        url = full["issue_url"]
+        links = ("url", "html_url", "diff_url", "patch_url", "merged_at")
+        return {name: full[name] for name in _ISSUE_FIELDS.split()} | {
+            "url": url,
+            "repository_url": self.api_url,
+            "labels_url": f"{url}/labels{{/name}}",
+            "events_url": f"{url}/events",
+            "pull_request": {name: full[name] for name in links},
+        }
+
     def review(self, pull: Pull, shown: Review, body: str) -> Json:
         html_url = f"{self.page(pull)}#pullrequestreview-{shown.id}"
         pull_url = f"{self.api_url}/pulls/{pull.number}"
@@ -139,7 +157,7 @@ class PullShapes:
             "pull_request_review_id": comment.review,
             "path": anchor.path,
             "diff_hunk": anchor.hunk,
-            "subject_type": "line",
+            "subject_type": "file" if anchor.is_whole_file else "line",
             "side": anchor.side,
             "start_side": anchor.side if anchor.start_line else None,
             "commit_id": pull.head_oid if moved else anchor.head,
@@ -149,15 +167,15 @@ class PullShapes:
             "original_commit_id": anchor.head,
             "original_line": anchor.line,
             "original_start_line": anchor.start_line,
-            "original_position": anchor.position,
+            "original_position": anchor.position or 0,
             "_links": {name: {"href": link} for name, link in links.items()},
         }
         if comment.reply_to:
             shown["in_reply_to_id"] = comment.reply_to
-        # GitHub's description allows these to be absent, but not to be null.
-        for name in ("line", "position", "original_position"):
-            if shown[name] is None:
-                del shown[name]
+        if anchor.is_whole_file:
+            # GitHub names the first line, and tools take a comment without one for outdated.
+            shown |= dict.fromkeys(("original_line", "original_position"), 1)
+            shown |= dict.fromkeys(("line", "position"), 1 if moved else None)
         return shown
 
     def _comment(self, comment: Comment, prefix: str) -> Json:

@@ -135,7 +135,9 @@ def _data(identifier: str, shapes: PullShapes, subject: Subject, event: RequestE
             "body": text.body if text else "",
         }
     elif text:
-        place = {"path": text.anchor.path, "line": text.anchor.line} if text.anchor else {}
+        place: dict[str, object] = {"path": text.anchor.path} if text.anchor else {}
+        if text.anchor and not text.anchor.is_whole_file:
+            place["line"] = text.anchor.line
         data["comment"] = {"id": act.id, "author": text.author, "body": text.body, **place}
     elif act.id:
         data["comment"] = {"id": act.id, "author": act.login, "body": ""}

@@ -72,13 +72,18 @@ class Landing(Struct, frozen=True):
 
 
 class Place(Struct, frozen=True):
-    """Where a reviewer wants a comment: at a line of one side, or at a position in the diff."""
+    """Where a reviewer wants a comment: at a line of one side, at a position in the diff, or else
+    on the whole file."""
 
     path: str
     side: Side = "RIGHT"
     line: int | None = None
     start_line: int | None = None
     position: int | None = None
+
+    @property
+    def is_whole_file(self) -> bool:
+        return self.line is None and self.position is None
 
 
 class Moved(Struct, frozen=True):
@@ -118,3 +123,9 @@ class Commits(Protocol):
         self, register: Register, base: Oid, head: Oid, anchors: Sequence[Anchor]
     ) -> Sequence[Moved | None]:
         """Returns ``None`` for an anchor that is outdated, because its lines have changed."""
+
+    async def descendants(
+        self, register: Register, commit: Oid, tips: Sequence[Oid]
+    ) -> Sequence[Oid]:
+        """Returns the commit's nearest descendants in the history of the tips, parents first.
+        The tips that descend from it are always included."""

@@ -27,6 +27,8 @@ IDS_PER_REQUEST = 10**6
 """The ID of a review or a comment begins with its request's number, so it needs no index."""
 RECEIPTS_MAX = 100
 """How many of its latest writes with a key a request remembers."""
+WHOLE_FILE = 0
+"""The line of a comment about a whole file, from level 9 on."""
 
 State = Literal["open", "closed", "merged"]
 Verdict = Literal["approved", "changes_requested", "commented"]
@@ -60,7 +62,7 @@ class Review(_Record, frozen=True):
 
 
 class Anchor(_Record, frozen=True):
-    """The lines that a comment was written on."""
+    """The lines, or the whole file, that a comment was written on."""
 
     path: str
     side: Side
@@ -77,6 +79,10 @@ class Anchor(_Record, frozen=True):
     @property
     def commit(self) -> Oid:
         return self.fork if self.side == "LEFT" else self.head
+
+    @property
+    def is_whole_file(self) -> bool:
+        return self.line == WHOLE_FILE
 
 
 class Comment(_Record, frozen=True):

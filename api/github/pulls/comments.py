@@ -1,4 +1,4 @@
-"""The comments of a pull request: those in its conversation, and those on lines."""
+"""The comments of a pull request: those in its conversation, and those on lines or files."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -21,6 +21,7 @@ from node.service.pulls.reviews import Commented, Kind, LineComment
 from node.service.pulls.store import Stored
 
 _Number = Annotated[int, Meta(ge=1, le=2**31)]
+_NO_PLACE = "Validation Failed: name the path, and either a line or the subject_type file."
 
 
 class _Text(Body):
@@ -35,11 +36,13 @@ class OnLine(Body):
     start_line: _Number | None = None
     start_side: Side | None = None
     position: _Number | None = None
-    subject_type: Literal["line"] = "line"
+    subject_type: Literal["line", "file"] = "line"
 
     def line_comment(self) -> LineComment:
+        if self.path and self.subject_type == "file":
+            return LineComment(Place(self.path, self.side), self.body)
         if not self.path or not (self.line or self.position):
-            raise problem("invalid-request", "Validation Failed: name the path and the line.")
+            raise problem("invalid-request", _NO_PLACE)
         if self.start_side not in (None, self.side):
             raise problem("invalid-request", "Validation Failed: the lines must be on one side.")
         start_line = None if self.start_line == self.line else self.start_line
@@ -58,10 +61,12 @@ async def index(kind: Kind, req: ApiRequest) -> Response:
     if since := req.query("since"):
         since_ms = _ms_of(since)
         found = [each for each in found if each.updated_ms >= since_ms]
-    if req.choice("sort", "created", "updated") == "updated":
-        found.sort(key=lambda each: each.updated_ms)
-    if req.choice("direction", "asc", "desc") == "desc":
-        found.reverse()
+    # GitHub cannot sort a conversation, and ignores a direction that comes alone.
+    if kind == "line" and req.query("sort"):
+        if req.choice("sort", "created", "updated") == "updated":
+            found.sort(key=lambda each: each.updated_ms)
+        if req.choice("direction", "asc", "desc") == "desc":
+            found.reverse()
     return req.answer(await shown(req, stored.pull, req.page_of(found)))
 
 

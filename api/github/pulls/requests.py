@@ -13,10 +13,12 @@ from api.problems import Problem, problem
 from api.rest.bodies import too_large
 from api.web.pulls.calls import commits_of
 from api.web.revisions import Rev
+from node.protocol.model.ids import Oid
 from node.pulls.decision import review_decision
 from node.pulls.records import Method, Pull
 from node.pulls.requirements import allowed_methods
 from node.service.pulls.merging import MergeOptions
+from node.service.pulls.origins import numbers_for
 from node.service.pulls.reads import Selection
 from node.service.pulls.requests import Changes, Proposal
 from node.workers.objects.calls import CallResult
@@ -33,6 +35,7 @@ class _NewPull(Body):
     base: str
     body: str | None = None
     draft: bool = False
+    head_repo: str | None = None
     maintainer_can_modify: bool = False
     """This has no meaning without forks: every writer can push to the branch."""
 
@@ -80,11 +83,15 @@ async def index(req: ApiRequest) -> Response:
         by_update=sort == "updated",
         ascending=direction == "asc",
     )
-    return await _listed(req, wanted)
+    paging = req.paging()
+    page = await req.service.pulls.reader.select(req.register, wanted, paging.window)
+    req.link(paging, page.total)
+    shape = shapes.of(req)
+    return req.answer([shape.summary(pull) for pull in page.pulls])
 
 
 async def commit_or_its_requests(req: ApiRequest) -> Response:
-    """``/commits/{rev}/pulls`` lists the requests that have landed a commit, or whose head it is.
+    """``/commits/{rev}/pulls`` lists the pull requests that a commit belongs to.
     A route of its own would hide a branch such as fix/pulls."""
     path = req.parts["rev"]
     if not path.endswith("/pulls") or (await req.revision(path)).oid:
@@ -94,15 +101,13 @@ async def commit_or_its_requests(req: ApiRequest) -> Response:
         return req.answer([])
     named = await req.revision(word)
     found = await req.run("navigate", named, "^{commit}") if named.oid else named
-    return await _listed(req, Selection("all", commit=found.oid)) if found.oid else req.answer([])
-
-
-async def _listed(req: ApiRequest, wanted: Selection) -> Response:
-    paging = req.paging()
-    page = await req.service.pulls.reader.select(req.register, wanted, paging.window)
-    req.link(paging, page.total)
+    if not found.oid:
+        return req.answer([])
+    reader = req.service.pulls.reader
+    numbers = await numbers_for(reader, req.register, Oid(found.oid), commits_of(req))
+    page = [await reader.get(req.register, number) for number in req.page_of(numbers)]
     shape = shapes.of(req)
-    return req.answer([shape.summary(pull) for pull in page.pulls])
+    return req.answer([shape.summary(each.pull) for each in page])
 
 
 def _branch_in(req: ApiRequest, head: str) -> str | None:
@@ -111,6 +116,13 @@ def _branch_in(req: ApiRequest, head: str) -> str | None:
     own = req.access_state.lists.subject(req.register.repository).partition("/")[0]
     is_own = req.access_state.present_owner(owner.lower()) == req.access_state.present_owner(own)
     return branch.removeprefix("refs/heads/") if is_own or not colon else None
+
+
+def _is_own_repository(req: ApiRequest, name: str) -> bool:
+    """The owner may be left out."""
+    present = req.full_name(req.register).lower()
+    in_path = f"{req.parts['owner']}/{req.parts['repo']}".lower()
+    return any(name.lower() in (each, each.partition("/")[2]) for each in (present, in_path))
 
 
 async def show(req: ApiRequest) -> Response:
@@ -155,10 +167,10 @@ async def _compared(req: ApiRequest, pull: Pull, operation: str, **more: int) ->
 async def create(req: ApiRequest) -> Response:
     asked = req.decode_body(_NewPull)
     head: str | None = asked.head.removeprefix("refs/heads/")
-    if ":" in asked.head:
+    if ":" in asked.head or asked.head_repo:
         await req.read_repository()
         head = _branch_in(req, asked.head)
-    if head is None:
+    if head is None or (asked.head_repo and not _is_own_repository(req, asked.head_repo)):
         raise problem("invalid-request", _NO_FORKS)
     base = asked.base.removeprefix("refs/heads/")
     proposal = Proposal(asked.title, head, base, asked.body, asked.draft)
@@ -233,6 +245,10 @@ def _reviewers_in(req: ApiRequest) -> tuple[str, ...]:
             "invalid-request", "Validation Failed: a review can be requested only from accounts."
         )
     return asked.reviewers
+
+
+async def issue(req: ApiRequest) -> Response:
+    return req.answer(shapes.of(req).issue((await stored_pull(req)).pull))
 
 
 async def labels(req: ApiRequest) -> Response:

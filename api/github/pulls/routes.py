@@ -34,6 +34,7 @@ ROUTES: tuple[tuple[str, str, Needs, Callable[[ApiRequest], Awaitable[Response]]
     ("GET", _PULL + "/requested_reviewers", FETCH, requests.reviewers),
     ("POST", _PULL + "/requested_reviewers", WRITE, requests.add_reviewers),
     ("DELETE", _PULL + "/requested_reviewers", WRITE, requests.remove_reviewers),
+    ("GET", _ISSUE, FETCH, requests.issue),
     ("GET", _ISSUE + "/labels", FETCH, requests.labels),
     *(
         (method, _ISSUE + "/labels", WRITE, partial(requests.refuse, "labels"))

@@ -45,11 +45,16 @@ class Layout:
         self._shown = shown
         self._files = {file.path: file for file in changes.shown} if changes else {}
         self._parts = defaultdict[str, dict[int, Part]](dict)
+        self._on_files = defaultdict[str, list[Thread]](list)
         self.other_threads: list[Thread] = []
         self.other_drafts: list[Draft] = []
+        has_rows = changes is not None and changes.rows
         for thread in threads:
             anchor = thread.anchor
             moved = thread.moved
+            if anchor.is_whole_file and moved and anchor.path in self._files and has_rows:
+                self._on_files[anchor.path].append(thread)
+                continue
             part = self._part(anchor.path, anchor.side, moved.line) if moved else None
             if part:
                 part.threads.append(thread)
@@ -69,6 +74,10 @@ class Layout:
         if line not in numbers:
             return None
         return self._parts[path].setdefault(numbers.index(line) + 1, Part())
+
+    def threads_on(self, file: ShownFile) -> list[Thread]:
+        """Returns the threads about the whole file."""
+        return self._on_files.get(file.path, [])
 
     def is_open(self, file: ShownFile) -> bool:
         return bool(self._shown.file or not file.folded or self._parts.get(file.path))

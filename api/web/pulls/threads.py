@@ -67,6 +67,8 @@ class Thread:
 
     @property
     def lines(self) -> str:
+        if self.anchor.is_whole_file:
+            return "the whole file"
         place = self.moved or self.anchor
         old = "old " if self.anchor.side == "LEFT" else ""
         if place.start_line:

@@ -1,7 +1,7 @@
 """Reads pull requests as they are at one version, with everything that is derived."""
 
 import dataclasses
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import accumulate
@@ -50,10 +50,11 @@ class Selection:
     state: Literal["open", "closed", "all"] = "open"
     head: str = ""
     base: str = ""
-    commit: str = ""
-    """Selects the requests that have this commit as their head, or have landed it."""
     by_update: bool = False
     ascending: bool = False
+
+    def has_branches_of(self, summary: Summary) -> bool:
+        return self.head in ("", summary.head) and self.base in ("", summary.base)
 
 
 class Page(NamedTuple):
@@ -143,8 +144,7 @@ class PullReader:
                 closed = await self.store.entries(register, CLOSED_REFS)
             entries = [*entries, *closed]
 
-        matches = _matcher(register, wanted)
-        entries = [entry for entry in entries if matches(entry.summary)]
+        entries = [entry for entry in entries if wanted.has_branches_of(entry.summary)]
         key = _updated if wanted.by_update else _number
         entries.sort(key=lambda entry: key(entry.summary), reverse=not wanted.ascending)
         stored = await self.store.load(register, entries[window])
@@ -310,18 +310,6 @@ class PullReader:
             if not lists_client(state, who, has, rule.protection.bypass)
         )
         return [context for rule in binding for context in required_by(rule)]
-
-
-def _matcher(register: Register, wanted: Selection) -> Callable[[Summary], bool]:
-    def matches(each: Summary) -> bool:
-        if wanted.head not in ("", each.head) or wanted.base not in ("", each.base):
-            return False
-        if not wanted.commit:
-            return True
-        head = tip_of(register, each.head) if each.state == "open" else each.head_oid
-        return wanted.commit in (head, each.commit)
-
-    return matches
 
 
 def _number(summary: Summary) -> tuple[int, ...]:

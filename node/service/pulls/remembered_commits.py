@@ -68,6 +68,11 @@ class RememberedCommits:
     ) -> Sequence[Moved | None]:
         return await self._ask(self._commits.follow, register, base, head, tuple(anchors))
 
+    async def descendants(
+        self, register: Register, commit: Oid, tips: Sequence[Oid]
+    ) -> Sequence[Oid]:
+        return await self._ask(self._commits.descendants, register, commit, tuple(tips))
+
     async def _ask(
         self, method: Callable[..., Awaitable[Answer]], register: Register, *arguments: Any
     ) -> Answer:

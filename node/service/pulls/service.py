@@ -92,7 +92,7 @@ def pull_service(
         events=PullEvents(history),
         advice=Advice(reader, access),
         requests=Requests(storage.journal.levels, reader, writer, pushers, access),
-        reviews=Reviews(reader, writer, FormerBases(history), access),
+        reviews=Reviews(storage.journal.levels, reader, writer, FormerBases(history), access),
         merges=Merges(reader, writer, pushes, statuses, access),
         report=ReviewReport(history, store, RuleHistory(history, old_records, reads, access)),
         inbox=Inbox(cluster, open_pulls, access, reads.limiter),

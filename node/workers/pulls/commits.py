@@ -71,6 +71,12 @@ class WorkerCommits:
     ) -> Sequence[Moved | None]:
         return (await self._run(register, "follow", base, head, anchors=tuple(anchors))).moved
 
+    async def descendants(
+        self, register: Register, commit: Oid, tips: Sequence[Oid]
+    ) -> Sequence[Oid]:
+        result = await self._run(register, "descendants", "", commit, tips=tuple(tips))
+        return result.descendants
+
     async def _run(
         self, register: Register, operation: Any, base: str, head: str, **more: Any
     ) -> PullResult:

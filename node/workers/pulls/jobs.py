@@ -62,6 +62,7 @@ class PullResult(Result):
     changes: Changes | None = None
     forced: tuple[bool | None, ...] = ()
     """Whether each of the job's ``pushes`` has dropped commits, or ``None`` if that is unknown."""
+    descendants: tuple[Oid, ...] = ()
     refusal: str = ""
 
 
@@ -69,7 +70,9 @@ class PullJob(Job[PullResult], frozen=True, kw_only=True):
     """``oid`` is the head. For ``anchor`` and ``show``, ``base`` is the merge base."""
 
     result_type: ClassVar = PullResult
-    operation: Literal["compare", "fork", "merge", "anchor", "follow", "show", "forced"]
+    operation: Literal[
+        "compare", "fork", "merge", "anchor", "follow", "show", "forced", "descendants"
+    ]
     base: str
     diffs: tuple[Diff, ...] = ()
     options: CommitOptions | None = None
@@ -78,6 +81,8 @@ class PullJob(Job[PullResult], frozen=True, kw_only=True):
     anchors: tuple[Anchor, ...] = ()
     pushes: tuple[tuple[Oid, Oid], ...] = ()
     """The old and the new tip of each push that ``forced`` examines."""
+    tips: tuple[Oid, ...] = ()
+    """``descendants`` searches the history of these commits."""
     since: Diff | None = None
     """``show`` leaves out what this reviewed diff already had."""
     with_buttons: bool = False

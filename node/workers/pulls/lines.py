@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from node.protocol.model.ids import Oid
 from node.pulls.commits import Moved, Place
-from node.pulls.records import Anchor, Side
+from node.pulls.records import WHOLE_FILE, Anchor, Side
 from node.workers.diffs import NO_MODE, ChangedFile, patches_of
 from node.workers.git import SUBMODULE, Git, is_plain
 from node.workers.objects.calls import Refused
@@ -93,9 +93,9 @@ def _rows_of(patch: Sequence[str]) -> Iterator[_Row]:
 
 
 def anchors(git: Git, fork: str, head: str, places: Sequence[Place]) -> tuple[Anchor, ...]:
-    """Raises ``Refused`` unless each place is a line of a changed file."""
+    """Raises ``Refused`` unless each place is a changed file, or a line of one."""
     diff = _Diff(git, fork, head)
-    diff.preload((place.path for place in places), 3)
+    diff.preload((place.path for place in places if not place.is_whole_file), 3)
     return tuple(_anchor(git, diff, Oid(fork), Oid(head), place) for place in places)
 
 
@@ -103,6 +103,8 @@ def _anchor(git: Git, diff: _Diff, fork: Oid, head: Oid, place: Place) -> Anchor
     path = place.path
     if path not in diff.files or not is_plain(path):
         raise Refused(f"the pull request does not change the file {path}")
+    if place.is_whole_file:
+        return Anchor(path, place.side, WHOLE_FILE, head, fork, "")
     rows = diff.rows(path)
     side = place.side
     line = place.line
@@ -155,9 +157,10 @@ def followed(
     git: Git, fork: str, head: str, anchored: Sequence[Anchor]
 ) -> tuple[Moved | None, ...]:
     """A comment is outdated if one of its lines has changed, if its file has another name, or if
-    the commit that it was written on is gone."""
+    the commit that it was written on is gone. One about a whole file lasts while the diff has that
+    file."""
     present = types_of(git, (each.commit for each in anchored))
-    paths = [each.path for each in anchored]
+    paths = [each.path for each in anchored if not each.is_whole_file]
 
     @cache
     def diff_of(old: str, new: str, context: int) -> _Diff:
@@ -170,6 +173,9 @@ def followed(
         return _hunks(diff_of(old, new, 0), path) if old != new else []
 
     def follow(anchor: Anchor) -> Moved | None:
+        if fork and anchor.is_whole_file:
+            is_listed = anchor.path in diff_of(fork, head, 3).files
+            return Moved(WHOLE_FILE, None, None) if is_listed else None
         if not fork or anchor.commit not in present:
             return None
         changes = hunks(anchor.commit, fork if anchor.side == "LEFT" else head, anchor.path)

@@ -8,6 +8,7 @@ from node.workers.objects.calls import Refused
 from node.workers.objects.lookup import types_of, valid
 from node.workers.objects.operations import MESSAGE_LENGTH_MAX, PACK_BYTES_MAX
 from node.workers.pulls import changes, lines, merges, pushes
+from node.workers.pulls.descendants import descendants
 from node.workers.pulls.jobs import PullJob, PullResult
 
 
@@ -33,6 +34,8 @@ def _answer(git: Git, job: PullJob) -> PullResult:
         return changes.show(git, job)
     if job.operation == "forced":
         return pushes.forced(git, job)
+    if job.operation == "descendants":
+        return descendants(git, job)
 
     forks = tuple(map(Oid, merge_bases(git, job.base, job.oid)))
     fork = forks[0] if forks else ""

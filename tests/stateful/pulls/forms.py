@@ -25,6 +25,8 @@ class Thread:
     id: int
     authors: dict
     """The author of each comment that is left."""
+    subject: tuple
+    """The ``subject_type`` and the path."""
     resolution: tuple | None = None
     """Whether it is resolved, and the login of that time."""
 
@@ -68,14 +70,18 @@ class Forms:
         if s.request.state != "open" or not all(s.tips):
             return
         files = await s.team.ada.get(f"{path}/files")
-        names = [each["filename"] for each in files if each.get("patch")]
+        kind = self.random.choice(("line", "file"))
+        names = [each["filename"] for each in files if kind == "file" or each.get("patch")]
         if not names:
             return
-        body = {"body": "Why?", "commit_id": s.tips[1], "path": names[0], "position": 1}
+        body = {"body": "Why?", "commit_id": s.tips[1], "path": names[0], "subject_type": kind}
+        if kind == "line":
+            body["position"] = 1
         answer = await s.send(person, "POST", f"{path}/comments", body, must=not person.is_disabled)
         if answer:
             s.model.note_write(s.request)
-            self.threads.append(Thread(s.request, answer.json["id"], {answer.json["id"]: person}))
+            first = answer.json["id"]
+            self.threads.append(Thread(s.request, first, {first: person}, (kind, names[0])))
 
     async def comment(self, person):
         request = self.s.request
@@ -171,3 +177,25 @@ class Forms:
             stored = (await self._record(request)).resolutions
             found = {each.thread: (each.is_resolved, each.by) for each in stored}
             require(found == expected, f"the resolutions are {expected}, not {found}")
+        await self._check_subjects()
+
+    async def _check_subjects(self):
+        """A comment keeps its subject. One about a file is current while the diff has that file."""
+        s = self.s
+        threads = [each for each in self.threads if each.request is s.request]
+        if not threads or s.request.state != "open" or not all(s.tips):
+            return
+        path = f"pulls/{s.request.number}"
+        comments = await s.team.ada.get(f"{path}/comments?per_page=100")
+        expected = {each: thread.subject for thread in threads for each in thread.authors}
+        found = {each["id"]: (each["subject_type"], each["path"]) for each in comments}
+        require(found == expected, f"the comments are about {expected}, not {found}")
+
+        on_files = [each for each in comments if each["subject_type"] == "file"]
+        if not on_files or not s.git.merge_bases(*s.tips):
+            return
+        names = {each["filename"] for each in await s.team.ada.get(f"{path}/files?per_page=100")}
+        for each in on_files:
+            is_current = each["line"] is not None
+            require(is_current == (each["path"] in names), f"{each['path']}: {is_current=}")
+            s.counts["file comment: current" if is_current else "file comment: outdated"] += 1
