@@ -419,7 +419,11 @@ def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
     are included on request. A record from history has only the changed entries of its parts, so
     ``total`` says how many entries each part has."""
     if isinstance(record, Hook):
-        return {**as_json(record, hashes=False), "url": record.shown_url}
+        shown = as_json(record, hashes=False) | {"url": record.shown_url}
+        # The stored fields have names from a time when only pushes were sent.
+        shown.pop("pushes", None)
+        shown.pop("unused_events", None)
+        return shown if record.is_mirror else shown | {"events": record.events}
     totals = {field: part.count for field, part in parts_of(record).items()}
     return as_json(record, hashes=hashes) | ({"total": totals} if totals else {})
 
