@@ -57,9 +57,8 @@ def _tips(register: Register, opened: Sequence[Summary], merged: Sequence[Entry]
 
 def _first_merges(merged: Sequence[Entry], ranks: Mapping[Oid, int]) -> list[Entry]:
     """Returns each base's first merge among the ranked commits."""
-    ranked = [
-        (ranks[entry.summary.commit], entry) for entry in merged if entry.summary.commit in ranks
-    ]
+    landed = ((entry.summary.commit, entry) for entry in merged)
+    ranked = [(ranks[oid], entry) for oid, entry in landed if oid and oid in ranks]
     firsts: dict[str, Entry] = {}
     for _, entry in sorted(ranked, key=lambda pair: pair[0]):
         firsts.setdefault(entry.summary.base, entry)

@@ -6,13 +6,13 @@ import re
 from urllib.parse import quote
 
 from tests.support.github import WEB, Api, file
+from tests.support.github_links import SITE, expanded, links_in
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR
-from tests.support.in_process.site import HOST, site
+from tests.support.in_process.site import site
 from tests.support.values.ssh import public_line
 from tests.support.waiting import until
 
-SITE = f"http://{HOST}"
 TARGET = "https://ci.example.org"
 BRANCH = "topic/a#b"
 
@@ -25,34 +25,6 @@ NOT_OFFERED = re.compile(
     re.VERBOSE,
 )
 """Matches the links to features that gitquorum lacks."""
-
-
-def links_in(value, field=""):
-    """Yields the field's name and the URL of every link, with ``_url`` removed from the name."""
-    if isinstance(value, dict):
-        for key, each in value.items():
-            yield from links_in(each, key.removesuffix("_url"))
-    elif isinstance(value, list):
-        for each in value:
-            yield from links_in(each, field)
-    elif isinstance(value, str) and value.startswith(SITE):
-        yield field, value
-
-
-def expanded(template, values):
-    """Expands the forms of RFC 6570 that GitHub uses.
-    A variable without a value expands to nothing."""
-
-    def expand(found):
-        operator = found[1]
-        value = values.get(found[2])
-        return (
-            ""
-            if value is None
-            else operator.strip("+") + quote(value, safe={"+": "/", "?": "="}.get(operator, ""))
-        )
-
-    return re.sub(r"\{([+/?]?)([\w,]+)\}", expand, template)
 
 
 async def test_every_link_works_unless_its_feature_is_unsupported(tmp_path, monkeypatch):

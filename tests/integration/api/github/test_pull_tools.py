@@ -7,8 +7,8 @@ import pytest
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.workers.pulls.credits import with_co_authors
-from tests.integration.api.github.test_links import SITE, expanded, links_in
 from tests.support.github import WEB, Api, file, files, validate
+from tests.support.github_links import SITE, expanded, links_in
 from tests.support.in_process.git_node import git
 from tests.support.pulls import team, text
 from tests.support.waiting import until
