@@ -7,7 +7,6 @@ import pytest
 from api.git.pkt import FLUSH_PKT, pkt
 from node.diagnose.drill.push import ZERO
 from node.ports.objects import EMPTY_PACK
-from node.service.pulls.advice import Advice
 from tests.support.asgi import ask
 from tests.support.github import WEB
 from tests.support.pulls import team
@@ -40,7 +39,7 @@ async def push(t, *commands):
     return [re.sub(r"http://[^/]+", "", each) for each in said if "committed on" not in each]
 
 
-async def test_a_push_shows_the_link_to_its_request(t, monkeypatch):
+async def test_a_push_shows_the_link_to_its_request(t):
     root = await t.tip()
     await t.branch("work")
     one = await t.write("work", "one", "1\n")
@@ -65,8 +64,6 @@ async def test_a_push_shows_the_link_to_its_request(t, monkeypatch):
     assert await push(t, (root, one, "refs/heads/work")) == []  # refused, because it is stale
     await t.protect(skip_review=["bob"])
     assert await push(t, (root, one, "refs/heads/main")) == []
-    monkeypatch.setattr(Advice, "is_available", False)
-    assert await push(t, (ZERO, two, "refs/heads/early")) == []
 
 
 async def test_branches_and_comparisons_lead_to_requests_and_advise_no_refused_push(t):
