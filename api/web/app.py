@@ -141,11 +141,12 @@ class Web:
 
         if req.found is not None and is_form:
             await shown.require_same_repository(req)
+            await shown.require_same_viewer(req)
         answer = await address.answer(req)
         if req.found is not None and isinstance(answer, Page):
             answer.html = await with_statuses(req, answer.html)
             if req.signed_in:
-                answer.html = shown.with_repository(req, answer.html)
+                answer.html = shown.with_identities(req, answer.html)
         # Access may have been revoked during rendering.
         if req.found is not None and not is_form:
             await authorization.require_visible(req, req.name)

@@ -40,7 +40,7 @@ CHANGED = "Not done: something has changed since you were asked. Check this, and
 Fields = Mapping[str, str]
 
 _PUBLIC_KEY = re.compile(r"\s*(ssh|ecdsa|sk)-(?!.*PRIVATE KEY)", re.DOTALL)
-_NOT_KEPT = ("account", "token", "sure", "repository")
+_NOT_KEPT = ("account", "token", "sure", "repository", "viewer")
 
 
 @dataclass(slots=True, eq=False)

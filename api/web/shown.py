@@ -1,21 +1,37 @@
 """Makes a form act on what its page has shown, although a name may since lead to something else.
 
-Every form on a repository's page carries the repository's identity. A row's form carries that of
-its token, key or hook. A confirmation carries a digest of its question (``forms.confirm``).
+Every form on a repository's page carries the repository's identity and the viewer's name. A row's
+form carries the identity of its token, key or hook. A confirmation carries a digest of its question
+(``forms.confirm``).
 """
 
 import re
+
+from markupsafe import Markup
 
 from api.web.forms import Fields, NotDone, digest
 from api.web.page_request import PageRequest
 
 _FORM = re.compile(rb'<form [^>]*method="post"[^>]*>')
+_FIELD = Markup('<input type="hidden" name="{}" value="{}">')
 
 
-def with_repository(req: PageRequest, html: bytes) -> bytes:
-    """Adds the field to the finished page, so that no template can forget it."""
-    field = b'<input type="hidden" name="repository" value="%b">' % _identity(req).encode()
-    return _FORM.sub(lambda form: form[0] + field, html)
+def with_identities(req: PageRequest, html: bytes) -> bytes:
+    """Adds the fields to the finished page, so that no template can forget them."""
+    fields = _FIELD.format("repository", _identity(req)) + _FIELD.format("viewer", _viewer(req))
+    return _FORM.sub(lambda form: form[0] + fields.encode(), html)
+
+
+async def require_same_viewer(req: PageRequest) -> None:
+    """All tabs of a browser share the session of the last sign-in."""
+    viewer = _viewer(req)
+    shown = (await req.form()).get("viewer", viewer)
+    if viewer not in (shown, req.service.access.state.present_owner(shown)):
+        raise NotDone(
+            f"Not done: this form was for another account, and you are now signed in as {viewer}.",
+            409,
+            is_final=True,
+        )
 
 
 async def require_same_repository(req: PageRequest) -> None:
@@ -38,6 +54,10 @@ def require_same(fields: Fields, noun: str, identity: object | None) -> None:
             "Check the new one.",
             409,
         )
+
+
+def _viewer(req: PageRequest) -> str:
+    return req.who.holder or req.who.name
 
 
 def _identity(req: PageRequest) -> str:

@@ -6,6 +6,7 @@ from playwright.sync_api import expect
 from tests.browser.chromium import back
 from tests.browser.colleagues import REPOSITORY, colleagues, press
 from tests.browser.examination import examine
+from tests.support.cluster.people import History
 
 pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("browser")]
 
@@ -172,6 +173,65 @@ def test_a_draft_follows_a_renamed_repository(team):
             expect(page.get_by_label("Add a comment")).to_have_value("Half a thought")
         finally:
             team.pia.call("PATCH", "pia/store", {"name": "shop"})
+
+
+def test_a_draft_stays_out_of_the_repository_that_takes_the_name(team, scene, tmp_path):
+    history = History()
+    first = history.commit("Begin", {"a": "1\n"})
+    history.commit("Change", {"a": "2\n"}, branch="work", onto=first)
+    source = history.write(tmp_path / "source")
+
+    def create():
+        scene.cluster.create("pia/taken")
+        team.pia.push(source, "pia/taken")
+        team.pia.call("POST", "pia/taken/pulls", {"title": "Work", "head": "work", "base": "main"})
+
+    create()
+    with team.tab(team.pia) as page:
+        box = page.get_by_label("Add a comment")
+        page.goto("/pia/taken/pull/1")
+        box.fill("For the first")
+        team.pia.call("PATCH", "pia/taken", {"name": "given-up"})
+        create()
+        page.reload()
+        expect(box).to_have_value("")
+        box.fill("For the second")
+        page.goto("/pia/given-up/pull/1")
+        expect(box).to_have_value("For the first")
+
+
+def test_a_tab_of_the_previous_account_neither_shares_a_draft_nor_writes(team):
+    number, pull = team.propose("accounts")
+    with team.tab(team.rob) as robs:
+        robs.goto(pull)
+        session = {"name": "gitquorum", "value": team.pia.cookie(), "url": team.url}
+        robs.context.add_cookies([session])
+        pias = robs.context.new_page()
+        pias.goto(pull)
+        pias.get_by_label("Add a comment").fill("By Pia")
+        robs.wait_for_function("() => localStorage.length")
+        expect(robs.get_by_label("Add a comment")).to_have_value("")
+
+        robs.get_by_label("Add a comment").fill("By Rob")
+        press(robs, "Comment")
+        expect(robs.get_by_role("alert")).to_contain_text("you are now signed in as pia")
+        expect(robs.locator("textarea")).to_have_value("By Rob")
+        expect(pias.get_by_label("Add a comment")).to_have_value("By Pia")
+    assert team.texts(f"issues/{number}/comments") == []
+
+
+def test_a_draft_of_the_previous_release_is_shown(team):
+    _, pull = team.propose("earlier")
+    with team.tab(team.rob) as page:
+        page.goto("/-/help")
+        page.evaluate(
+            "([name, draft]) => localStorage[name] = JSON.stringify({...draft, at: Date.now()})",
+            [f"draft  {pull} comment", {"id": "1f", "account": "rob", "texts": {"body": "Old"}}],
+        )
+        page.goto(pull)
+        expect(page.get_by_label("Add a comment")).to_have_value("Old")
+        press(page, "Comment")
+        assert page.evaluate("localStorage.length") == 0
 
 
 def test_a_setting_outlasts_a_reload_until_it_is_sent(team):

@@ -5,7 +5,6 @@
 // A draft has:
 //   texts   the value of each field that was changed
 //   shown   for an edit, the fingerprint of the text that each change began with (the hidden field shown-NAME, or shown)
-//   of      the pull request, in a form that a rename of its repository does not change
 //   id      the name of the last attempt to send it, which the node repeats once that is written
 //   sent    the key and the texts of that attempt
 
@@ -17,7 +16,6 @@ const { account, root } = script.dataset;
 const prefix = `draft ${root} `;
 const path = location.pathname.slice(root.length);
 const [pull] = path.match(/^\/[^/]+\/[^/]+\/pull\/(\d+|new\/.*)/) ?? [];
-const identity = document.querySelector("[data-pull]")?.dataset.pull;
 const forms = [...document.querySelectorAll("form[data-draft]")];
 
 // ---- fields
@@ -64,13 +62,15 @@ function remove(isGone) {
   for (const [name, draft] of stored()) if (isGone(draft)) localStorage.removeItem(name);
 }
 
-/** All pages of a pull request share its drafts. */
+/** All pages of a pull request share its drafts. A repository's name may pass to another, so its identity (shown.py) replaces it. */
 function nameOf(form) {
-  return `${prefix}${root}${pull ?? path} ${form.dataset.draft}`;
+  const repository = form.elements.repository?.value;
+  const place = repository ? (pull ?? path).replace(/^\/[^/]+\/[^/]+/, repository) : path;
+  return `${prefix}${account} ${place} ${form.dataset.draft}`;
 }
 
 function load(form) {
-  return { account, of: identity, texts: {}, shown: {}, ...JSON.parse(localStorage.getItem(nameOf(form))) };
+  return { account, texts: {}, shown: {}, ...JSON.parse(localStorage.getItem(nameOf(form))) };
 }
 
 function save(name, draft) {
@@ -78,10 +78,11 @@ function save(name, draft) {
   else localStorage.removeItem(name);
 }
 
-/** The name of a draft has its page's path, so it must follow a renamed repository. */
-function followRename(form) {
-  const [name, draft] = stored().find(([each, { of }]) => of === identity && each.endsWith(` ${form.dataset.draft}`)) ?? [];
-  if (!identity || !name || localStorage.getItem(nameOf(form))) return;
+/** Release 0.9.0 has named its drafts by their page's path. */
+function adoptEarlier(form) {
+  const name = `${prefix}${root}${pull} ${form.dataset.draft}`;
+  const draft = JSON.parse(localStorage.getItem(name));
+  if (!draft || localStorage.getItem(nameOf(form))) return;
   save(nameOf(form), draft);
   localStorage.removeItem(name);
 }
@@ -232,7 +233,7 @@ for (const form of forms) {
   // After Back, the browser would otherwise fill in texts that are written already.
   form.setAttribute("autocomplete", "off");
   if (!account) continue;
-  followRename(form);
+  adoptEarlier(form);
   adoptPrinted(form);
 }
 // By then, the page's other modules listen for the events.
