@@ -23,6 +23,18 @@ def test_a_carriage_return_has_a_marker(team):
         expect(page.get_by_title("carriage return").first).to_be_visible()
 
 
+@pytest.mark.parametrize("view", ["files", "blame"])
+def test_the_page_of_a_file_shows_its_carriage_returns(team, view):
+    team.push(f"refs/heads/{view}", {"one.sh": "#!/bin/sh\r\necho\n", "all.sh": "a\r\nb\r\n"})
+    with team.tab(team.rob) as page:
+        page.goto(f"/{REPOSITORY}/{view}/{view}:one.sh")
+        expect(page.locator("#L1")).to_have_text("#!/bin/shCR")
+        expect(page.get_by_title("carriage return")).to_be_visible()
+        page.goto(f"/{REPOSITORY}/{view}/{view}:all.sh")
+        expect(page.locator("main")).to_contain_text("2 lines, 6 bytes, CRLF")
+        expect(page.get_by_title("carriage return")).to_have_count(0)
+
+
 def test_a_stacked_pull_request_says_that_its_base_has_landed(team):
     team.push("refs/heads/trunk")
     lower, _ = team.propose("t1", {"t1": "1\n"}, base="trunk")

@@ -22,7 +22,7 @@ from node.workers.charsets import (
 from node.workers.git import LINK, Entry, Git
 from node.workers.html import submodules
 from node.workers.html.formatting import render
-from node.workers.html.highlighting import file_lines
+from node.workers.html.highlighting import file_lines, is_crlf
 from node.workers.html.job import PageJob, PageResult
 from node.workers.html.last_commits import last_commits
 from node.workers.html.markup import formats
@@ -111,7 +111,8 @@ def facts_of(entry: Entry, content: bytes, lines: int) -> str:
     """Summarizes the file.
     Includes the encoding unless it is UTF-8, because the encoding may be a guess."""
     facts = f"{counted(lines, 'line')}, {decimal_size(entry.size)}, {charset_of(content)}"
-    return facts.removesuffix(f", {UTF_8}")
+    facts = facts.removesuffix(f", {UTF_8}")
+    return f"{facts}, CRLF" if is_crlf(decode(content)) else facts
 
 
 def _folder(git: Git, job: PageJob, result: PageResult) -> None:

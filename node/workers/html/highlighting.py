@@ -19,6 +19,7 @@ from pygments.token import Comment, Generic, Keyword, Name, Operator, String, _T
 from pygments.util import ClassNotFound
 
 from node.workers.charsets import visible
+from node.workers.html.rows import CR_MARKER
 
 _ALARMS = ((signal.ITIMER_PROF, signal.SIGPROF, 1.5), (signal.ITIMER_REAL, signal.SIGALRM, 3.5))
 """The CPU and wall-clock time limits.
@@ -73,19 +74,34 @@ def in_time(left_s: float) -> Iterator[None]:
 
 def file_lines(text: str, name: str, left_s: float) -> tuple[list[Markup], bool]:
     """Returns the file's lines as HTML, and a flag that is true if highlighting timed out."""
-    text = _shown(text)
+    shown = _shown(text)
     try:
         with in_time(left_s), suppress(ClassNotFound, RecursionError):
-            if len(text) <= COLOURED_LENGTH_MAX:
-                return _lines(_tokens(text, get_lexer_for_filename(name))), False
+            if len(shown) <= COLOURED_LENGTH_MAX:
+                lines = _lines(_tokens(shown, get_lexer_for_filename(name)))
+                return _with_markers(lines, text), False
     except OutOfTime:
-        return _lines([("", text)]), True
-    return _lines([("", text)]), False
+        return plain_lines(text), True
+    return plain_lines(text), False
 
 
 def plain_lines(text: str) -> list[Markup]:
     """Returns the file's lines as HTML, without colours."""
-    return _lines([("", _shown(text))])
+    return _with_markers(_lines([("", _shown(text))]), text)
+
+
+def is_crlf(text: str) -> bool:
+    """Whether the text has line endings, and all of them are CRLF."""
+    return 0 < text.count("\r\n") == text.count("\n")
+
+
+def _with_markers(lines: list[Markup], text: str) -> list[Markup]:
+    """Marks the lines that end with CRLF. If all do, the file's summary says so instead."""
+    if "\r\n" not in text or is_crlf(text):
+        return lines
+    ended = text.split("\n")[:-1]
+    marked = {at for at, line in enumerate(ended) if line.endswith("\r")}
+    return [line + CR_MARKER if at in marked else line for at, line in enumerate(lines)]
 
 
 def line_tokens(text: str, name: str, count: int) -> list[Tokens]:

@@ -4,11 +4,11 @@ import re
 from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
-from markupsafe import escape
+from markupsafe import Markup, escape
 
 _TAGS = {"+": "ins", "-": "del", " ": "span"}
 _HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
-_CR = '<span class="cr" title="carriage return">CR</span>'
+CR_MARKER = Markup('<span class="cr" title="carriage return">CR</span>')
 
 
 class Row(NamedTuple):
@@ -55,5 +55,5 @@ def row_html(row: Row, text: str, button: str = "") -> str:
         return f'<span class="hunk">{escape(text)}\n</span>'
     tag = _TAGS[row.sign]
     numbers = f'data-o="{row.old or ""}" data-n="{row.new or ""}"'
-    ending = _CR if row.has_cr else ""
+    ending = CR_MARKER if row.has_cr else ""
     return f"<{tag} {numbers}>{button}{escape(text)}{ending}\n</{tag}>"

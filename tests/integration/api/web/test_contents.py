@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from node.workers.html import diffs
+from node.workers.html.rows import CR_MARKER
 from tests.support.asgi import ask
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import A
@@ -224,7 +225,7 @@ async def test_the_file_page_handles_every_kind_of_file(here: WebSite, you: Visi
         WEB, files, more=b"M 160000 %b sub\nM 120000 inline link\ndata 4\na.py\n" % (b"1" * 40)
     )
     assert re.findall(r'"true"></a>(.*)\n</span>', await html(you, "/files/main:a.py")) == [
-        '<span class="k">if</span> 1:',
+        f'<span class="k">if</span> 1:{CR_MARKER}',
         '  <span class="c">&#39;&#39;&#39;x</span>',
         '<span class="c">  y&#39;&#39;&#39;</span>',
     ]
