@@ -4,7 +4,9 @@ import re
 
 import pytest
 
+from node.ports.errors import HistorySkipped
 from node.pulls import events as timelines
+from node.replica.history import HistoryReader
 from node.service.pulls import events as searches
 from tests.integration.api.web.pull_helpers import PULL, browser
 from tests.support.github import WEB
@@ -92,6 +94,22 @@ async def test_a_page_says_which_events_it_lacks(t, monkeypatch):
         "carol closed this pull request",
         "carol reopened this pull request",
     ]
+
+
+@pytest.mark.parametrize("was_shown", [False, True])
+async def test_events_return_with_the_history_that_was_out_of_reach(t, monkeypatch, was_shown):
+    async def skipped(self, repository, voters, versions):
+        raise HistorySkipped(repository, versions.start)
+
+    bob = await browser(t, "bob")
+    if was_shown:
+        assert await events(bob) == []
+    await set_state(t, "closed")
+    with monkeypatch.context() as patched:
+        patched.setattr(HistoryReader, "page", skipped)
+        (gap,) = await events(bob)
+    assert "no reachable node has that part of the history" in gap
+    assert await events(bob) == ["carol closed this pull request"]
 
 
 async def test_the_search_ends_soon_after_a_pull_request_was_closed(t, monkeypatch):
