@@ -64,7 +64,7 @@ class ReviewRoutes:
         client = client_of(access, request.state.who, request.scope)
         register = await self._service.reads.read(name, Consistency.LINEARIZABLE, client=client)
         branch = (branch or register.head).removeprefix("refs/heads/")
-        asked = report.Question(register, branch, period, client)
+        asked = report.Question(register, branch, period, client, access.now)
         page = await self._service.pulls.report.page(asked, position)
 
         following = write_cursor(msgspec.json.encode(page.next).decode()) if page.next else None

@@ -99,7 +99,7 @@ async def _rows(req: PageRequest, fields: dict[str, str]) -> list[ReviewRow]:
     if since and since.date() > req.now.date():
         raise _NoReport(f"Nothing yet: {since.date()} has not begun in UTC.", 422)
     register = await req.service.reads.read(req.name, Consistency.LINEARIZABLE, client=req.client)
-    asked = Question(register, branch, Period.of(since, until), req.client)
+    asked = Question(register, branch, Period.of(since, until), req.client, req.now)
     try:
         async with while_connected(req.request.receive), asyncio.timeout(WAIT_S):
             rows = await _read(req, asked)

@@ -14,6 +14,7 @@ What history does not show gets a row of its own, so a report never looks comple
 from collections.abc import Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
+from datetime import datetime
 from enum import StrEnum
 from math import inf
 from typing import Annotated, NamedTuple
@@ -101,6 +102,7 @@ class Question:
     branch: str
     period: Period
     client: str
+    now: datetime
 
     @property
     def ref(self) -> RefName:
@@ -144,7 +146,9 @@ class ReviewReport:
         elif is_earlier and (period.since_ms > -inf or period.until_ms <= created_ms):
             rows += await self._before_creation(asked, earlier)
 
-        if created_ms < period.until_ms:
+        # Moves are still searched in the future, where a wrong clock may have put them.
+        has_begun = period.since_ms <= asked.now.timestamp() * 1000
+        if has_begun and created_ms < period.until_ms:
             alive = Period(max(period.since_ms, created_ms), period.until_ms)
             rows += map(_lapse, await self._rules.lapses(register, asked.ref, alive, asked.client))
 
