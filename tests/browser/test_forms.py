@@ -169,6 +169,18 @@ def test_a_rule_that_matches_no_branch_gets_a_note(page, scene, tmp_path):
     expect(page.locator("tr", has_text="matches no branch")).to_contain_text("mian")
 
 
+@pytest.mark.parametrize(("name", "path"), [("otto", "account"), ("olga", "admin/accounts/olga")])
+def test_an_owners_rule_that_matches_no_branch_gets_a_note(browser, scene, tmp_path, name, path):
+    owner = Person.add(scene.cluster, name)
+    scene.cluster.create(f"{name}/empty")
+    filled(scene, f"{name}/filled", tmp_path)
+    edit(scene.cluster, {name: {"protect": {"refs/heads/main": {}, "refs/heads/mian": {}}}})
+    viewer = owner if path == "account" else scene.ada
+    with tab(browser, scene.url, viewer.cookie()) as page:
+        page.goto(f"/-/{path}")
+        expect(page.locator("tr", has_text="matches no branch")).to_contain_text("mian")
+
+
 def test_the_report_has_no_finding_for_the_future_or_before_the_creation(page):
     later = datetime.now(UTC).date() + timedelta(days=2)
     page.goto(f"/ada/web/settings/reviews?from={later}")
@@ -178,6 +190,13 @@ def test_the_report_has_no_finding_for_the_future_or_before_the_creation(page):
     expect(page.locator("main")).not_to_contain_text("unknown")
     page.goto("/ada/web/settings/reviews?from=2001-01-01&to=2001-12-31")
     says(page, "main has no move and no finding in that time")
+
+
+def test_the_api_reports_no_time_without_a_rule_in_the_future(scene):
+    for days, findings in ((-2, {"no-rule"}), (2, set())):
+        since = f"{datetime.now(UTC) + timedelta(days=days):%Y-%m-%dT%H:%M:%SZ}"
+        report = call(scene, "GET", f"/repos/ada/empty/reviews?from={since}")
+        assert {row["finding"] for row in report["rows"]} == findings
 
 
 def test_a_group_cannot_take_the_name_of_an_account(page, scene):

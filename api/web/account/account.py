@@ -61,6 +61,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         current=current,
         tokens=tokens,
         uses=uses,
+        unmatched=await rules.unmatched_among(req, user.protect if user and manages else ()),
         groups=[
             (name, state.role_among(state.members(name), who.holder))
             for name in state.groups_of(who.holder)[: forms.ROWS_MAX]

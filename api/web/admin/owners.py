@@ -145,6 +145,7 @@ async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         status=typed.status,
         tab="admin",
         typed=typed,
+        unmatched=await rules.unmatched_among(req, record.protect),
         **values,
     )
 

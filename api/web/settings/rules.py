@@ -2,6 +2,8 @@
 account or a group."""
 
 from collections.abc import Iterable
+from contextlib import aclosing
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -29,8 +31,15 @@ from node.access.removals import Json, added_to
 from node.common.tasks import offloaded
 from node.common.text.access_records import ANY_REPORTER
 from node.common.text.wording import counted
+from node.ports.errors import NodeError
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.service.read.reads import Consistency
 
-"""The lists that the form can change. A field that is empty or missing changes no approvals."""
+REPOSITORIES_MAX = 100
+"""How many repositories are searched for a ref that an owner's rule matches."""
+
 _LABELS = {
     "reporters": "Whose statuses count",
     "approvers": "Whose approvals count",
@@ -89,17 +98,38 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
         _check_reporters(req, pattern, rule["reporters"])
     scope = "" if req.found else f" in all repositories of {forms.record_of(req)}"
     title = f"Set the rule for {typed}{scope}"
-    is_unmatched = req.found and await unmatched_among(req, [pattern])
+    is_unmatched = await unmatched_among(req, [pattern])
     warning = f"{typed} matches no branch or tag yet." if is_unmatched else ""
     opens = bool(rule) or ends_review
     await removals.edit(req, fields, patch_of, title, message, opens=opens, warning=warning)
 
 
 async def unmatched_among(req: PageRequest, patterns: Iterable[str]) -> list[str]:
-    """Returns the patterns that match no ref of the page's repository, and so may be mistyped."""
-    refs = req.register.refs
-    chosen = [each for each in patterns if each not in ALWAYS]
-    return await offloaded(refs, lambda: unmatched(chosen, refs))
+    """Returns the patterns that match no ref of the page's repository, or of any repository of its
+    owner, and so may be mistyped. Returns none if that is not certain."""
+    left = [each for each in patterns if each not in ALWAYS]
+    if not left:
+        return []
+    try:
+        registers = [req.register] if req.found else await _owners_registers(req)
+    except NodeError:
+        return []
+    for register in registers:
+        left = await offloaded(register.refs, partial(unmatched, left, register.refs))
+    return left if registers else []
+
+
+async def _owners_registers(req: PageRequest) -> list[Register]:
+    """Returns none if the owner has more than ``REPOSITORIES_MAX``."""
+    service = req.service
+    reach = await service.directory.reach(service.access.state, req.who)
+    ids: list[RepoId] = []
+    async with aclosing(service.directory.names(f"{forms.record_of(req)}/", reach, "")) as pages:
+        async for page in pages:
+            ids += (each for _, each in page)
+            if len(ids) > REPOSITORIES_MAX:
+                return []
+    return [await service.reads.read(RepositoryName.parse(each), Consistency.LOCAL) for each in ids]
 
 
 def _rule_in(fields: Fields) -> dict[str, Any]:
