@@ -1,6 +1,7 @@
 """The pull requests of an earlier release are whole, and can be continued, in its cluster and in
 one that is restored from its backup."""
 
+import re
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
@@ -82,6 +83,27 @@ def test_stored_data_gets_the_safe_defaults(release, tmp_path):
         cluster.cli("repo", "sweep", APP, "--now", "--yes")
         check_heads(cluster, 1, expected["pulls"].values())
         cluster.cli("verify")
+
+
+def test_the_conversations_show_the_events_of_stored_pull_requests(release, tmp_path):
+    with receiver.receiving(), closing(unpack(release, "reviewed", tmp_path)) as cluster:
+        cluster.settings = receiver.SETTINGS
+        cluster.up()
+        cluster.wait_ready()
+        cluster.write(2, "PATCH", "/access", {APP: {"public": True}})
+        guest = replace(cluster, token="")
+        found = {}
+        for label, pull in cluster.expected["pulls"].items():
+            page = guest.read(2, f"/{APP}/pull/{pull['number']}", {"Accept": "text/html"}).decode()
+            events = re.findall(r'"comment event">(.*?)(?:<time|</div>)', page, re.DOTALL)
+            if events:
+                found[label] = [" ".join(re.sub("<[^>]*>", " ", each).split()) for each in events]
+    assert found == {
+        "closed": [f"{AUTHOR} closed this pull request"],
+        "closed-and-deleted": [f"{AUTHOR} closed this pull request"],
+        "force-pushed": ["Somebody force-pushed to the branch"],
+        "open-and-deleted": ["Somebody deleted the branch"],
+    }
 
 
 def has_none_of(cluster, name, oids):
