@@ -45,7 +45,7 @@ def summary(branch: str, rows: Iterable[ReviewRow]) -> str:
 
 def detail(row: ReviewRow) -> str:
     if row["request"]:
-        return f"#{row['pull request']} {evidence(row)}"
+        return f"#{row['request']} {evidence(row)}"
     if row["version"] is None:
         return f"until {time_text(row['until']) or 'now'}: {row['detail']}"
     return row["detail"]
