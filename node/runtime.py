@@ -45,6 +45,7 @@ from node.membership.rejoin_source import RejoinSource
 from node.migrations.first_changes import add_value
 from node.migrations.hooks import migrated
 from node.migrations.lists import ListBuilder
+from node.migrations.trash import replace_old_default
 from node.outposts.carrier import Carrier
 from node.outposts.reconciler import ReconcilerServices
 from node.outposts.scheduler import Scheduler
@@ -386,6 +387,10 @@ class Runtime:
         spawn(supervisor("the search for expiring tokens", self.placement.expiries.run))
         spawn(supervisor("the cleanup of removed names", self.admin.cleanup.run))
         spawn(supervisor("the building of the lists", self.list_builder.run))
+        trash = partial(
+            replace_old_default, self.env.config, self.cluster.catalog, self.admin.writer
+        )
+        spawn(supervisor("the conversion of the trash", trash))
         spawn(supervisor("the list of repositories", self.service.names.transitions.run))
         spawn(supervisor("the removal of dropped entries", self.admin.part_removal.run))
         spawn(supervisor("the removal of expired tokens", self.admin.token_removal.run))

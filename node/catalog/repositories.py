@@ -379,5 +379,11 @@ def key_of(tag: str) -> RepoId | None:
     return RepoId(tag.removeprefix(ENTRY_PREFIX).replace("%2E", "."))
 
 
+def trash_record(days: int) -> bytes | None:
+    """Returns the record ``TRASH_DAYS``. A cluster that has turned its trash off has none, because
+    a stored 0 may be the default of an earlier release (``migrations/trash.py``)."""
+    return b"%d" % days if days else None
+
+
 def cluster_tag(key: str) -> RefName:
     return RefName(CLUSTER_PREFIX + key)

@@ -33,6 +33,7 @@ from node.catalog.repositories import (
     Lists,
     State,
     cluster_tag,
+    trash_record,
 )
 from node.catalog.repository_edits import Tags, listed
 from node.membership.upgrade import Upgrade
@@ -199,7 +200,7 @@ class ListBuilder:
         return {
             cluster_tag(ENABLED): msgspec.json.encode(self._catalog.founders.nodes),
             cluster_tag(NODES_KEY): encode_nodes(self._cluster.nodes.first_list(config.replicas)),
-            cluster_tag(TRASH_DAYS): b"%d" % config.trash_days,
+            cluster_tag(TRASH_DAYS): trash_record(config.trash_days),
         }
 
     def _completion(self, lists: Lists, done: NodeId | None = None) -> Tags:

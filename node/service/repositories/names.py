@@ -31,7 +31,7 @@ from node.catalog import repository_edits as naming
 from node.catalog import wiki_edits
 from node.catalog.index import Kind
 from node.catalog.owner_edits import present_name
-from node.catalog.repositories import TRASH_DAYS, Listing, Lists, requested_name
+from node.catalog.repositories import TRASH_DAYS, Listing, Lists, requested_name, trash_record
 from node.catalog.repository_edits import Tags
 from node.catalog.wiki_edits import Followed
 from node.common.tasks import Tasks
@@ -425,8 +425,10 @@ class NameService:
         """Sets how long newly deleted repositories stay in the trash.
         Raises ``ReadUnavailable`` if the write fails."""
         actor = (await self._access.require(by, Right.ADMIN)).name
+        record = trash_record(days)
         await self._writer.update(
-            actor, lambda lists: {} if lists.trash_days == days else {TRASH_DAYS: b"%d" % days}
+            actor,
+            lambda lists: {} if lists.cluster.get(TRASH_DAYS) == record else {TRASH_DAYS: record},
         )
 
     # ------------------------------------------------------------ shared steps
