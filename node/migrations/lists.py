@@ -6,7 +6,8 @@ delay:
 
 1. A node that lacks the lists asks a majority, because it may merely have missed them.
 2. It locks out earlier releases, which create repositories without listing them.
-3. Each founder adds the repositories in its journal, and records that it is done.
+3. Each founder adds the repositories in its journal, and records that it is done. If its journal
+   contradicts an entry, it asks a majority, and corrects the entry.
 4. The founder that completes a majority marks the lists as complete, in the same write.
 
 A majority suffices, because at least one node of any majority has accepted each acknowledged
@@ -232,17 +233,35 @@ class ListBuilder:
             register.repository: register.name
             for register in await journal.repositories(after, len(rows))
         }
-        listings = {}
-        for row in rows:
-            repository = row.repository
-            if repository != ACCESS_REPOSITORY.key and self._catalog.get(repository) is None:
-                name = names.get(repository) or await self._name_of(repository)
-                state: State = "live" if name else "erased"
-                listings[repository] = Listing(founders.nodes, name or repository, state)
-        if listings:
-            await self._write(partial(_entries, listings))
+        held = [row.repository for row in rows if row.repository != ACCESS_REPOSITORY.key]
+        missing = {
+            each: self._listing(each, names.get(each) or await self._name_of(each))
+            for each in held
+            if self._catalog.get(each) is None
+        }
+        if missing:
+            await self._write(partial(_added, missing))
+        disputed = {
+            each: self._listing(each, await self._name_of(each))
+            for each in held
+            if self._contradicts(each, names.get(each, ""))
+        }
+        if disputed:
+            await self._write(partial(_corrected, disputed))
         self._storage.fence.check()
         return rows[-1].repository if more else None
+
+    def _listing(self, repository: RepoId, name: str) -> Listing:
+        state: State = "live" if name else "erased"
+        return Listing(self._catalog.founders.nodes, name or repository, state)
+
+    def _contradicts(self, repository: RepoId, name: str) -> bool:
+        """Whether a founder has listed the repository from a journal that differs from this one.
+        One of the two has then missed a deletion."""
+        listing = self._catalog.get(repository)
+        if listing is None or listing.name == name:
+            return False
+        return listing == self._listing(repository, listing.name)
 
     async def _name_of(self, repository: RepoId) -> str:
         """Returns the repository's name, or "" if a majority confirms that it does not exist."""
@@ -253,10 +272,18 @@ class ListBuilder:
             return ""
 
 
-def _entries(listings: Mapping[RepoId, Listing], lists: Lists) -> Tags:
+def _added(listings: Mapping[RepoId, Listing], lists: Lists) -> Tags:
     tags: Tags = {}
     for repository, listing in listings.items():
         if repository not in lists.entries:
+            tags |= listed(lists, repository, listing)
+    return tags
+
+
+def _corrected(listings: Mapping[RepoId, Listing], lists: Lists) -> Tags:
+    tags: Tags = {}
+    for repository, listing in listings.items():
+        if lists.get(repository) != listing:
             tags |= listed(lists, repository, listing)
     return tags
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from functools import partial
 from itertools import product
 from unittest.mock import patch
 
@@ -9,16 +10,20 @@ import pytest
 
 from api.app import create_app
 from node.catalog.repositories import COMPLETE
+from node.maintenance.repair.anti_entropy import AntiEntropy
+from node.maintenance.repair.lag_detector import LagDetector
 from node.migrations import lists
 from node.migrations.lists import ListBuilder
+from node.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import FINAL, INITIAL
 from node.protocol.messages import Commit, Prepare
+from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
 from node.service.records.writer import RecordWriter
-from node.service.write.request import always
+from node.service.write.request import WriteRequest, always
 from tests.support.asgi import ask
 from tests.support.fakes.fakes import LATENCY_S
 from tests.support.in_process.levels import PREVIOUS
@@ -55,6 +60,13 @@ async def stopped_without_lists(nodes=(A, B, C), **settings):
 
 async def create_unlisted(cluster, name, node=A):
     return await cluster[node].service.writes.create_internal(name, "alice", always)
+
+
+async def delete_unlisted(cluster, name, node):
+    env = cluster[node].runtime.env
+    request = Request(env.entropy.txn_id(), "alice", node, env.clock.wall_ms())
+    deletion = WriteRequest(ChangeKind.DELETE, name, request, always)
+    assert (await cluster[node].service.writes.submit(deletion)).kind is OutcomeKind.COMMITTED
 
 
 async def start(cluster, *nodes):
@@ -121,6 +133,72 @@ async def test_a_majority_lists_every_repository_and_the_third_node_follows(dead
     await start(cluster, dead)
     await check_whole(cluster)
     await cluster.__aexit__()
+
+
+@pytest.mark.parametrize("behind", [A, B])
+@simulated
+async def test_a_founder_that_is_behind_lists_no_deleted_repository_and_no_former_spelling(behind):
+    kept, deleted, replaced = OLD
+    respelled = RepositoryName(replaced.owner, replaced.name.upper())
+    cluster = InProcessCluster()
+    async with earlier_release(cluster):
+        for name in OLD:
+            await create_unlisted(cluster, name)
+        await cluster.settle(2)
+        await crash(cluster, behind)
+        await delete_unlisted(cluster, deleted, C)
+        await delete_unlisted(cluster, replaced, C)
+        await create_unlisted(cluster, respelled, C)
+
+    with patch.object(AntiEntropy, "on_pong"), patch.object(LagDetector, "on_pong"):
+        await start(cluster, A, B)
+        await check_whole(cluster, [kept, respelled])
+    assert cluster[A].runtime.cluster.catalog.name_of(replaced.key) == str(respelled)
+    await cluster.__aexit__()
+
+
+@simulated
+async def test_backups_and_changes_of_nodes_are_refused_until_the_lists_are_complete():
+    cluster = InProcessCluster()
+    async with earlier_release(cluster):
+        await create_unlisted(cluster, NAME)
+        runtime = cluster[A].runtime
+        for refused in (
+            partial(runtime.service.snapshots.copies, ""),
+            partial(runtime.service.snapshots.known, 0),
+            partial(runtime.admin.node_list.change, "alice", lambda nodes: nodes),
+        ):
+            with pytest.raises(ReadUnavailable, match="complete lists"):
+                await refused()
+
+
+@simulated
+async def test_background_jobs_leave_an_unlisted_repository_whole_and_repair_it():
+    cluster = InProcessCluster()
+    async with earlier_release(cluster):
+        await create_unlisted(cluster, NAME)
+        await crash(cluster, C)
+        assert (await cluster.push(A, 1)).kind is OutcomeKind.COMMITTED
+        await start(cluster, C)
+        await cluster.settle(600)
+        for box in running(cluster):
+            assert (await box.replica()).register.position.version == 2
+    await start(cluster, B, C)
+    await check_whole(cluster, [NAME])
+    assert await cluster.main(C) == 1
+    await cluster.__aexit__()
+
+
+@simulated
+async def test_a_cluster_that_has_lost_its_majority_is_converted_after_accepting_the_loss():
+    async with stopped_without_lists() as cluster:
+        for node in (A, C):
+            cluster[node].wipe()
+        await start(cluster, A, B, C)
+        await cluster.settle(30)
+        assert not any(box.service.status.state().ready for box in running(cluster))
+        await cluster[A].runtime.membership.rejoin_from(frozenset({B}))
+        await check_whole(cluster)
 
 
 @simulated
