@@ -12,6 +12,7 @@ from node.workers.git import Git, Unreadable
 from node.workers.objects.builder import Builder
 from node.workers.objects.calls import Refused
 from node.workers.objects.lookup import content_of, valid
+from node.workers.objects.operations import PACK_BYTES_MAX
 from node.workers.objects.scratch import Merged, Scratch, scratch
 from node.workers.pulls.coverage import Coverage
 from node.workers.pulls.credits import authors_of, with_co_authors
@@ -22,6 +23,10 @@ SQUASHED_SHOWN = 100
 
 _HEADER = re.compile(rb"^(\w+) (.*(?:\n .*)*)", re.MULTILINE)
 _OTHER_METHOD = "merge or squash the pull request, or rebase the branch yourself"
+_TOO_LARGE = (
+    "The files that both branches have changed are too large for the server to merge: "
+    "merge the base into the branch with git, and push"
+)
 
 
 class _Commit:
@@ -72,7 +77,10 @@ def merge(git: Git, job: PullJob, forks: tuple[Oid, ...]) -> Landing:
         tips = {"merge": job.oid, "rebase": commit}
         assessment = work.covered(assessment, tips.get(job.options.method))
         objects.collect(builder, commit)
-    return Landing(assessment, size_of(git, job.oid, forks), commit, builder.pack())
+    pack = builder.pack()
+    if len(pack) > PACK_BYTES_MAX:
+        return Landing(assessment, obstacle=_TOO_LARGE)
+    return Landing(assessment, size_of(git, job.oid, forks), commit, pack)
 
 
 class _Merge:

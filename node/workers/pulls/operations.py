@@ -3,10 +3,10 @@
 from node.protocol.model.ids import Oid
 from node.pulls.commits import Comparison
 from node.workers.comparison import merge_bases
-from node.workers.git import Absent, Git, TooMuch, Unreadable
+from node.workers.git import Absent, Git, Unreadable
 from node.workers.objects.calls import Refused
 from node.workers.objects.lookup import types_of, valid
-from node.workers.objects.operations import MESSAGE_LENGTH_MAX, PACK_BYTES_MAX
+from node.workers.objects.operations import MESSAGE_LENGTH_MAX
 from node.workers.pulls import changes, lines, merges, pushes
 from node.workers.pulls.descendants import descendants
 from node.workers.pulls.jobs import PullJob, PullResult
@@ -51,8 +51,6 @@ def _answer(git: Git, job: PullJob) -> PullResult:
             return PullResult(moved=lines.followed(git, fork, job.oid, job.anchors))
         case "merge":
             landing = merges.merge(git, job, forks)
-            if len(landing.pack) > PACK_BYTES_MAX:
-                raise TooMuch
             result = PullResult(landing=landing)
             # New commits have a date, and a missing commit may be pushed again.
             if job.options or landing.assessment.gone:

@@ -137,6 +137,23 @@ def test_a_reader_answers_nothing_after_an_object_that_is_too_large(tmp_path):
                 reader.contents(name)
 
 
+def test_a_result_that_is_too_large_is_an_obstacle_with_a_remedy(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.workers.pulls.merges.PACK_BYTES_MAX", 1)
+    history = History(tmp_path, {}, *APART)
+    job = PullJob(
+        folder=str(history.bare),
+        copy=(),
+        rev=history.theirs,
+        oid=history.theirs,
+        operation="merge",
+        base=history.ours,
+        options=CommitOptions("merge", "bob", "bob", "Merge", None),
+    )
+    landing = operations.run(Git(job.folder), job).landing
+    assert not landing.commit
+    assert "merge the base into the branch with git" in landing.obstacle
+
+
 def test_an_approved_merge_starts_at_most_seven_processes(tmp_path, monkeypatch):
     history = History(tmp_path, {}, *APART)
     folder = str(history.bare)
