@@ -26,7 +26,7 @@ import time
 from pathlib import Path
 
 from bench.github_api import COMMITS
-from bench.pulls.neighbors import beside_readers
+from bench.pulls.neighbors import BRANCHES, beside_readers
 from bench.pulls.operations import against_gitea
 from bench.pulls.pages import pages_against_gitea
 from bench.pulls.seeds import AUTHOR, REVIEWER
@@ -69,7 +69,7 @@ def main() -> int:
     ):
         accounts = {AUTHOR: user(AUTHOR, admin=True), REVIEWER: user(REVIEWER)}
         assert request(cluster.node(1).url, "PATCH", "/access", body=accounts).ok
-        source = Source(Path(folder), branches)
+        source = Source(Path(folder), max(branches, BRANCHES))
         if options.only in (None, "gitea"):
             figures += against_gitea(cluster, source, options.gitea, options.gitea_rounds)
             sys.stderr.write(f"{time.strftime('%T')} the part gitea is done\n")

@@ -25,8 +25,10 @@ from tests.support.values.access import user
 
 ASKER = "asker"
 EDITOR = "editor"
-MERGES_PER_PHASE = 4
+MERGES_PER_PHASE = 3
 PUSHES_PER_MERGE = 3
+MERGES = WARM_UP + 2 * MERGES_PER_PHASE * len(costly_queries("any/name"))
+BRANCHES = PULLS + MERGES
 LEAD_S = 1.0
 """How long the readers have been at work when the first push is timed."""
 RATIO_MAX = 2.0
@@ -43,8 +45,7 @@ def beside_readers(cluster: Lab, source: Source) -> list[Figure]:
     tokens = {name: f"{name}-all" for name in (AUTHOR, REVIEWER, EDITOR)}
     target = Repository(urls[:1], tokens, "shared")
     queries = costly_queries(target.name)
-    merges = WARM_UP + 2 * MERGES_PER_PHASE * len(queries)
-    numbers = iter(_prepare(target, source, merges))
+    numbers = iter(_prepare(target, source))
     comment = target.call("POST", "issues/1/comments", {"body": "0"}, EDITOR)["id"]
     branch = Branch(target.remotes[0], "pushed")
 
@@ -84,9 +85,9 @@ def beside_readers(cluster: Lab, source: Source) -> list[Figure]:
     return figures
 
 
-def _prepare(target: Repository, source: Source, merges: int) -> Sequence[int]:
+def _prepare(target: Repository, source: Source) -> Sequence[int]:
     """Opens what the queries read, and returns the numbers of approved pull requests."""
-    branches = source.branches[: PULLS + merges]
+    branches = source.branches[:BRANCHES]
     target.push(source, "main", *branches)
     target.protect()
     for name in (ASKER, EDITOR):
