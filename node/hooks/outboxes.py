@@ -1,6 +1,7 @@
 """Keeps a node's outboxes, and fills them from the history within one limit for all."""
 
 from contextlib import aclosing
+from functools import partial
 from weakref import WeakKeyDictionary
 
 from node.hooks.backlog import Waiting
@@ -49,11 +50,12 @@ class Outboxes:
     ) -> None:
         """Adds the events of pull requests up to the outbox's end, as far as there is room."""
         if outbox.requests is None:
-            requests = RequestHistory(outbox.hook, max(outbox.start, register.deleted_at_version))
-            if "pull_request" in outbox.hook.request_events:
-                opened = await pulls.open_summaries(register)
-                await requests.rewind(past, register.position.version, opened)
-            outbox.requests = requests
+            start = max(outbox.start, register.deleted_at_version)
+            outbox.requests = RequestHistory(outbox.hook, start)
+        reports_pushes = "pull_request" in outbox.hook.request_events
+        if reports_pushes and outbox.requests.known_until < outbox.end:
+            open_on = partial(pulls.open_on, register)
+            await outbox.requests.rewind(past, register.position.version, open_on)
 
         size_max = outbox.size + self._room(outbox)
         async with aclosing(past.changes(outbox.requests.end, outbox.end)) as changes:

@@ -5,7 +5,7 @@ of requests: it gives a ``synchronize`` event for each request that was open on 
 version. A restore, a recovery and an import write no notes, so they announce nothing.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence, Set
 from typing import NamedTuple
 
 from node.access.hooks.hooks import Hook
@@ -20,6 +20,9 @@ from node.pulls.notes import Act, Note
 from node.pulls.records import Summary, branch_ref
 
 _SYNCHRONIZE = Act("pull_request", "synchronize")
+
+OpenOn = Callable[[Set[str]], Awaitable[Sequence[Summary]]]
+"""Returns the open pull requests of these branches."""
 
 
 class Pushed(NamedTuple):
@@ -50,17 +53,23 @@ class RequestHistory:
         self._matches = lookup(dict.fromkeys(hook.refs or ("refs/*",), "reported"))
         self._bases: dict[RefName, dict[int, str]] = {}
         """For each branch, the numbers and the bases of its requests that are open at ``end``."""
+        self.known_until = start
+        """``_bases`` has all branches that are pushed up to this version."""
 
-    async def rewind(self, past: EventHistory, version: int, opened: Sequence[Summary]) -> None:
-        """Works out which requests were open at ``end``, from those that are ``opened`` at a later
-        version. Call it once, before ``read``."""
+    async def rewind(self, past: EventHistory, version: int, open_on: OpenOn) -> None:
+        """Works out which requests were open at ``end``, from those that are open at a later
+        version. Call it before ``read`` gets a change after ``known_until``."""
         first: dict[int, tuple[str, str, bool]] = {}
+        pushed = set[str]()
         async for change in past.changes(self.end, version):
             for request in change.requests:
+                pushed.update(each.ref.removeprefix("refs/heads/") for each in request.updates)
                 if note := notes.of(request):
                     base = note.former_base[0] if note.former_base else note.base
                     first.setdefault(note.number, (note.head, base, note.was_open))
-        present = {each.number: (each.head, each.base, True) for each in opened}
+        present = {each.number: (each.head, each.base, True) for each in await open_on(pushed)}
+        self._bases = {}
+        self.known_until = version
         for number, (head, base, is_open) in (present | first).items():
             self._set(number, head, base, is_open=is_open)
 

@@ -1,5 +1,9 @@
 """Connects pull requests to webhooks: the note of each write, and the records for its events."""
 
+from collections.abc import Set
+
+from msgspec.structs import replace
+
 from node.hooks.request_bodies import Present
 from node.protocol.model.register import Register
 from node.pulls import notes
@@ -26,8 +30,11 @@ class AnnouncedPulls:
     def __init__(self, reader: PullReader) -> None:
         self._reader = reader
 
-    async def open_summaries(self, register: Register) -> list[Summary]:
-        return await self._reader.open_summaries(register)
+    async def open_on(self, register: Register, heads: Set[str]) -> list[Summary]:
+        return [
+            replace(each, base=await self.base_of(register, each.base))
+            for each in await self._reader.store.open_on(register, heads)
+        ]
 
     async def base_of(self, register: Register, base: str) -> str:
         return await self._reader.base_of(register, base)

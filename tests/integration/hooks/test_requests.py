@@ -11,6 +11,7 @@ from structlog.testing import capture_logs
 from node.access.hooks.hook_events import EVENTS, REQUEST_EVENTS
 from node.hooks import outboxes
 from node.protocol.model.names import RepositoryName
+from node.service.pulls.announcements import AnnouncedPulls
 from tests.support.github import WEB, Api, files
 from tests.support.in_process.forwarding import forwarding_site, switch_off
 from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
@@ -282,6 +283,31 @@ async def test_a_push_to_a_stacked_request_is_announced_with_its_new_base(tmp_pa
         await hooks.settle()
         assert sorted(hooks.actions("ci")) == [("closed", 1), ("opened", 1), ("synchronize", 2)]
         assert {each["pull_request"]["base"]["ref"] for each in hooks.bodies("ci")} == {"main"}
+
+
+async def test_a_push_looks_up_only_the_pull_requests_of_its_branch(tmp_path, monkeypatch):
+    async with watched(tmp_path) as (t, hooks):
+        await t.propose("one")
+        await t.propose("two")
+        await hooks.add("ci", events=["pull_request"])
+        found = []
+        open_on = AnnouncedPulls.open_on
+
+        async def recorded(*arguments):
+            summaries = await open_on(*arguments)
+            found.extend(each.number for each in summaries)
+            return summaries
+
+        monkeypatch.setattr(AnnouncedPulls, "open_on", recorded)
+        # The refusal keeps the outbox, which must then learn of the second branch too.
+        hooks.refuse()
+        await t.write("one", "more", "1\n")
+        await until(lambda: hooks.receiver.tried)
+        assert set(found) == {1}
+        await t.write("two", "more", "1\n")
+        hooks.accept()
+        await hooks.settle()
+        assert sorted(hooks.actions("ci")) == [("synchronize", 1), ("synchronize", 2)]
 
 
 async def test_a_hook_learns_nothing_from_before_it_asked_or_after_it_lost_its_rights(
