@@ -20,7 +20,6 @@ from api.authorization import by, client_of, named, visitor
 from api.etags import REVALIDATE, etag_of, is_cached
 from api.freshness import Freshness, consistency_headers, position_headers
 from api.git.budget import Budget, Share
-from api.github.pacing import Pacing
 from api.incomplete import is_about_content, require_complete
 from api.problems import problem
 from api.rest.bodies import as_utf8, read_body, too_large
@@ -34,6 +33,7 @@ from node.access.records import RepositoryRecord
 from node.access.rules import ANONYMOUS, Right
 from node.access.state import AccessState
 from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.common.pacing import Pacing
 from node.common.platform.capacity import Capacity
 from node.common.tasks import offloaded
 from node.config import Config
@@ -55,6 +55,9 @@ BODY_COPIES = 3
 """How many copies of a request body are in memory at once: the original, one in the worker's job,
 and one in the pack."""
 PAGES_MAX = 100_000
+QUERY_SHARE = 0.25
+QUERY_CREDIT_S = 1.0
+"""How much CPU time a client's GraphQL queries may use beyond their share. Usual ones need less."""
 NO_REV = Rev("", "")
 LATEST = Freshness(Consistency.LINEARIZABLE)
 
@@ -109,7 +112,7 @@ class Backend:
         self.queries = ConcurrencyLimiter(
             "GraphQL queries", at_once=8, at_once_each=2, waiting=512, wait_s=10.0, each="client"
         )
-        self.pacing = Pacing()
+        self.pacing = Pacing(QUERY_SHARE, QUERY_CREDIT_S)
         self.numbers = FIFOCache[str, RepoId](NUMBERS_MAX)
         """A cache from numeric ID to repository.
         It contains the IDs in this node's recent responses."""

@@ -141,7 +141,9 @@ class Work:
         what others have used while the query waited for REST, so a query yields to a busy node."""
         before_s = self._cpu_s
         self._cpu_s = time.process_time()
-        return self.req.backend.pacing.charge(self.req.client, self._cpu_s - before_s)
+        pacing = self.req.backend.pacing
+        pacing.charge(self.req.client, self._cpu_s - before_s)
+        return pacing.wait_s(self.req.client)
 
 
 def _content_of(status: int, content: Any) -> Any:

@@ -8,9 +8,11 @@ If any of them has moved, nothing is written, and the request is judged again. S
 overtake an acknowledged push or veto, and a request is merged exactly if its base has moved.
 """
 
+import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from math import inf
 
 from msgspec.structs import replace
 
@@ -41,6 +43,9 @@ from node.service.write.push import as_stream
 STATUSES_KEPT = 100
 """How many statuses the evidence keeps, besides the required ones."""
 HOOK_OUTPUT_MAX = 300
+RIGHTS_FRESH_S = 1.0
+"""For so long, a merge's later attempts rely on its own query of the access records. A node pauses
+between such queries, so a second one would take longer than the whole merge."""
 _STALE = (Reason.REF_MOVED, Reason.REF_EXISTS, Reason.REF_ABSENT, Reason.HEAD_MOVED)
 
 
@@ -87,13 +92,18 @@ class Merges:
         """Raises ``NotMergeable`` and ``HeadMoved`` too."""
         title = checked_title(options.title) if options.title else None
         check_body(options.message)
+        now = asyncio.get_running_loop().time
+        fresh_until = -inf
 
         async def once(attempt: Attempt) -> Written[Edited] | None:
+            nonlocal fresh_until
             register = attempt.register
-            # An approver who was disabled through another node must not count.
-            await self._access.require_fresh()
             stored = await self._writer.read(attempt, number)
             await self._writer.take_branch(attempt, stored.pull.base_ref)
+            if now() >= fresh_until:
+                # An approver who was disabled through another node must not count.
+                await self._access.require_fresh()
+                fresh_until = now() + RIGHTS_FRESH_S
             pull = await self._reader.with_pushers(register, stored.pull)
             _check_base(pull, options.base)
             landing = None

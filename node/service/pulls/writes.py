@@ -15,9 +15,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Generic, NamedTuple, TypeVar
 
-from node.access.rules import Credential, Decision, Right, Ruling, Who, client_of
+from node.access.rules import Credential, Decision, Right, Ruling, Who, client_of, right_of
 from node.common.backoff import Backoff
 from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.common.pacing import Pacing
 from node.ports.errors import AccessRefused, Busy, RepositoryIncomplete
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName, RepoId, TxnId
@@ -44,6 +45,11 @@ from node.service.write.quotas import QuotaService
 WAITING_MAX = 512
 OWN_AT_ONCE = 4
 """How many writes of one client to one repository run at once. Others wait behind at most those."""
+READER_INTERVAL_S = 0.25
+READER_BURST = 20
+"""After so many writes at once, somebody who may not push gets one write in each interval.
+Each write takes a round of the voters, for which the repository's pushes must wait."""
+READER_WAIT_S_MAX = 10.0
 BACKOFF = Backoff(first_s=0.02, longest_s=0.3)
 """The longest pauses after a lost race."""
 
@@ -125,6 +131,8 @@ class PullWriter:
         self._quotas = quotas
         self._turns = turns
         self._commits_for = commits_for
+        # The first write of a burst needs no credit.
+        self._pacing = Pacing(share=1.0, credit_s=(READER_BURST - 1) * READER_INTERVAL_S)
         self._limiter = ConcurrencyLimiter(
             "writes of pull requests",
             at_once=64,
@@ -139,9 +147,17 @@ class PullWriter:
         who = await self.admit(caller, right)
         repository = caller.name.key
         login = login_of(who)
+        if not self._access.open and right_of(self._access.state, who, repository) < Right.WRITE:
+            await self._pace(login)
         async with self._limiter.turn(RepoId(f"{repository} {login}"), login):
             with self._turns.writer(repository) as turns:
                 return await self._decide(caller, right, once, turns, client_of(who.name))
+
+    async def _pace(self, login: str) -> None:
+        if self._pacing.wait_s(login) > READER_WAIT_S_MAX:
+            raise Busy("too many of your writes are waiting; nothing was written, try again")
+        self._pacing.charge(login, READER_INTERVAL_S)
+        await asyncio.sleep(self._pacing.wait_s(login))
 
     async def _decide(
         self, caller: Caller, right: Right, once: Try[Value], turns: Turns, client: str

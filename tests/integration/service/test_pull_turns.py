@@ -8,7 +8,8 @@ import pytest
 from node.ports.errors import AccessRefused
 from node.protocol.model.names import RepositoryName
 from node.pulls.errors import NotMergeable
-from node.service.pulls import turns
+from node.service.access.authorizer import Access
+from node.service.pulls import merging, turns, writes
 from node.service.pulls.merging import MergeOptions
 from node.service.pulls.store import PullStore, open_ref
 from node.service.pulls.writes import Caller
@@ -19,6 +20,12 @@ from tests.support.in_process.runtime import A, B, C
 from tests.support.page_forms import FormPage
 from tests.support.pulls import ROLES, Team, team, text
 from tests.support.waiting import until
+
+
+@pytest.fixture(autouse=True)
+def _unpaced_readers(monkeypatch):
+    """Turns must work by themselves, because those who may push are not paced."""
+    monkeypatch.setattr(writes, "READER_INTERVAL_S", 0.0)
 
 
 async def caller(t, name):
@@ -99,6 +106,66 @@ async def test_a_reader_who_keeps_editing_costs_a_merge_no_second_run_of_git(
             landings.clear()
             await t.merge(number)
         assert len(landings) == 1
+
+
+async def test_only_a_reader_is_paced_and_few_of_its_writes_may_wait(tmp_path, monkeypatch):
+    monkeypatch.setattr(writes, "READER_INTERVAL_S", 3600.0)
+    monkeypatch.setattr(writes, "READER_BURST", 2)
+    async with team(tmp_path) as t:
+        await t.propose("one")
+
+        def comment(api, status=201):
+            return api("POST", "issues/1/comments", {"body": "Hi"}, status)
+
+        waits = record_calls(monkeypatch, writes.PullWriter, "_pace")
+        for _ in range(2):
+            await comment(t.rita)
+        waiting = asyncio.create_task(comment(t.rita))
+        await until(lambda: len(waits) == 3)
+        assert "too many of your writes" in (await comment(t.rita, 503)).json["message"]
+        for _ in range(4):
+            await comment(t.bob)
+        assert not waiting.done()
+        waiting.cancel()
+        await asyncio.wait([waiting])
+        assert len(await t.rita.get("issues/1/comments")) == 6
+
+
+@pytest.mark.parametrize(("fresh_s", "expected"), [(3600.0, 1), (0.0, 2)])
+async def test_an_overtaken_merge_queries_the_rights_again_only_if_they_are_old(
+    tmp_path, monkeypatch, fresh_s, expected
+):
+    monkeypatch.setattr(merging, "RIGHTS_FRESH_S", fresh_s)
+    async with team(tmp_path) as t:
+        await t.propose("one")
+        await t.review(1)
+        land = WorkerCommits.land
+
+        async def overtaken(self, *arguments):
+            await t.rita("POST", "issues/1/comments", {"body": "Hi"}, 201)
+            return await land(self, *arguments)
+
+        monkeypatch.setattr(WorkerCommits, "land", overtaken)
+        queries = record_calls(monkeypatch, Access, "require_fresh")
+        await t.merge(1)
+        assert len(queries) == expected
+
+
+async def test_a_veto_while_git_works_stops_the_merge(tmp_path, monkeypatch):
+    async with team(tmp_path) as t:
+        await t.propose("one")
+        await t.review(1)
+        land = WorkerCommits.land
+
+        async def vetoed(self, *arguments):
+            monkeypatch.setattr(WorkerCommits, "land", land)
+            await t.review(1, "REQUEST_CHANGES")
+            return await land(self, *arguments)
+
+        monkeypatch.setattr(WorkerCommits, "land", vetoed)
+        before = await t.tip()
+        await t.bob("PUT", "pulls/1/merge", {}, 405)
+        assert await t.tip() == before
 
 
 async def test_a_reader_who_keeps_editing_delays_no_opening_and_no_deletion(tmp_path):

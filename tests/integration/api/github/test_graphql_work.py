@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import pytest
 from graphql import Source
 
-from api.github import pacing
 from api.github.graphql import pulls, work
 from api.github.graphql.documents import ERRORS_MAX
+from node.common import pacing
 from node.service.pulls.reads import PullReader
 from tests.support.costly_queries import LONG_TEXT, copies
 from tests.support.github import WEB, Api
@@ -104,7 +104,7 @@ async def test_a_query_lets_others_run_and_is_charged_even_if_it_is_refused(t, m
     charges = []
     monkeypatch.setattr(work, "SLICE_S", 0)
     monkeypatch.setattr(work, "time", SimpleNamespace(process_time=itertools.count().__next__))
-    monkeypatch.setattr(pacing.Pacing, "charge", lambda _, *charge: charges.append(charge) or 0)
+    monkeypatch.setattr(pacing.Pacing, "charge", lambda _, *charge: charges.append(charge))
     await t.rita("POST", "/api/graphql", {"query": f"{{{copies('__typename', 50)}}}"})
     assert len(charges) > 50
     charges.clear()
@@ -115,12 +115,17 @@ async def test_a_query_lets_others_run_and_is_charged_even_if_it_is_refused(t, m
 async def test_a_client_waits_only_beyond_its_own_credit(monkeypatch):
     clock = SimpleNamespace(time=lambda: 100.0)
     monkeypatch.setattr(pacing, "asyncio", SimpleNamespace(get_running_loop=lambda: clock))
-    paced = pacing.Pacing()
-    assert paced.charge("rita", 0.25) == 0
-    assert paced.charge("rita", 0.25) == 0.75
-    assert paced.charge("bob", 0.25) == 0
+    paced = pacing.Pacing(share=0.25, credit_s=0.25)
+
+    def wait_after_work(client):
+        paced.charge(client, 0.25)
+        return paced.wait_s(client)
+
+    assert wait_after_work("rita") == 0
+    assert wait_after_work("rita") == 0.75
+    assert wait_after_work("bob") == 0
     clock.time = lambda: 102.0
-    assert paced.charge("rita", 0.25) == 0
+    assert wait_after_work("rita") == 0
 
 
 async def test_the_requests_of_a_page_count_even_if_none_is_selected(tmp_path, monkeypatch):
