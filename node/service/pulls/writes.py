@@ -10,7 +10,8 @@ the same ref, so one of them is decided again and finds the key, whichever nodes
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from typing import Generic, NamedTuple, TypeVar
@@ -49,6 +50,9 @@ READER_INTERVAL_S = 0.25
 READER_BURST = 20
 """After so many writes at once, somebody who may not push gets one write in each interval.
 Each write takes a round of the voters, for which the repository's pushes must wait."""
+READER_SHARE = 0.2
+READER_INTERVAL_S_MAX = 2.0
+"""Where writes are slow, the interval grows until they take only this share of the time."""
 READER_WAIT_S_MAX = 10.0
 BACKOFF = Backoff(first_s=0.02, longest_s=0.3)
 """The longest pauses after a lost race."""
@@ -147,17 +151,24 @@ class PullWriter:
         who = await self.admit(caller, right)
         repository = caller.name.key
         login = login_of(who)
-        if not self._access.open and right_of(self._access.state, who, repository) < Right.WRITE:
-            await self._pace(login)
-        async with self._limiter.turn(RepoId(f"{repository} {login}"), login):
+        may_push = self._access.open or right_of(self._access.state, who, repository) >= Right.WRITE
+        async with (
+            nullcontext() if may_push else self._paced(login),
+            self._limiter.turn(RepoId(f"{repository} {login}"), login),
+        ):
             with self._turns.writer(repository) as turns:
                 return await self._decide(caller, right, once, turns, client_of(who.name))
 
-    async def _pace(self, login: str) -> None:
+    @asynccontextmanager
+    async def _paced(self, login: str) -> AsyncIterator[None]:
         if self._pacing.wait_s(login) > READER_WAIT_S_MAX:
             raise Busy("too many of your writes are waiting; nothing was written, try again")
         self._pacing.charge(login, READER_INTERVAL_S)
         await asyncio.sleep(self._pacing.wait_s(login))
+        began_at = self._env.clock.now()
+        yield
+        interval_s = min((self._env.clock.now() - began_at) / READER_SHARE, READER_INTERVAL_S_MAX)
+        self._pacing.charge(login, max(0.0, interval_s - READER_INTERVAL_S))
 
     async def _decide(
         self, caller: Caller, right: Right, once: Try[Value], turns: Turns, client: str

@@ -26,6 +26,7 @@ from tests.support.waiting import until
 def _unpaced_readers(monkeypatch):
     """Turns must work by themselves, because those who may push are not paced."""
     monkeypatch.setattr(writes, "READER_INTERVAL_S", 0.0)
+    monkeypatch.setattr(writes, "READER_INTERVAL_S_MAX", 0.0)
 
 
 async def caller(t, name):
@@ -117,18 +118,27 @@ async def test_only_a_reader_is_paced_and_few_of_its_writes_may_wait(tmp_path, m
         def comment(api, status=201):
             return api("POST", "issues/1/comments", {"body": "Hi"}, status)
 
-        waits = record_calls(monkeypatch, writes.PullWriter, "_pace")
+        pacing = t.site.service.pulls.reviews._writer._pacing
         for _ in range(2):
             await comment(t.rita)
         waiting = asyncio.create_task(comment(t.rita))
-        await until(lambda: len(waits) == 3)
-        assert "too many of your writes" in (await comment(t.rita, 503)).json["message"]
+        await until(lambda: pacing.wait_s("rita") > 0)
+        assert "Too many of your writes" in (await comment(t.rita, 503)).json["message"]
         for _ in range(4):
             await comment(t.bob)
         assert not waiting.done()
         waiting.cancel()
         await asyncio.wait([waiting])
         assert len(await t.rita.get("issues/1/comments")) == 6
+
+
+async def test_a_reader_waits_longer_where_writes_are_slow(tmp_path, monkeypatch):
+    monkeypatch.setattr(writes, "READER_SHARE", 1e-9)
+    monkeypatch.setattr(writes, "READER_INTERVAL_S_MAX", 3600.0)
+    async with team(tmp_path) as t:
+        await t.propose("one")
+        for status in (201, 503):
+            await t.rita("POST", "issues/1/comments", {"body": "Hi"}, status)
 
 
 @pytest.mark.parametrize(("fresh_s", "expected"), [(3600.0, 1), (0.0, 2)])
