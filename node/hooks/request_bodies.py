@@ -4,6 +4,7 @@ The state and the commits are those of the event's time. Texts are always the pr
 text that was replaced or deleted is never sent afterwards.
 """
 
+from collections.abc import Set
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -30,7 +31,8 @@ class Present(NamedTuple):
 class PullRecords(Protocol):
     """What webhooks need from ``service/pulls``, a higher layer. Methods raise ``NodeError``."""
 
-    async def open_summaries(self, register: Register) -> list[Summary]: ...
+    async def open_on(self, register: Register, heads: Set[str]) -> list[Summary]:
+        """Returns the open pull requests of these branches."""
 
     async def base_of(self, register: Register, base: str) -> str:
         """Returns the branch that has taken a deleted base's place, or else ``base``."""
