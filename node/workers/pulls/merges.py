@@ -24,7 +24,7 @@ SQUASHED_SHOWN = 100
 _HEADER = re.compile(rb"^(\w+) (.*(?:\n .*)*)", re.MULTILINE)
 _OTHER_METHOD = "merge or squash the pull request, or rebase the branch yourself"
 _TOO_LARGE = (
-    "The files that both branches have changed are too large for the server to merge: "
+    f"The server makes at most {PACK_BYTES_MAX >> 20} MiB of new objects for a merge: "
     "merge the base into the branch with git, and push"
 )
 
