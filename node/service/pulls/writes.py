@@ -162,7 +162,10 @@ class PullWriter:
     @asynccontextmanager
     async def _paced(self, login: str) -> AsyncIterator[None]:
         if self._pacing.wait_s(login) > READER_WAIT_S_MAX:
-            raise Busy("too many of your writes are waiting; nothing was written, try again")
+            raise Busy(
+                f"your earlier writes would delay this one by more than {READER_WAIT_S_MAX:g} s; "
+                "nothing was written, try again"
+            )
         self._pacing.charge(login, READER_INTERVAL_S)
         await asyncio.sleep(self._pacing.wait_s(login))
         began_at = self._env.clock.now()

@@ -123,7 +123,7 @@ async def test_only_a_reader_is_paced_and_few_of_its_writes_may_wait(tmp_path, m
             await comment(t.rita)
         waiting = asyncio.create_task(comment(t.rita))
         await until(lambda: pacing.wait_s("rita") > 0)
-        assert "Too many of your writes" in (await comment(t.rita, 503)).json["message"]
+        assert "by more than 10 s" in (await comment(t.rita, 503)).json["message"]
         for _ in range(4):
             await comment(t.bob)
         assert not waiting.done()
