@@ -61,12 +61,10 @@ async def index(kind: Kind, req: ApiRequest) -> Response:
     if since := req.query("since"):
         since_ms = _ms_of(since)
         found = [each for each in found if each.updated_ms >= since_ms]
-    # GitHub cannot sort a conversation, and ignores a direction that comes alone.
-    if kind == "line" and req.query("sort"):
-        if req.choice("sort", "created", "updated") == "updated":
-            found.sort(key=lambda each: each.updated_ms)
-        if req.choice("direction", "asc", "desc") == "desc":
-            found.reverse()
+    if req.choice("sort", "created", "updated") == "updated":
+        found.sort(key=lambda each: each.updated_ms)
+    if req.choice("direction", "asc", "desc") == "desc":
+        found.reverse()
     return req.answer(await shown(req, stored.pull, req.page_of(found)))
 
 

@@ -9,7 +9,7 @@ from node.protocol.model.ids import Oid
 from node.pulls.commits import Moved, Place
 from node.pulls.records import WHOLE_FILE, Anchor, Side
 from node.workers.diffs import NO_MODE, ChangedFile, patches_of
-from node.workers.git import SUBMODULE, Git, is_plain
+from node.workers.git import SUBMODULE, Git, TooMuch, is_plain
 from node.workers.objects.calls import Refused
 from node.workers.objects.lookup import content_of, types_of
 
@@ -156,9 +156,9 @@ def _hunk(rows: Sequence[_Row]) -> str:
 def followed(
     git: Git, fork: str, head: str, anchored: Sequence[Anchor]
 ) -> tuple[Moved | None, ...]:
-    """A comment is outdated if one of its lines has changed, if its file has another name, or if
-    the commit that it was written on is gone. One about a whole file lasts while the diff has that
-    file."""
+    """A comment is outdated if one of its lines has changed, if its file has another name, if
+    the commit that it was written on is gone, or if its file's diff has become too large. One about
+    a whole file lasts while the diff has that file."""
     present = types_of(git, (each.commit for each in anchored))
     paths = [each.path for each in anchored if not each.is_whole_file]
 
@@ -187,7 +187,17 @@ def followed(
         row = diff_of(fork, head, 3).row(anchor.path, anchor.side, line)
         return Moved(line, anchor.start_line and first + shift, row.position if row else None)
 
-    return tuple(map(follow, anchored))
+    too_large = set[str]()
+
+    def follow_if_possible(anchor: Anchor) -> Moved | None:
+        if anchor.is_whole_file or anchor.path not in too_large:
+            try:
+                return follow(anchor)
+            except TooMuch:
+                too_large.add(anchor.path)
+        return None
+
+    return tuple(map(follow_if_possible, anchored))
 
 
 def _hunks(diff: _Diff, path: str) -> list[tuple[int, int, int]] | None:

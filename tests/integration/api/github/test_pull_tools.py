@@ -6,6 +6,7 @@ import pytest
 
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
+from node.workers.git import OUTPUT_BYTES_MAX
 from node.workers.pulls.credits import with_co_authors
 from tests.support.github import WEB, Api, file, files, validate
 from tests.support.github_links import SITE, expanded, links_in
@@ -112,7 +113,7 @@ async def follow_links(t, answers, **values):
     return bodies
 
 
-async def test_comments_are_in_githubs_order_and_an_outdated_one_has_null_for_its_line(tmp_path):
+async def test_comments_can_be_sorted_and_an_outdated_one_has_null_for_its_line(tmp_path):
     async with team(tmp_path) as t:
         await t.propose("topic", "text", text(l5="ours"))
         for body in "ab":
@@ -120,14 +121,25 @@ async def test_comments_are_in_githubs_order_and_an_outdated_one_has_null_for_it
             await t.rita("POST", "issues/1/comments", {"body": body})
         for path, order in {
             "pulls/1/comments?sort=created&direction=desc": "ba",
-            "pulls/1/comments?direction=desc": "ab",
-            "issues/1/comments?sort=created&direction=desc": "ab",
+            "pulls/1/comments": "ab",
+            "issues/1/comments?direction=desc": "ba",
         }.items():
             assert "".join(each["body"] for each in await t.rita.get(path)) == order
 
         await t.write("topic", "text", text(l5="again"))
         outdated, _ = await t.rita.get("pulls/1/comments")
         assert (outdated["line"], outdated["position"]) == (None, None)
+
+
+async def test_a_diff_that_grows_too_large_outdates_only_its_own_comments(tmp_path):
+    async with team(tmp_path) as t:
+        await t.propose("topic", "text", text(l5="ours"))
+        half = OUTPUT_BYTES_MAX // 2
+        await commit(t, "topic", {"data": "first\n" + "a" * half})
+        for path, line in (("data", 1), ("text", 5)):
+            await t.rita("POST", "pulls/1/comments", {"body": "Why?", "path": path, "line": line})
+        await commit(t, "topic", {"data": "first\n" + "b" * half})
+        assert [each["line"] for each in await t.rita.get("pulls/1/comments")] == [None, 5]
 
 
 async def test_a_comment_about_a_file_lasts_while_the_diff_has_that_file(tmp_path, monkeypatch):
