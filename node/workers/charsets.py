@@ -68,12 +68,12 @@ def charset_of(raw: bytes) -> str:
 
 
 def decode_field(raw: bytes) -> str:
-    """Decodes a name, a message or a line of git's output.
-    A page has thousands of them, so only those that are not UTF-8 are worth a detection."""
-    try:
-        return raw.decode().removeprefix("\ufeff")
-    except UnicodeDecodeError:
-        return decode(raw)
+    """Decodes a name, a message or a line of git's output. No page names its encoding, and it is
+    too short for a reliable detection, so UTF-8 with a few stray bytes stays UTF-8."""
+    valid = raw.decode(errors="ignore")
+    stray = len(raw) - len(valid.encode())
+    is_utf_8 = not stray or 2 * stray <= sum(not each.isascii() for each in valid)
+    return decode(raw, UTF_8 if is_utf_8 else "")
 
 
 def diff_charset(raw: bytes) -> str:

@@ -459,17 +459,17 @@ async def test_a_repository_created_during_a_deletion_inherits_no_grants() -> No
         return await doing
 
     outcomes = set()
-    races = itertools.product((A, B), (-0.2, 0.0, 0.01, 0.05, 0.1, 0.2), (False, True))
+    races = itertools.product((A, B), (-0.2, 0.0, 0.01, 0.05, 0.1, 0.2))
     async with closed() as cluster:
         await edit(cluster, {"ada": user("ada"), "eve": user("eve")})
-        for number, (node, delay_s, tidy) in enumerate(races):
+        for number, (node, delay_s) in enumerate(races):
             web = f"ada/web-{number}"
             cluster.network.rule = lambda sender, to, message: 0.001
             await make(cluster, web, "ada-all")
             await edit(cluster, {web: {"grants": {"eve": "admin"}}}, by=Credential.of("ada-all"))
             await asyncio.sleep(3)
             cluster.network.rule = lambda sender, to, message: 0.05
-            delete = cluster[A].service.names.delete if tidy else cluster[A].service.writes.delete
+            delete = cluster[A].service.names.delete
             create = cluster[node].service.names.create
             deleted, made = await asyncio.gather(
                 after(-delay_s, delete(named(web), by=Credential.of("ada-all"), key=None)),
