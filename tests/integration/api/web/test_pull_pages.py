@@ -79,6 +79,7 @@ async def test_a_request_is_opened_once_with_the_base_that_was_compared(t, monke
 
 
 async def test_the_list_filters_and_shows_what_is_true_of_reviews(t, monkeypatch):
+    monkeypatch.setattr("api.web.pulls.listing.JUDGING_S", 600.0)
     for name in ("approved", "vetoed", "changed", "closed", "merged"):
         await t.propose(name)
     await t.propose("drafted", draft=True)
