@@ -91,6 +91,7 @@ def test_pygithub_takes_a_change_from_its_branch_to_its_merge(ssh, unused, objec
         seen = theirs.get_pull(pull.number)
         (commit,) = seen.get_commits()
         assert [each.filename for each in seen.get_files()] == ["topic"]
+        assert seen.as_issue().title == seen.title
         assert list(seen.get_labels()) == []
         for add in (seen.add_to_labels, seen.set_labels, seen.add_to_assignees):
             with pytest.raises(GithubException, match="gitquorum has no"):
