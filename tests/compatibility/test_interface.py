@@ -142,7 +142,11 @@ def test_the_commands_of_a_machine_answer_as_in_the_latest_release(tmp_path):
 
 def assert_unchanged(nodes_python=""):
     need("ssh-keygen", "git-lfs")
-    earlier = interface.recorded(LATEST, "observed")
+    # The changelog tells scripts to use the other name of this command.
+    earlier = {
+        fact.replace("gitquorum repo mirror", "gitquorum repo export")
+        for fact in interface.recorded(LATEST, "observed")
+    }
     made = {fact.partition(" => ")[0] for fact in earlier}
     calls = [call for call in interface.CALLS if call in made]
     # Avoids tmpfs, where a node cannot tell whether the disk is encrypted.

@@ -89,7 +89,11 @@ async def tidy(cluster: InProcessCluster, count: int) -> Register:
 
 
 async def test_the_coordinator_repacks_and_every_node_deletes_the_old_packs(tmp_path: Path) -> None:
+    def readings(node):
+        return {(each.name, *each.labels): each.value for each in cluster[node].runtime.readings()}
+
     async with one_repository(disks=tmp_path, **SOON) as cluster:
+        written = readings(B).get(("writes_total", "committed"), 0)
         with capture_logs() as logs:
             tip = await pushes(cluster, (A, A, C, B))
             register = await tidy(cluster, 1)
@@ -103,11 +107,8 @@ async def test_the_coordinator_repacks_and_every_node_deletes_the_old_packs(tmp_
             "1 repack replaced 4 packs and saved " in cluster[C].service.status.state().maintenance
         )
         await until(lambda: cluster[B].service.status.state().maintenance.endswith(": 4 so far"))
-        read = {
-            (reading.name, *reading.labels): reading.value
-            for reading in cluster[B].runtime.readings()
-        }
-        assert read["writes_total", "committed"] == 1, "a join is no client's write"
+        read = readings(B)
+        assert read["writes_total", "committed"] == written + 1, "a join is no client's write"
         assert read["packs_total", "replaced"] == read["packs_total", "deleted"] == 4
         assert read["packs_saved_bytes_total",]
         activity = await cluster[B].service.overview.activity(lambda _: True, 20, earlier=True)
@@ -137,7 +138,11 @@ async def test_no_node_starts_a_second_repack_while_the_first_is_being_copied(tm
         deliver = cluster.network.rule
         cluster.network.rule = lambda *sent: 0.4 if type(sent[2]) is Download else deliver(*sent)
         await tidy(cluster, 1)
-        senders = {sender for sender, _, message in cluster.network.log if type(message) is Stage}
+        senders = {
+            sender
+            for sender, _, message in cluster.network.log
+            if type(message) is Stage and message.repository == NAME.key
+        }
         assert len(senders) == 1
 
 

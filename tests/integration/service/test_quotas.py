@@ -44,7 +44,7 @@ async def test_all_repositories_of_an_owner_share_one_quota():
         )
         await world.settle(2)
         assert not await fits(world, "bob/api", "more", B)
-        await world.drop("bob/api")
+        await world.drop("bob/api", permanent=True)
         assert await fits(world, "bob/web", "more")
 
 

@@ -11,7 +11,6 @@ import subprocess
 import time
 from contextlib import ExitStack, contextmanager
 from functools import cache, partial, reduce
-from http.client import HTTPConnection
 from itertools import count, permutations, takewhile
 from types import SimpleNamespace
 from unittest.mock import patch
@@ -26,7 +25,7 @@ from api.forwarding.upstream import Upstream
 from api.git import receive_pack
 from api.git.smart_http import SmartHttp
 from api.server import middleware
-from node.client import names, rest, trust
+from node.client import names, pools, rest, trust
 from node.command.local import link, up
 from node.crypto.keys import KeyRefused
 from node.deploy.local import account, processes, sockets
@@ -79,7 +78,8 @@ class Simulation:
             # Waiting for a real program, such as git, must not advance the simulated time by
             # however long that program takes.
             subprocess: {"time": SimpleNamespace(sleep=time.sleep)},
-            rest: {"in_threads": _in_turn, "HTTPSConnection": _without_tls},
+            rest: {"in_threads": _in_turn},
+            pools: {"_EncryptedPool": _without_tls},
             names: {"addresses_of": lambda host, _: (host,)},
             socket: {"create_connection": partial(_Socket, self)},
             processes: {
@@ -225,8 +225,8 @@ class SerialLoop(SimulatedLoop):
         return future
 
 
-def _without_tls(*arguments, context, **options):
-    return HTTPConnection(*arguments, **options)
+def _without_tls(*arguments, ssl_context=None, cert_reqs=None, **options):
+    return pools._PlainPool(*arguments, **options)
 
 
 def _in_turn(call, items, threads_max):
@@ -262,7 +262,7 @@ class _KeyedNetwork(Network):
 
 
 class _Socket:
-    """The part of a socket that ``http.client`` uses.
+    """The part of a socket that urllib3 uses.
     It carries one request to a simulated node."""
 
     def __init__(self, simulation, address, timeout=None, *_, **__):
@@ -296,6 +296,12 @@ class _Socket:
         return file
 
     def setsockopt(self, *_):
+        pass
+
+    def settimeout(self, timeout_s):
+        self._timeout_s = timeout_s
+
+    def shutdown(self, _):
         pass
 
     def close(self):

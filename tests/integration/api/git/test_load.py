@@ -116,11 +116,12 @@ def test_a_100_mb_pack_is_pushed_and_cloned_in_constant_memory(
 
 def test_a_refusal_reaches_a_client_that_is_still_sending_its_pack(server: Server) -> None:
     work = big_work(server, 20 * 1024**2)
+    before = server.service.transactions
     ran = server.git(*UNPACKED, "push", "origin", "main:refs/changes/1", cwd=work, ok=False)
     assert (
         "(refs/changes/ cannot be written: it belongs to another server's code review)" in ran.err
     )
-    assert server.service.transactions == 1, "the creation"
+    assert server.service.transactions == before
 
 
 def connect(server: Server, body: bytes, announced: int) -> socket.socket:
@@ -140,11 +141,12 @@ def test_a_client_that_vanishes_while_sending_leaves_no_files_behind(server: Ser
     """Only the last byte makes the node start git. A later chunk could reveal that git has refused
     the pack, and the node would then remove the quarantine before the test sees it."""
     pack = (b"PACK" + bytes([0, 0, 0, 2, 0, 0, 0, 9])).ljust(BUFFERED_BYTES_MAX + 1, b"\0")
+    before = server.service.transactions
     connection = connect(server, push_body([(ZERO, "1" * 40, "refs/heads/x")], pack), 200_000)
     wait_until(server.service.quarantines)
     connection.close()
     wait_until(lambda: not server.service.quarantines())
-    assert server.service.transactions == 1, "the creation"
+    assert server.service.transactions == before
 
 
 @pytest.mark.long
