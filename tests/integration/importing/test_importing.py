@@ -283,11 +283,13 @@ def test_a_push_without_a_whole_report_has_an_unknown_outcome(
     node: Server, status: int, body: bytes
 ) -> None:
     path = source_of(node, f"broken-{status}")
+    limits = {"level": 9, "pack_bytes_max": 1024**3, "lfs_file_bytes_max": 1024**3}
+    repository = {"object_format": "sha1", "limits": limits}
     with answering(Answers()) as server:
         server.answer("GET /hooks?repository=team%2Fbroken", 200, {"hooks": []})
         server.answer("GET /whoami", 200, {"access": "open"})
         server.answer("POST /repos", 201, {"version": 1})
-        server.answer("GET /repos/team/broken", 200, {})
+        server.answer("GET /repos/team/broken", 200, repository)
         server.answer("GET /repos/team/broken/refs?limit=1000", 200, {"refs": [], "next": None})
         server.answer("POST /team/broken.git/git-receive-pack", status, body)
         with pytest.raises(CommandError, match="outcome unknown") as unknown:

@@ -26,9 +26,9 @@ from api.git import receive_pack
 from api.git.smart_http import SmartHttp
 from api.server import middleware
 from node.client import names, pools, rest, trust
-from node.command.local import link, up
+from node.command.local import up
 from node.crypto.keys import KeyRefused
-from node.deploy.local import account, processes, sockets
+from node.deploy.local import account, link, processes, sockets, start
 from node.deploy.local.link_files import direction_name
 from node.deploy.running import waiting
 from node.diagnose.doctor import disks
@@ -94,7 +94,8 @@ class Simulation:
             disks: {"FREE_BYTES_MIN": 0},
             sockets: {"is_free": lambda *_: True},
             account: {"renew": lambda _: None},
-            up: {"check_environment": lambda: None, "POLL_S": POLL_S},
+            up: {"check_environment": lambda: None},
+            start: {"POLL_S": POLL_S},
             waiting: {"POLL_S": POLL_S},
             trust: {"tls_context": lambda _: None},
             machine_checks: {"requirements": list, "server_script": lambda: "rabbitmq-server"},
@@ -147,12 +148,12 @@ class Simulation:
         local_node.process.write_text("{}")
         machine = self.machines[local_node.id] = self._machine(self, local_node)
 
-        async def start():
+        async def start_machine():
             serving.set(machine)
             await machine.start()
 
         try:
-            self.loop.run_until_complete(start())
+            self.loop.run_until_complete(start_machine())
         except (NodeError, KeyRefused) as error:
             del self.machines[local_node.id]
             local_node.log.write_text(f"gitquorum: {error}\n")
