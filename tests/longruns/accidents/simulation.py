@@ -320,7 +320,9 @@ class _Upstream(Upstream):
     async def request(self, method, url, *, headers, data, **_):
         simulation = self.simulation
         machine = simulation.listener(str(url))
-        if frozenset((serving.get().node, machine.node)) in simulation.network.cut:
+        network = simulation.network
+        ends = serving.get().node, machine.node
+        if frozenset(ends) in network.cut or network.rule(*ends, None) is None:
             await asyncio.sleep(NEVER_S)
         body = b"".join([piece async for piece in data]) if data else b""
         answer = await simulation.answer(
