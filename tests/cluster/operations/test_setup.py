@@ -16,9 +16,9 @@ from urllib.request import urlopen
 import pytest
 
 from node.client.sending.local import LocalRepository
-from node.command.deploy import join
 from node.command.setup import summary
 from node.common.platform.operator_files import SAVED
+from node.deploy import join
 from node.deploy.machine_node import as_owner_of
 from node.deploy.setup import service, waiting
 from node.protocol.model.object_format import ObjectFormat

@@ -89,8 +89,8 @@ _FIXES = (
             protect_command,
             "_change",
             (
-                'else {"protect": {refs: rule}}',
-                'else {"protect": {refs: rule and {"strict": None, "bypass": None} | rule}}',
+                "else applied(found, rule)",
+                'else applied(found, rule and {"strict": None, "bypass": None} | rule)',
             ),
         ),
     ),
@@ -119,7 +119,7 @@ _FIXES = (
         rewritten(
             users,
             "add",
-            ("token = tokens.", "admin and set_admin(url, account, True)\n    token = tokens."),
+            ("token = issue(", "admin and set_admin(url, account, True)\n    token = issue("),
         ),
     ),
     _fix(
