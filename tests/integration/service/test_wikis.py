@@ -238,7 +238,7 @@ async def test_an_admin_is_told_if_a_name_comes_with_the_wiki_of_a_writer(tmp_pa
 
 
 async def test_a_node_that_stops_after_the_first_write_leaves_both_renamed(tmp_path, monkeypatch):
-    async def stopped(_):
+    async def stopped(repository, *, early):
         raise ReadUnavailable("stopped")
 
     async with pair(tmp_path) as here:

@@ -7,6 +7,7 @@ import io
 import json
 import sqlite3
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ from node.access.rules import Credential
 from node.command.audit.writers import Csv, Json, Text
 from node.common.period import Period
 from node.diagnose.audit.audit import patiently, records_of
+from node.diagnose.audit.cluster import list_blobs
 from node.diagnose.audit.history import History
 from node.diagnose.audit.proof import Proofs
 from node.diagnose.journals import reading
@@ -58,7 +60,9 @@ async def live(recorded: Recorded) -> None:
         await asyncio.sleep(1)
         for name in (ACCESS_REPOSITORY, NAME):
             recorded.entries += await cluster[A].journal.history(name.key, 0, 100)
-        wanted = set().union(*(blobs_of(entry.change) for entry in recorded.entries))
+        wanted = set().union(
+            *(blobs_of(entry.change) | list_blobs(entry.change) for entry in recorded.entries)
+        )
         recorded.blobs = await cluster[A].store.reader.read_blobs(str(ACCESS_REPOSITORY), wanted)
         recorded.config = cluster.config(A)
 
@@ -89,7 +93,14 @@ def test_every_change_is_shown_with_its_author_and_origin(
     assert [
         (each["who"], each["node"], each["what"], each["change"]) for each in said["changes"]
     ] == [
-        ("operator/node-1", A, "repository", "created"),
+        ("gitquorum", A, "repository", "created"),
+        ("gitquorum", A, "cluster lists/enabled", '["node-1","node-2","node-3"]'),
+        ("gitquorum", A, "cluster replicas", "all"),
+        *(
+            ("gitquorum", A, f"node {each.id}", f"active, {each.url}, {each.public_keys[0]}")
+            for each in recorded.config.members
+        ),
+        ("gitquorum", A, "cluster trash-days", "7"),
         (
             "operator/node-1",
             A,
@@ -101,7 +112,8 @@ def test_every_change_is_shown_with_its_author_and_origin(
         ("operator/node-1", A, "repository", "created"),
         ("carol/write", B, MAIN, f"none → {oid(1)}"),
     ]
-    assert said["changes"][3]["after"] == {"grants": {"bob": "read", "carol": "write"}}
+    (granted,) = (each for each in said["changes"] if each["what"] == NAME.key)
+    assert granted["after"] == {"grants": {"bob": "read", "carol": "write"}}
     assert said["accounts"] == [
         {"account": "bob", "kind": "user", "state": "", "rights": [f"read on {NAME.key}"]},
         {"account": "carol", "kind": "user", "state": "", "rights": [f"write on {NAME.key}"]},
@@ -169,25 +181,27 @@ def test_the_audit_output_is_unchanged_after_history_is_compressed(
         journal = SqliteJournal.open(disk, node=A, cluster="test")
         await journal.mark_synced(ACCESS_REPOSITORY.key, 100)
         await journal.flush()
-        assert await compress(journal, ACCESS_REPOSITORY.key) == [(1, 2)]
+        assert await compress(journal, ACCESS_REPOSITORY.key) == [(1, 2), (3, 4), (5, 6)]
         await journal.close()
 
     before = lines(recorded, disk, capsys)
     small_blocks(monkeypatch, 2)
     asyncio.run(age())
     assert lines(recorded, disk, capsys) == before
-    edit(disk, "UPDATE history_blocks SET sum = 0")
-    assert any("2 of its 4" in each["problem"] for each in lines(recorded, disk, capsys))
+    edit(disk, "UPDATE history_blocks SET sum = 0 WHERE first_version = 1")
+    assert any("2 of its 7" in each["problem"] for each in lines(recorded, disk, capsys))
 
 
 def test_the_audit_order_does_not_depend_on_the_download_order(
     recorded: Recorded, disk: Path, capsys: Capture
 ) -> None:
     before = lines(recorded, disk, capsys)
+    (added,) = (each for each in before if each["what"] == "bob")
     edit(
         disk,
-        "UPDATE history SET sequence = -1 WHERE repository = ? AND version = 3",
+        "UPDATE history SET sequence = -1 WHERE repository = ? AND version = ?",
         ACCESS_REPOSITORY.key,
+        added["version"],
     )
     assert lines(recorded, disk, capsys) == before
 
@@ -249,9 +263,21 @@ def test_the_audit_supports_text_and_csv_output(
 def test_a_record_missing_on_this_node_is_reported(
     recorded: Recorded, disk: Path, capsys: Capture
 ) -> None:
-    without = Recorded(recorded.entries, {}, recorded.config)
+    lists = set().union(*(list_blobs(entry.change) for entry in recorded.entries))
+    without = replace(recorded, blobs={each: recorded.blobs[each] for each in lists})
     assert run(without, disk, Text()) == 6  # three changes, and the three present records
     assert "missing on this node" in capsys.readouterr().out
+
+
+def test_a_list_missing_on_this_node_is_reported(
+    recorded: Recorded, disk: Path, capsys: Capture
+) -> None:
+    lists = set().union(*(list_blobs(entry.change) for entry in recorded.entries))
+    records = {each: blob for each, blob in recorded.blobs.items() if each not in lists}
+    assert run(replace(recorded, blobs=records), disk, Text())
+    said = capsys.readouterr().out
+    for tag in ("cluster/nodes", f"list/{NAME.key}"):
+        assert f"the record refs/tags/{tag} cannot be read on this node" in said
 
 
 def test_the_command_reads_the_journal_from_the_given_node_folder(
