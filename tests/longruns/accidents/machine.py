@@ -24,6 +24,7 @@ from node.protocol.messages import Ping
 from node.runtime import Adapters, Runtime
 from node.storage.node_list import DiskFolder, load_nodes
 from node.storage.reset import reset_if_requested
+from node.workers.pulls.commits import commits_for_writes
 from tests.support.fakes.fakes import FakeObjects, FakePeers, FakeTransport, SeededEntropy
 from tests.support.fakes.hooks import KEY, FakeReceiver, FakeReceivers
 from tests.support.fakes.journal import MemoryJournal
@@ -95,6 +96,7 @@ class Machine(Box):
             backups=self.backups,
             index_folder=self.index_folder,
             probe=self._probe,
+            commits=lambda *parts: commits_for_writes(self.workers, *parts),
         )
         runtime = self._runtime = Runtime(
             config, adapters, grace_s=serve.GRACE_HEARTBEATS * config.heartbeat_s
