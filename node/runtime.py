@@ -854,6 +854,7 @@ class Administration:
         self.names = NameService(
             env=env,
             cluster=cluster,
+            history=HistoryReader(storage.journal, cluster.peers),
             access=access,
             reads=reads,
             writes=writes,

@@ -50,12 +50,13 @@ from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
+from node.replica.history import HistoryReader
 from node.replica.parts import ClusterView, Environment
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 from node.service.records.notes import with_notes
 from node.service.records.writer import NotWritten, RecordWriter
-from node.service.repositories.transitions import Transitions
+from node.service.repositories.transitions import Transitions, without_position
 from node.service.routing import require_local
 from node.service.write.quotas import QuotaService
 from node.service.write.request import Admit
@@ -85,6 +86,7 @@ class NameService:
         self,
         env: Environment,
         cluster: ClusterView,
+        history: HistoryReader,
         access: Access,
         reads: Reads,
         writes: Writes,
@@ -92,7 +94,7 @@ class NameService:
         quotas: QuotaService,
         tasks: Tasks,
     ) -> None:
-        self.transitions = Transitions(env, cluster, reads, writes, writer, tasks)
+        self.transitions = Transitions(env, cluster, history, reads, writes, writer, tasks)
         self._env = env
         self._cluster = cluster
         self._catalog = cluster.catalog
@@ -490,8 +492,7 @@ class NameService:
         admit: Callable[[], Awaitable[Who]],
         unused: UnusedKey | None = None,
     ) -> Outcome | None:
-        """Writes and finishes a transition.
-        If another node finishes it first, returns the outcome of the write instead."""
+        """Writes and finishes a transition. Returns ``None`` if nothing changes."""
         made = Followed({})
         changes = list[SettingChange]()
 
@@ -508,11 +509,11 @@ class NameService:
         try:
             written = await self.transitions.change(who.name, tags, admit, unused)
         except NotWritten as error:
-            return error.outcome
+            return without_position(error.outcome)
         if written is None:
             return None
         try:
-            outcome = await self.transitions.finish(repository, early=True) or written
+            outcome = await self.transitions.complete(repository, written)
             if made.wiki:
                 await self.transitions.finish(made.wiki, early=True)
             return with_notes(outcome, made.notes, changes)
@@ -521,7 +522,7 @@ class NameService:
                 "the change is recorded, and will be completed when the repository's voters "
                 f"answer ({error})"
             )
-            return replace(written, kind=OutcomeKind.UNKNOWN, reason=reason)
+            return replace(without_position(written), kind=OutcomeKind.UNKNOWN, reason=reason)
 
     async def _done_before(
         self, kind: ChangeKind, name: RepositoryName, key: str | None

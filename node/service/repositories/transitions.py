@@ -11,7 +11,7 @@ a fast clock has put the start in the future, it is corrected once a majority ag
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from contextvars import Context
 from dataclasses import replace
 from math import inf
@@ -26,14 +26,17 @@ from node.catalog.index import Kind
 from node.catalog.repositories import Action, Event, Listing, Transition
 from node.catalog.repository_edits import DAY_MS, Tags, Unfinished
 from node.common.tasks import Tasks
-from node.ports.errors import Busy, NodeError, ReadUnavailable
+from node.ports.errors import Busy, HistorySkipped, NodeError, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import ChangeKind, Label, Request
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
-from node.protocol.model.register import preferred
+from node.protocol.model.register import Register, preferred
 from node.protocol.model.times import AGREE_MS, UNDECIDED, Now
+from node.protocol.queries import Location
+from node.replica.history import HistoryReader
 from node.replica.parts import ClusterView, Environment
 from node.service.read.reads import Reads
 from node.service.records.writer import TRIES, RecordWriter
@@ -49,6 +52,8 @@ CLEAR_AFTER_S = 0.5
 client's next one."""
 EXPIRY_ROUNDS = 12
 """The number of rounds between two checks of the trash."""
+SEARCHED_MAX = 256
+"""How many of a repository's last changes are searched for one that another node has written."""
 
 log = structlog.get_logger()
 
@@ -60,6 +65,7 @@ class Transitions:
         self,
         env: Environment,
         cluster: ClusterView,
+        history: HistoryReader,
         reads: Reads,
         writes: Writes,
         writer: RecordWriter,
@@ -68,6 +74,7 @@ class Transitions:
         self._env = env
         self._cluster = cluster
         self._catalog = cluster.catalog
+        self._history = history
         self._reads = reads
         self._writes = writes
         self._writer = writer
@@ -127,6 +134,51 @@ class Transitions:
                     await self._label(earlier.repository, listing, listing.last)
                     labeled[earlier.repository] = listing.last
         raise Busy("this repository is being renamed or deleted by other requests; try again")
+
+    async def complete(self, repository: RepoId, written: Outcome) -> Outcome:
+        """Finishes the transition that ``written`` has committed to the list. Returns the outcome
+        of its label or deletion, whichever node has written that. Raises ``NodeError``."""
+        assert written.position is not None
+        list_version = written.position.version
+        listing = self._catalog.get(repository)
+        # A later transition begins only after this one is finished.
+        is_last = listing and listing.last and listing.last.version < list_version
+        if is_last and (outcome := await self.finish(repository, early=True)):
+            return outcome
+
+        found = await self._cluster.locator.find(repository, fresh=True)
+        entry = await self._recorded(found, list_version)
+        if entry is None:  # the present version includes the change
+            return replace(without_position(written), position=found.position)
+        return Outcome(
+            OutcomeKind.COMMITTED,
+            entry.change.requests[0].txn,
+            self._cluster.nodes.quorum(repository, found.voters),
+            len(found.voters.nodes),
+            position=entry.change.position,
+            change=entry.change,
+            certificate=entry.certificate,
+        )
+
+    async def _recorded(self, found: Location, list_version: int) -> HistoryEntry | None:
+        """Searches recent history for the transition that was committed at this version of the
+        list. Its change is the first label of at least that version or, for an erasure, the
+        deletion that follows this label."""
+        register = Register(found.repository, found.voters)
+        versions = range(1, found.position.version + 1)[-SEARCHED_MAX:]
+        recorded = None
+        deletion = None
+        with suppress(HistorySkipped):
+            async with aclosing(self._history.backward(register, versions)) as entries:
+                async for entry in entries:
+                    label = entry.change.requests[0].label
+                    if entry.change.kind is ChangeKind.DELETE:
+                        deletion = entry
+                    elif label and label.version < list_version:
+                        break
+                    elif label and label.text:
+                        recorded = deletion if Event.of(label.text).action == "erased" else entry
+        return recorded
 
     async def finish(self, repository: RepoId, *, early: bool = False) -> Outcome | None:
         """Finishes the pending transition. With ``early``, it may return once the label is written.
@@ -281,3 +333,9 @@ class Transitions:
             if listing.outposts
             else naming.deleted(access, repository, self.step("erased", listing, SYSTEM))
         )
+
+
+def without_position(written: Outcome) -> Outcome:
+    """Removes the list's version from the outcome of a write of the list, because a client would
+    take it for the version of its repository."""
+    return replace(written, position=None, change=None, certificate=None)
