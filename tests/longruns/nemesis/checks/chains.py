@@ -202,8 +202,10 @@ def _owners(
     }
     nameless: dict[tuple[str, tuple[Update, ...]], list[Operation]] = {}
     for each in operations:
+        # A deletion with an unknown outcome names the write of the list, not the later change.
+        is_unfinished = each.kind is Kind.DELETE and each.outcome is Outcome.UNKNOWN
         # A repeat may have a transaction ID of its own.
-        if each.writes and (not each.transaction or len(each.posts) > 1):
+        if each.writes and (not each.transaction or len(each.posts) > 1 or is_unfinished):
             nameless.setdefault(_content(each), []).append(each)
     owners: dict[int, list[Operation]] = {}
     times: Counter[int] = Counter()

@@ -147,3 +147,24 @@ def test_identical_pushes_with_different_outcomes_are_distinguished() -> None:
     C 4–5 push main:a→none =committed v3
     """
     assert faults(lines, [created(), MAIN_A, update(3, ("main", "a", ZERO))]) == []
+
+
+@pytest.mark.parametrize(
+    ("answer", "kinds", "expected"),
+    [
+        ("unknown", ["delete"], []),
+        ("unknown", [], []),
+        ("unknown", ["delete", "create", "delete"], [Fault.GHOST, Fault.GHOST]),
+        ("aborted", ["delete"], [Fault.GHOST]),
+        ("rejected", ["delete"], [Fault.GHOST]),
+        ("committed v2", ["delete"], [Fault.GHOST, Fault.LOST]),
+        ("committed v2", [], [Fault.LOST]),
+    ],
+)
+def test_only_an_unknown_deletion_may_appear_under_another_transaction(answer, kinds, expected):
+    creation, deletion = parse(f"A 0–1 create =committed v1\nA 2–3 delete ={answer}")
+    told = [named(creation, "t1"), named(deletion, "of-the-list")]
+    history = [created("t1")]
+    for version, kind in enumerate(kinds, start=2):
+        history.append(replace(update(version), kind=kind))
+    assert [each.fault for each in check_chains(told, {1: history})] == expected
