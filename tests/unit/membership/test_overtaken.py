@@ -3,11 +3,13 @@ Each operation began before the rejoin, or in an abandoned rejoin attempt."""
 
 import asyncio
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
+from node.membership import rejoin
 from node.membership.restore import Restoring
-from node.ports.errors import DiskRefused, RejoinRefused
+from node.ports.errors import DiskRefused, NodeError, RejoinRefused
 from node.ports.journal import Loaded
 from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.consensus.outcome import OutcomeKind
@@ -16,8 +18,9 @@ from node.protocol.model.ids import ZERO_OID, RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
+from node.service.read.reads import Consistency
 from tests.support.in_process.insides import replicas
-from tests.support.in_process.runtime import NAME, A, B, cluster_with_repository, oid, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, cluster_with_repository, oid, simulated
 from tests.support.waiting import until
 
 COMMITTED = OutcomeKind.COMMITTED
@@ -30,7 +33,7 @@ WRONG = Request(TxnId("wrong"), "nobody", B, 1)
 @simulated
 async def test_an_abandoned_rejoin_attempt_stops_before_the_next_attempt_begins() -> None:
     """Otherwise a slow rescue in the first attempt would drop rows already restored and counted by
-    the second attempt."""
+    the second attempt. An attempt restores all repositories only until the lists are complete."""
     async with cluster_with_repository() as cluster:
         await cluster.create(A, OTHER)
         assert (await cluster.push(A, 1)).kind is COMMITTED
@@ -62,10 +65,43 @@ async def test_an_abandoned_rejoin_attempt_stops_before_the_next_attempt_begins(
         box.store.cleanup.rescue = rescued  # type: ignore[method-assign]
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Restoring, "restore", restored)
+            for source in (A, C):
+                patch.setattr(cluster[source].runtime.cluster.catalog, "complete", False)
+            patch.setattr(rejoin, "may_be_complete", AsyncMock(return_value=False))
             await until(lambda: not runtime.membership.refusal, 50.0, every_s=0.01)
         assert not slow
+        assert box.journal.epochs.epoch.incarnation > 2, "no attempt was abandoned"
         loaded = await box.journal.load(NAME.key, cluster.config(B).voters)
         assert loaded.record.committed == (await cluster[A].replica()).register.position
+
+
+@simulated
+async def test_a_divergent_copy_is_not_served_while_its_restore_outlasts_the_rejoin() -> None:
+    """With complete lists, the node is a member again before its repositories are restored."""
+    async with cluster_with_repository(settle_s=2) as cluster:
+        box = cluster[B]
+        base = (await box.replica()).register.position
+        rescue = box.store.cleanup.rescue
+        may_rescue = asyncio.Event()
+
+        async def rescued(register: Register, label: str) -> str:
+            await may_rescue.wait()
+            return await rescue(register, label)
+
+        box.runtime.membership.lose("a test says so")
+        wrong = Change(NAME.key, base, ChangeKind.DELETE, (WRONG,))
+        await box.journal.write(CommitOp(NAME.key, wrong), at_ms=1)
+        pushed = await cluster.push(A, 1)
+        box.store.cleanup.rescue = rescued  # type: ignore[method-assign]
+        await until(lambda: not box.runtime.membership.refusal, 50.0)
+        loaded = await box.journal.load(NAME.key, cluster.config(B).voters)
+        assert loaded.record.committed == wrong.position
+        with pytest.raises(NodeError, match="restor"):
+            await cluster.read(B, consistency=Consistency.LOCAL)
+
+        may_rescue.set()
+        await until(lambda: NAME.key not in box.journal.epochs.unrestored, 50.0)
+        assert (await cluster.read(B, consistency=Consistency.LOCAL)).position == pushed.position
 
 
 @simulated
