@@ -160,6 +160,7 @@ def test_a_backup_lists_large_files_that_were_never_uploaded(node, monkeypatch):
     assert searched == [1, 0, 1, 2], "only a repository that lacks files is searched again"
     with monkeypatch.context() as without_git:
         without_git.setenv("PATH", "/nonexistent")
-        assert lacking() == [], "without git, the backup succeeds with a warning"
+        with pytest.raises(CommandError, match="git is not installed"):
+            lacking()
     node.git("push", node.remote(BIG), ":refs/tags/old", cwd=node.work)
     assert lacking() == []

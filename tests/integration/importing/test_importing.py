@@ -290,7 +290,11 @@ def test_a_push_without_a_whole_report_has_an_unknown_outcome(
         server.answer("GET /whoami", 200, {"access": "open"})
         server.answer("POST /repos", 201, {"version": 1})
         server.answer("GET /repos/team/broken", 200, repository)
-        server.answer("GET /repos/team/broken/refs?limit=1000", 200, {"refs": [], "next": None})
+        server.answer(
+            "GET /repos/team/broken/refs?limit=1000&incomplete=true",
+            200,
+            {"refs": [], "next": None},
+        )
         server.answer("POST /team/broken.git/git-receive-pack", status, body)
         with pytest.raises(CommandError, match="outcome unknown") as unknown:
             import_(server.url, str(path), "team/broken", Recorder())

@@ -230,6 +230,7 @@ async def test_a_partitioned_node_uses_only_unexpired_access_records_after_a_res
         box = cluster[cluster.replica]
         loop = asyncio.get_running_loop()
         await cluster.settle(60)
+        await box.service.access.refresh()  # an open cluster asks a majority only on demand
         cluster.linked = False
         await box.crash()
         loop.jump(down_s)
