@@ -28,6 +28,12 @@ def figures(cluster: InProcessCluster, node: NodeId = A) -> Figures:
     return Figures.of(cluster[node].runtime)
 
 
+def growth(cluster: InProcessCluster, node: NodeId = A):
+    """Returns a function that tells how much a figure has grown since this call."""
+    before = figures(cluster, node)
+    return lambda name, **labels: figures(cluster, node)(name, **labels) - before(name, **labels)
+
+
 @simulated
 async def test_a_node_is_still_healthy_after_ten_idle_minutes() -> None:
     async with cluster_with_repository() as cluster:
@@ -214,38 +220,42 @@ async def test_writes_and_votes_are_counted_including_late_votes() -> None:
         cluster.network.rule = lambda sender, to, message: (
             0.3 if sender == C and isinstance(message, Vote) else 0.001
         )
+        await asyncio.sleep(1)
+        now = growth(cluster)
+        at_b = growth(cluster, B)
         await cluster.push(A, 1)
         await cluster.push(A, 2, 7)
         await asyncio.sleep(5)
-        now = figures(cluster)
         assert [
             now("writes_total", outcome=kind)
             for kind in ("committed", "rejected", "aborted", "unknown")
-        ] == [2, 1, 0, 0]
-        assert now("asked_total", peer=C) == 2
-        assert now("votes_total", peer=C, vote="yes") == 2
-        assert now("votes_total") == 4
-        assert now("write_seconds_count") == 3
-        assert now("phase_seconds_count", phase="prepare") == 2
+        ] == [1, 1, 0, 0]
+        assert now("asked_total", peer=C) == 1
+        assert now("votes_total", peer=C, vote="yes") == 1
+        assert now("votes_total") == 2
+        assert now("write_seconds_count") == 2
+        assert now("phase_seconds_count", phase="prepare") == 1
         assert (
             now("peer_delay_seconds_sum", peer=B)
             < 0.05
             < 0.3
             < now("peer_delay_seconds_sum", peer=C)
         )
-        assert figures(cluster, B)("writes_total") == 0
+        assert at_b("writes_total") == 0
 
 
 @simulated
 async def test_repeated_prepares_and_missing_replies_do_not_inflate_vote_counts() -> None:
     async with cluster_with_repository() as cluster:
+        await asyncio.sleep(1)
+        now = growth(cluster)
+        sent = cluster.network.sent[A, Prepare.__name__]
         cluster.network.rule = lambda sender, to, message: (
             None if isinstance(message, Prepare) else 0.001
         )
         outcome = await cluster.push(A, 1)
-        now = figures(cluster)
-        assert cluster.network.sent[A, Prepare.__name__] > now("asked_total") == 4
-        assert now("votes_total") == 2
+        assert cluster.network.sent[A, Prepare.__name__] - sent > now("asked_total") == 2
+        assert now("votes_total") == 0
         assert now("writes_total", outcome=outcome.kind.value) == 1
         assert now("write_seconds_sum") >= 1
 

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.config import Config
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -71,8 +72,9 @@ class GitNode:
 
     @property
     def transactions(self) -> int:
-        """The number of transactions begun so far."""
-        return len(transactions(self.cluster[A].journal))
+        """The number of transactions begun so far, without the writes of the lists."""
+        begun = transactions(self.cluster[A].journal).values()
+        return sum(each.repository != ACCESS_REPOSITORY.key for each in begun)
 
     async def make(self, name: str, *, head: str = "refs/heads/main") -> Path:
         """Creates a repository and returns its path."""
