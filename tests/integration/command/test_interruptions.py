@@ -139,17 +139,23 @@ def test_rerunning_an_interrupted_backup_finishes_it(tmp_path, monkeypatch):
     def run(_):
         return backup(node.url, folder, 1, Recorder())
 
+    def packs(of):
+        return {each.name for each in of.glob("files/*/*.pack")}
+
     monkeypatch.setattr("os.fsync", lambda _: None)
     with operated(tmp_path / "node") as node:
         node.do("POST", "/repos", {"repo_id": "acme/web"})
         backup(node.url, earlier, None, Recorder())
         node.git("push", node.remote("acme/web"), "main", cwd=node.server.work("work"))
+        prepare(None)
+        run(None)
+        uninterrupted = packs(folder)
+        assert len(uninterrupted - packs(earlier)) == 1, "the others hold the access records"
         for step in killed_at_each_step(run, prepare=prepare, steps_min=10):
             verify(folder, Recorder())
             assert run(step)["repositories"]
-            assert (
-                len(list(folder.glob("backups/*"))) == len(list(folder.glob("files/*/*.pack"))) == 1
-            )
+            assert len(list(folder.glob("backups/*"))) == 1
+            assert packs(folder) == uninterrupted
             verify(folder, Recorder())
 
 

@@ -6,7 +6,6 @@ import random
 
 import pytest
 
-from node.protocol.levels import HIGHEST
 from node.protocol.model.names import RepositoryName
 from tests.support.github import WEB
 from tests.support.in_process.runtime import A, B, C
@@ -48,19 +47,14 @@ async def check_answers(files, contents, lost):
             assert [each.status == 200 for each in answers] == [content not in lost] * 2
 
 
-@pytest.mark.parametrize(
-    ("seed", "place", "level"),
-    [(1, "disks", HIGHEST), (2, "disks", 7), (3, "bucket", HIGHEST), (4, "bucket", 7)],
-)
+@pytest.mark.parametrize(("seed", "place"), [(1, "disks"), (3, "bucket")])
 @pytest.mark.usefixtures("unpaced_queries")
-async def test_every_answer_about_a_large_file_is_true(
-    seed, place, level, tmp_path, monkeypatch, capsys
-):
+async def test_every_answer_about_a_large_file_is_true(seed, place, tmp_path, monkeypatch, capsys):
     rng = random.Random(seed)
     contents = [rng.randbytes(rng.randint(1, 5000)) for _ in range(5)]
     _, absent, damaged, *partly = rng.sample(contents, len(contents))
     async with (
-        files_in(place, tmp_path, monkeypatch, level) as files,
+        files_in(place, tmp_path, monkeypatch) as files,
         terminal(files.web, capsys, rng.choice(NODES)) as shell,
     ):
         release = (await files.api("POST", "releases", {"tag_name": "v1"})).json
@@ -76,11 +70,10 @@ async def test_every_answer_about_a_large_file_is_true(
         files.spoil(absent, "lost")
         await check_answers(files, contents, {absent})
 
-        # Damage shows once a download has met it. Only from level 8 on do nodes tell each other.
+        # Damage shows once a download has met it, and that node tells the others.
         files.spoil(damaged, "damaged")
-        for node in NODES if level < HIGHEST else [rng.choice(NODES)]:
-            answer = await files.transfer(node, "GET", damaged)
-            assert answer.status != 200 or not answer.complete
+        answer = await files.transfer(rng.choice(NODES), "GET", damaged)
+        assert answer.status != 200 or not answer.complete
         lost = {absent, damaged}
         names = sorted(file_of(each).sha256 for each in lost)
         await check_answers(files, contents, lost)
@@ -106,11 +99,10 @@ async def test_every_answer_about_a_large_file_is_true(
         assert not await verified(files)
 
 
-@pytest.mark.parametrize("level", [7, HIGHEST])
 async def test_a_file_that_only_a_silent_node_may_have_is_neither_confirmed_nor_denied(
-    level, tmp_path, monkeypatch
+    tmp_path, monkeypatch
 ):
-    async with files_in("disks", tmp_path, monkeypatch, level) as files:
+    async with files_in("disks", tmp_path, monkeypatch) as files:
         await files.upload(b"logo")
         await files.upload(b"icon")
         await files.web.cluster[C].release().stop()
