@@ -5,7 +5,6 @@ import json
 import subprocess
 from contextlib import ExitStack, asynccontextmanager
 
-from node.protocol.levels import HIGHEST, Levels
 from tests.support.asgi import ask
 from tests.support.fakes.s3 import bucket
 from tests.support.github import WEB, Api
@@ -85,15 +84,12 @@ class Files:
 
 
 @asynccontextmanager
-async def files_in(place, tmp_path, monkeypatch, level=HIGHEST):
-    monkeypatch.setattr("tests.support.fakes.levels.INITIAL", Levels(level))
+async def files_in(place, tmp_path, monkeypatch):
     monkeypatch.setattr("node.service.lfs.losses.SLOW_S", 600.0)  # so that no result is reused
     with ExitStack() as stack:
         server = stack.enter_context(bucket()) if place == "bucket" else None
         settings = server.settings if server else {}
         async with site(tmp_path, NODES, scrub_bytes_per_s=1e9, **settings) as web:
-            levels = [box.journal.levels for box in web.cluster.boxes.values()]
-            await until(lambda: all(each.current.active == level for each in levels))
             ada = await web.account("ada", admin=True)
             await web.edit({"acme": {"kind": "group", "members": {"ada": "write"}}})
             await web.create(WEB, {"README": "hello"})

@@ -491,12 +491,9 @@ def test_random_bytes_are_always_refused(noise: bytes) -> None:
         codec(TWO).open(noise)
 
 
-@pytest.mark.parametrize(("level", "is_hashed"), [(7, False), (8, True)])
-def test_a_large_envelope_is_signed_by_its_hash_only_from_level_8(
-    level: int, is_hashed: bool
-) -> None:
+def test_a_large_envelope_is_signed_by_its_hash() -> None:
     levels = LevelState()
-    levels.current = replace(levels.current, prepared=level, sending=level, active=level)
+    levels.current = replace(levels.current, prepared=8, sending=8, active=8)
     file = InlineFile(LargeFile(Digest("0" * 64), 40_000), bytes(40_000))
     message = StoreFiles(QUERY.repository, (file,), TxnId("tx-1"))
     data = sealed(message, by=codec(ONE, levels=levels))
@@ -505,5 +502,5 @@ def test_a_large_envelope_is_signed_by_its_hash_only_from_level_8(
     assert reason_of(receiver, data.replace(b"AAAAAAAA", b"AAAAAAAB", 1)) == "bad signature"
 
     signed = data.rpartition(b',"signature"')[0]
-    as_released = b64encode(RINGS[ONE].sign(b"gitquorum-envelope-v2\n" + signed)).decode()
-    assert (json.loads(data)["signature"] != as_released) is is_hashed
+    of_whole = b64encode(RINGS[ONE].sign(b"gitquorum-envelope-v2\n" + signed)).decode()
+    assert json.loads(data)["signature"] != of_whole
