@@ -193,6 +193,6 @@ def _ada_merges(ada):
     ada.page.get_by_text("Dismiss the review by carol").click()
     ada.sees("ready", "Ready to merge", "carol approved")
     ada.press("Merge pull request")
-    ada.sees("merged", "ada squashed this request into main", "Approved by carol")
+    ada.sees("merged", "ada squashed this pull request into main", "Approved by carol")
     ada.press("Delete branch")
     ada.sees("branch deleted", "The branch discounts was deleted")

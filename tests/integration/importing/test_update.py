@@ -244,9 +244,7 @@ def test_two_imports_cannot_use_the_same_folder_at_once():
 
 
 @pytest.mark.slow
-def test_a_mirror_follows_changes_to_the_repository_name_and_description(tmp_path, monkeypatch):
-    # This front end has no workers, so it serves no releases.
-    monkeypatch.setattr("node.exporting.repository.list_releases", lambda *_, **__: [])
+def test_a_mirror_follows_changes_to_the_repository_name_and_description(tmp_path):
     with operated(tmp_path / "node", replicas=3) as node:
         path = node.server.work(commits=1)
         target = tmp_path / "mirror.git"

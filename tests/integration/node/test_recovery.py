@@ -7,6 +7,7 @@ import random
 
 import pytest
 
+from node.access.records import ACCESS_REPOSITORY
 from node.ports.errors import DamagedPart, DiskRefused, JournalDamaged, StorageError
 from node.ports.journal import Loaded
 from node.protocol.consensus.outcome import OutcomeKind
@@ -259,9 +260,9 @@ async def test_idle_replicas_are_evicted_unless_they_are_in_doubt(
         assert await cluster[A].replica(named(0)) is doubtful
         await pushing
         await cluster.settle(10)
-        await cluster[A].replica(named(7))
-        assert len(loaded(cluster[A].runtime)) <= 3
         cluster.network.rule = lambda sender, to, message: 0.001
+        await cluster.create(A, named(7))
+        assert len(loaded(cluster[A].runtime).keys() - {ACCESS_REPOSITORY.key}) <= 3
         for number in range(6):
             assert (await cluster.push(B, 3, name=named(number), ref=OTHER)).kind is COMMITTED
         await cluster.settle(5)
@@ -310,6 +311,9 @@ async def test_a_repository_that_fails_to_load_does_not_block_the_recovery_of_ot
 async def test_a_replica_is_not_evicted_during_a_read(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry_module, "REPLICAS_MAX", 2)
     async with cluster_with_repository(settle_s=5) as cluster:
+        for number in range(5):
+            await cluster.create(A, named(number))
+        await cluster.settle(5)
         cluster.network.rule = lambda sender, to, message: 0.2
         reading = asyncio.create_task(cluster.read(B))
         await asyncio.sleep(0.05)

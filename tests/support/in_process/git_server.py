@@ -21,7 +21,9 @@ from api.app import create_app
 from api.git.smart_http import SmartHttp
 from api.server.server import listen
 from api.server.server import serve as front_end
+from node.workers.pool import Workers
 from tests.support.in_process.git_node import GitNode, git_node
+from tests.support.in_process.runtime import A
 
 CLIENT_ENVIRONMENT = {
     "GIT_CONFIG_NOSYSTEM": "1",
@@ -129,7 +131,9 @@ def serve(folder: Path, **settings: Any) -> Iterator[Server]:
     async def answer() -> None:
         async with git_node(folder, **settings) as node:
             nodes.append(node)
-            app = create_app(node, node.config, smart_http=SmartHttp(node, node.config))
+            workers = Workers(node.cluster[A].store.git_environment, nice=0)
+            smart_http = SmartHttp(node, node.config)
+            app = create_app(node, node.config, smart_http=smart_http, rest_workers=workers)
 
             async def noting(scope: Any, receive: Any, send: Any) -> None:
                 if scope["type"] == "http":
@@ -139,9 +143,12 @@ def serve(folder: Path, **settings: Any) -> Iterator[Server]:
                     )
                 await app(scope, receive, send)
 
-            await front_end(
-                noting, node.config, sockets=[listening], stop=stop, on_started=started.set
-            )
+            try:
+                await front_end(
+                    noting, node.config, sockets=[listening], stop=stop, on_started=started.set
+                )
+            finally:
+                await workers.close()
 
     def run() -> None:
         with asyncio.Runner(loop_factory=lambda: loop) as runner:

@@ -164,8 +164,9 @@ async def test_the_api_and_the_level_metric_reflect_an_upgrade():
 
 
 def test_an_old_release_becomes_a_problem_only_after_the_upgrade_is_finalized():
-    old = {"node_id": "node-1", "version": "0.9.0", "level": 8, "supported_level": 8}
-    new = {"node_id": "node-2", "version": "0.10.0", "level": 8, "supported_level": 9}
+    at_8 = {"level": 8, "prepared_level": 8}
+    old = at_8 | {"node_id": "node-1", "version": "0.9.0", "supported_level": 8}
+    new = at_8 | {"node_id": "node-2", "version": "0.10.0", "supported_level": 9}
     assert summarize([old, new, None]).severity == "note"
     assert summarize([old, new | {"level": 9, "prepared_level": 9}])[1::2] == (
         "problem",

@@ -373,7 +373,7 @@ async def test_rest_writes_are_subject_to_the_same_rules_as_pushes(tmp_path):
             ("PUT", "contents/y", file(branch="bot/1", message="WIP: later"), b"WIP: later"),
         ):
             assert said in (await api(method, path, body, 422)).body
-        await api("POST", "forks", {"organization": "acme", "name": "copy"}, 404)
+        await api("POST", "forks", {"organization": "acme", "name": "copy"}, 403)
         await api("POST", "/api/v3/orgs/acme/repos", {"name": "new"}, 403)
         assert await Api(here).get("/api/v3/users/acme/repos") == []
         await here.edit({WEB: {"quota_bytes": 1024}})

@@ -308,11 +308,7 @@ async def test_forking_requires_write_access_to_the_parent(site: LfsNode) -> Non
     assert [
         (await fork(who, f"{owner}/web")).status
         for who, owner in (("eve", "eve"), ("bob", "bob"), ("ada", "bob"))
-    ] == [
-        404,
-        403,
-        404,
-    ]
+    ] == [404, 403, 403]
     assert (await fork("ada", "ada/web")).json["parent"]["large_files"] == 1
     assert [
         (await site.ask(who, "GET", f"objects/{OID}", on="ada/web")).status

@@ -72,7 +72,7 @@ async def test_the_box_offers_only_the_method_for_which_an_approval_counts(t):
     assert "only a squash can land" in page.words
     assert "Create a merge commit" not in page.words
     page.fields["method"] = "squash"
-    assert "squashed this request" in (await page.press("Merge pull request")).words
+    assert "squashed this pull request" in (await page.press("Merge pull request")).words
 
 
 @pytest.mark.parametrize("state", ["failure", "error", "pending"])

@@ -60,7 +60,7 @@ async def test_the_box_leads_from_a_draft_to_a_deleted_branch(t):
     page.fields |= {"method": "squash", "title": "A subject", "body": "A body"}
     for _ in range(2):
         merged = await page.press(MERGE)
-        assert "bob squashed this request into main" in merged.words
+        assert "bob squashed this pull request into main" in merged.words
     assert (await t.bob.get("commits/main"))["commit"]["message"] == "A subject\n\nA body"
     for _ in range(2):
         assert "The branch topic was deleted" in (await merged.press("Delete branch")).words
