@@ -18,6 +18,7 @@ RUN set -e; need=''; \
 # The locked dependencies, every one checked by its hash: a layer that changes with the lock file only.
 # Of botocore's 24 MB of descriptions of Amazon's services, only those of S3 and of the token service stay.
 # dulwich only encodes objects, so its commands stay out too. Of docutils' writers, only that for HTML is used.
+# Messages are in English, so the translations of docutils and humanize go.
 # Several wheels ship their libraries with symbols for debugging. binutils removes them, and stays in this stage.
 FROM base AS dependencies
 RUN command -v strip >/dev/null \
@@ -31,6 +32,8 @@ RUN python3 -m venv --without-pip /opt/gitquorum \
  && gzip -n botocore/data/endpoints.json \
  && rm -r dulwich/porcelain dulwich/tests dulwich/cli.py dulwich/__pycache__/cli.* /opt/gitquorum/bin/dul* \
  && rm -r docutils/writers/latex2e docutils/writers/odf_odt docutils/writers/s5_html docutils/writers/xetex \
+ && rm -r docutils/writers/pep_html docutils/writers/manpage.py docutils/writers/__pycache__/manpage.* humanize/locale \
+ && find docutils/languages docutils/parsers/rst/languages -type f ! -name 'en.*' ! -name '__init__.*' -delete \
  && find . \( -name '*.pyi' -o -name '*.pyx' -o -name '*.pxd' \) -delete \
  && find . -name '*.so' -exec strip --strip-unneeded {} +
 

@@ -89,7 +89,14 @@ def test_unknown_tokens_and_names_evict_no_record(monkeypatch: pytest.MonkeyPatc
             is Ruling.UNIDENTIFIED
         )
     monkeypatch.setattr(state.index, "terms", lambda *bounds: reads.append(bounds))
-    monkeypatch.setattr(type(state.blobs), "get", lambda _, tag: reads.append(tag))
+    get = type(state.blobs).get
+
+    def noting(table, key, default=None):
+        if table is state.blobs:
+            reads.append(key)
+        return get(table, key, default)
+
+    monkeypatch.setattr(type(state.blobs), "get", noting)
     assert push().answer == Ruling.ALLOWED
     assert reads == []
 
