@@ -48,7 +48,8 @@ async def test_a_node_without_the_last_certificate_fetches_it_from_a_peer() -> N
     away = PeerUnreachable("away")
     other = Mock(entries=(snapshot(at_ms=1).entry,))
     parts.peers.request = AsyncMock(side_effect=[away, Mock(entries=(made.entry,)), away, other])
-    snapshots = NodeSnapshots(parts, parts, parts, Mock(), Mock(), Mock(), Mock())
+    is_rewritten = AsyncMock(return_value=False)
+    snapshots = NodeSnapshots(parts, parts, parts, Mock(), Mock(), Mock(), is_rewritten)
     assert (await snapshots.proof(register)).entry == made.entry
     with pytest.raises(ReadUnavailable, match="certificate of version 1"):
         await snapshots.proof(register)

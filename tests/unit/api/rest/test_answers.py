@@ -45,7 +45,8 @@ def test_an_entry_of_a_record_is_shown_with_the_fields_that_it_stores(shown, sto
 
 def test_a_record_is_shown_with_the_fields_of_all_kinds_except_the_internal_ones() -> None:
     stored = {field for kind in get_args(Record) for field in kind.__struct_fields__}
-    assert set(records.ShownRecord.__annotations__) == stored - {"parts", "armed"} | {"kind"}
+    derived = {"kind", "events"}
+    assert set(records.ShownRecord.__annotations__) == stored - {"parts", "armed"} | derived
 
 
 @pytest.mark.parametrize(
