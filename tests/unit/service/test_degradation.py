@@ -124,7 +124,7 @@ async def test_equally_slow_nodes_never_forward_even_if_only_one_has_written(mon
 
 @simulated
 async def test_two_slow_nodes_forward_to_the_fast_one_and_stop_when_it_dies():
-    async with cluster_with_repository() as cluster:
+    async with cluster_with_repository(settle_s=2) as cluster:
         cluster[B].journal.write_s = cluster[C].journal.write_s = 0.9
         await cluster.push(A, 1)
         await asyncio.sleep(10)
