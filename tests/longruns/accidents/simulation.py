@@ -101,6 +101,7 @@ class Simulation:
             machine_checks: {"requirements": list, "server_script": lambda: "rabbitmq-server"},
         }
         with ExitStack() as stack:
+            stack.callback(self.loop.close)  # even if a replacement fails
             for owner, values in replacements.items():
                 stack.enter_context(patch.multiple(owner, **values))
             stack.callback(structlog.configure, **structlog.get_config())
@@ -127,7 +128,6 @@ class Simulation:
             task.cancel()
         self.loop.run_until_complete(_ended(tasks))
         self.loop.run_until_complete(self.loop.shutdown_asyncgens())
-        self.loop.close()
 
     def _now(self):
         return 1_700_000_000 + self.loop.time()
