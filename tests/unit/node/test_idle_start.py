@@ -6,7 +6,7 @@ import os
 import sqlite3
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from shutil import copytree
 from typing import Any
@@ -14,10 +14,11 @@ from unittest.mock import patch
 
 import pytest
 
+from node.access.records import ACCESS_REPOSITORY
 from node.common.platform.operator_files import RESCUED
 from node.migrations.lists import ListBuilder
 from node.placement.moves.rebalancer import Rebalancer
-from node.storage.list_index import SqliteIndexFolder
+from node.storage.list_index import FOLDER, SqliteIndexFile, SqliteIndexFolder
 from tests.longruns.crash import subject
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import A, config
@@ -41,13 +42,25 @@ async def running(data_dir: Path) -> AsyncIterator[Subject]:
         await node.start()
     try:
         await until(lambda: node.runtime.readiness.lists.is_open, every_s=0.01)
-        await until(
-            lambda: not node.journal.sequence or bool(node.runtime.repairs.anti_entropy.root()),
-            every_s=0.01,
-        )
+        if node.journal.sequence:
+            # The layout of the tree depends on the list of nodes, which this node does not save.
+            await until(lambda: node.runtime.nodes.from_list, every_s=0.01)
+            await until(node.runtime.repairs.anti_entropy.root, every_s=0.01)
         yield node
     finally:
         await node.stop()
+
+
+async def index_saved(node: Subject) -> None:
+    """Waits until the index of names is saved. Otherwise the next start replays its changes."""
+    position = (await node.register(ACCESS_REPOSITORY.key)).position
+    (path,) = (node.data_dir / FOLDER).glob("*.sqlite")
+
+    def is_saved() -> bool:
+        with closing(SqliteIndexFile(path)) as file:
+            return file.position is not None and file.position.version >= position.version
+
+    await until(is_saved, every_s=0.05)
 
 
 async def work_of_a_start(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
@@ -86,11 +99,12 @@ async def test_startup_work_does_not_grow_with_the_number_of_idle_repositories(
     work = {}
     for count in (5, 300):
         await idle(tmp_path / str(count), count)
-        async with running(tmp_path / str(count)):
+        async with running(tmp_path / str(count)) as node:
             # The first start builds the hash tree, and checks the forks of earlier releases.
             await until((tmp_path / str(count) / ".journal/forks-checked").exists, every_s=0.01)
+            await index_saved(node)
         async with running(tmp_path / str(count)):
-            await asyncio.sleep(0.3)  # with the list of nodes, the hash tree is built again
+            pass  # the process computes the expected schema only once
         work[count] = await work_of_a_start(tmp_path / str(count), monkeypatch)
     assert work[300]["paths"] == work[5]["paths"] == 0
     assert abs(work[300]["steps"] - work[5]["steps"]) < 300 - 5, (
@@ -98,7 +112,7 @@ async def test_startup_work_does_not_grow_with_the_number_of_idle_repositories(
     )
     os.utime(tmp_path / "300/.journal/journal.sqlite", ns=(1, 1))
     touched = await work_of_a_start(tmp_path / "300", monkeypatch)
-    assert touched["steps"] > 10 * work[300]["steps"], (
+    assert touched["steps"] - work[300]["steps"] > 100 * 300, (
         "a journal that something else has written is checked"
     )
 
