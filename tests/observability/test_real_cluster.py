@@ -28,7 +28,7 @@ TIMES = 15
 Nodes cache their metrics for a second, so more speed would not help."""
 
 NEEDS_TLS = "gitquorum_certificate_end_timestamp_seconds"
-NEEDS_SCHEDULE = {f"{PREFIX}backup_{each}" for each in ("age_seconds", "overdue", "unverified")}
+NEEDS_SCHEDULE = {f"{PREFIX}backup_{each}" for each in ("overdue", "unverified")}
 NEEDS_OLD_TOKEN = "gitquorum_token_end_timestamp_seconds"
 ABSENT = {NEEDS_TLS, NEEDS_OLD_TOKEN, *NEEDS_SCHEDULE}
 

@@ -27,6 +27,7 @@ MODELS = {
     r"GET pulls/\d+/reviews/\d+/comments": "ReviewComment",
     r"\w+ pulls/\d+/reviews.*": "PullRequestReview",
     r"\w+ pulls/.*comments.*": "PullRequestReviewComment",
+    r"GET issues/\d+": "Issue",
     r"GET issues/\d+/labels": "Label",
     r"\w+ issues/.*": "IssueComment",
 }

@@ -134,6 +134,9 @@ async def test_no_node_starts_a_second_repack_while_the_first_is_being_copied(tm
     settings = SOON | {"join_quiet_packs": 2, "join_quiet_s": 0.5}
     async with InProcessCluster(disks=tmp_path, **settings) as cluster:
         await cluster.create()
+        # A node that is still repacking the lists would leave its turn to another node.
+        lists = await cluster[A].replica(ACCESS_REPOSITORY)
+        await until(lambda: len(lists.register.packs) == 1, every_s=0.02)
         await pushes(cluster, (A, A, A))
         deliver = cluster.network.rule
         cluster.network.rule = lambda *sent: 0.4 if type(sent[2]) is Download else deliver(*sent)
