@@ -19,6 +19,11 @@ class Feature(Enum):
     ISSUED_CREDENTIALS = 9, "stopping the credentials that a departed admin has issued to accounts"
     SCHEDULE_MAKERS = 9, "recording who has chosen the bucket of a backup schedule"
     FILE_COMMENTS = 9, "comments about a whole file of a pull request"
+    AUTOMATIC_MERGES = 9, "automatic merges, and the merge queue"
+    CODE_OWNERS = 9, "rules that require the approval of code owners"
+    GROUP_REVIEWS = 9, "asking a group for a review"
+    MAIL = 9, "mail, the addresses of accounts, and muted pull requests"
+    AUTOLINKS = 9, "patterns that become links"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level
