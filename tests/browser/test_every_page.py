@@ -216,9 +216,13 @@ def test_malicious_content_is_shown_as_text(
 def test_page_works_without_javascript(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
     """Without JavaScript, the page has all its links and forms, and shows no button that would do
     nothing."""
-    ways = []
-    for page in tabs:
+
+    def ways(page):
         visit(page, scene, VISITS[name])
-        ways.append(set(page.evaluate(WAYS)))
-    assert ways[0] <= ways[1]  # the cluster page may gain entries between the two visits
+        return set(page.evaluate(WAYS))
+
+    scripted = ways(tabs[0])
+    missing = scripted - ways(tabs[1])
+    # A list of recent changes may have dropped its oldest entry between the two visits.
+    assert not missing or not missing & ways(tabs[0])
     assert tabs[1].locator("button[type=button]:visible").count() == 0

@@ -63,7 +63,9 @@ def test_branches_tags_notes_and_default_branch_are_imported_in_one_change(node:
     assert result["notes"] == 1
     shown = get(address(node), "/repos/team/web").body
     assert shown["head"] == "refs/heads/develop"
-    assert shown["version"] == 2
+    history = get(address(node), "/repos/team/web/history").body["changes"]
+    counts = [each["update_count"] for change in history for each in change["requests"]]
+    assert [count for count in counts if count] == [len(wanted)]
     node.git("clone", "--quiet", node.url("team/web"), "copy")
     assert node.git("branch", "--show-current", cwd=node.folder / "copy").out.strip() == "develop"
 
@@ -75,8 +77,8 @@ def test_an_import_sends_large_numbers_of_refs_in_batches(
     monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
     import_(address(node), str(path), "team/many", Recorder())
     assert len(node.refs("team/many")) == 5
-    assert get(address(node), "/repos/team/many").body["version"] == 6, (
-        "two changes write and delete the mark"
+    assert get(address(node), "/repos/team/many").body["version"] == 7, (
+        "two changes write and delete the mark, and one reserves the source's pull request number"
     )
     history = get(address(node), "/repos/team/many/history").body["changes"]
     written = [

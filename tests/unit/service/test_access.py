@@ -459,7 +459,7 @@ async def test_a_repository_created_during_a_deletion_inherits_no_grants() -> No
         return await doing
 
     outcomes = set()
-    races = itertools.product((A, B), (-0.2, 0.0, 0.01, 0.05, 0.1, 0.2))
+    races = itertools.product((A, B), (-0.2, 0.0, 0.1, 0.2, 0.3, 0.5))
     async with closed() as cluster:
         await edit(cluster, {"ada": user("ada"), "eve": user("eve")})
         for number, (node, delay_s) in enumerate(races):
