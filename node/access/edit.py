@@ -277,8 +277,8 @@ def right_for(access: AccessState, by: Credential, patch: Mapping[str, object]) 
 
 def needs_cluster_admin(access: AccessState, changed: Changed) -> bool:
     """Whether the change needs a cluster admin. Only a cluster admin may add or remove accounts and
-    groups, change account flags or quotas, link logins, add externally generated tokens, or write a
-    hook (which could name any creator)."""
+    groups, change account flags or quotas, link logins, set an unconfirmed address, add externally
+    generated tokens, or write a hook (which could name any creator)."""
     return any(
         _needs_cluster_admin(*parts.excerpts(access.record(name), after))
         for name, after in changed.items()
@@ -298,9 +298,22 @@ def _needs_cluster_admin(before: Record | None, after: Record | None) -> bool:
             return True
         case User(), User() if not subjects_of(after) <= subjects_of(before):
             return True
+        case User(), User() if _vouches_for_address(before, after):
+            return True
         case (User(), User()) | (RepositoryRecord() | None, RepositoryRecord() | None):
             return not tokens_of(after).items() <= tokens_of(before).items()
     return True
+
+
+def _vouches_for_address(before: User, after: User) -> bool:
+    """An account may remove its address, but gets one only by a link (``service/mail_choices.py``).
+    It cannot reset the rate limit of those links either."""
+    return (
+        after.email not in ("", before.email)
+        or after.email_issuer not in ("", before.email_issuer)
+        or after.confirmation not in (None, before.confirmation)
+        or after.confirmations_s != before.confirmations_s
+    )
 
 
 def merged(target: object, patch: object) -> object:
@@ -333,6 +346,9 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
             )
             raise RecordRefused(f"there is no account or group {name}: {advice}")
     wish = visibility.completed(wish) if "/" in name else wish
+    if isinstance(before, User) and isinstance(wish, dict) and "email" in wish:
+        # Neither a later sign-in nor an earlier link may undo this choice.
+        wish = {"email_issuer": None, "confirmation": None} | wish
     fields = wish if isinstance(wish, dict) else {}
     if before is not None and _is_owner(name):
         kind = before.__struct_config__.tag

@@ -12,6 +12,7 @@ from zlib import crc32
 
 import msgspec
 
+from node.access.addresses import Confirmation, check_address
 from node.access.credentials.links import in_force, is_further, issuer_of
 from node.access.credentials.ssh_keys import Key
 from node.access.credentials.tokens import Token
@@ -39,6 +40,7 @@ Quota = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 
 Topic = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,49}\Z")]
 _LostFile = Annotated[str, msgspec.Meta(pattern=r"\A(?:[0-9a-f]{16}|[0-9a-f]{64})\Z")]
+_PullKey = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{16}\Z")]
 
 SYSTEM = "gitquorum"
 """The owner name of gitquorum's internal repositories. Only operators may write to them."""
@@ -79,6 +81,11 @@ CREDENTIAL_PREFIX = "token:"
 jobs."""
 
 LOST_FILES_MAX = 500
+
+MUTED_MAX = 500
+"""How many pull requests an account can have muted. Muting another unmutes the oldest."""
+MAIL_FIELDS = ("email", "email_issuer", "confirmation", "confirmations_s", "mail_off", "muted")
+"""The fields of an account that need ``Feature.MAIL``."""
 
 RECORD_BYTES_MAX = 48 * 1024
 """With this limit, a record always fits into a prepare message.
@@ -208,8 +215,20 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     protect: Mapping[str, Protection] = {}
     """The rules for all of the account's repositories."""
     parts: Mapping[Literal["tokens"], Part] = {}
+    email: str = ""
+    """The address that an admin or an issuer has given, or that the owner has confirmed."""
+    email_issuer: str = ""
+    """The issuer that has given the address. Only such an address follows later sign-ins."""
+    confirmation: Confirmation | None = None
+    confirmations_s: Annotated[tuple[int, ...], msgspec.Meta(max_length=100)] = ()
+    """When the latest links to confirm an address were sent, for their rate limit."""
+    mail_off: bool = False
+    muted: Annotated[tuple[_PullKey, ...], msgspec.Meta(max_length=MUTED_MAX)] = ()
+    """The keys of the muted pull requests, oldest first (``pulls/muting.py``)."""
 
     def __post_init__(self) -> None:
+        if self.email:
+            check_address(self.email)
         _check_owners_rules(self.protect, "an account")
         _check_labels(inline(self.tokens), self.keys, set(map(issuer_of, self.links)))
         if any(map(is_further, self.links)):
@@ -365,6 +384,9 @@ def check_level(record: Record | None, level: int) -> None:
     """Raises ``RecordRefused`` if nodes at this cluster level could not read the record."""
     refusal = Feature.IMPORTED_SETTINGS.refusal("recording what an import has written", level)
     if refusal and isinstance(record, RepositoryRecord) and record.imported:
+        raise RecordRefused(refusal)
+    refusal = Feature.MAIL.refusal("an account's address or choice of mail", level)
+    if refusal and isinstance(record, User) and any(getattr(record, each) for each in MAIL_FIELDS):
         raise RecordRefused(refusal)
 
 

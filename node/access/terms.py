@@ -89,6 +89,8 @@ class Term(StrEnum):
     """The holder of an SSH key. The text is the fingerprint."""
     SUBJECT = "L"
     """The records with a login or a CI job. The text is ``subject_text``."""
+    EMAIL = "LM"
+    """The accounts with a mail address. The text is the address in lower case."""
     MEMBER = "M"
     """The groups of a member. The text is the account."""
     TEAM = "GT"
@@ -171,6 +173,8 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
         yield Term.JOB_TOKENS, "", name
     yield from ((Term.KEY, fingerprint, name) for fingerprint in fingerprints_of(value))
     yield from ((Term.SUBJECT, subject_text(*pair), name) for pair in subjects_of(value))
+    if isinstance(value, User) and value.email:
+        yield Term.EMAIL, value.email.lower(), name
     if isinstance(value, User | Group):
         yield from ((Term.GRANTEE, grantee, name) for grantee in named_by_rules(value))
     yield from (
