@@ -37,6 +37,7 @@ from node.access.records import RESERVED
 from node.common.fault_points import FaultPoint
 from node.common.text.files import read_toml
 from node.common.text.hosts import canonical_host, is_ipv6, is_loopback_host, url_host
+from node.common.text.mail_settings import parse_sender, parse_smtp_url
 from node.migrations.settings import without_retired
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import check_node_id, check_owner, check_token_name
@@ -537,6 +538,23 @@ class Config(BaseSettings):
         ),
     )
 
+    smtp_url: str | None = Field(
+        default=None,
+        repr=False,  # the URL contains the password
+        description=(
+            "The mail server: smtp://user:password@host:587 (STARTTLS) or "
+            "smtps://user:password@host:465 (docs/run/mail.md). Unset: no mail is sent. "
+            "The same on all nodes."
+        ),
+    )
+    mail_from: str | None = Field(
+        default=None,
+        description=(
+            "The sender of mail, such as git@example.org or Git <git@example.org>. "
+            "The same on all nodes."
+        ),
+    )
+
     consistency: Annotated[
         str, AfterValidator(check_consistency), WithJsonSchema({"anyOf": CONSISTENCY_SCHEMAS})
     ] = Field(
@@ -1020,6 +1038,20 @@ class Config(BaseSettings):
                 raise ValueError("a mirror sends a token and code, so its target must use https")
         return value
 
+    @field_validator("smtp_url")
+    @classmethod
+    def _mail_server(cls, value: str | None) -> str | None:
+        if value:
+            parse_smtp_url(value)
+        return value or None
+
+    @field_validator("mail_from")
+    @classmethod
+    def _mail_sender(cls, value: str | None) -> str | None:
+        if value:
+            parse_sender(value)
+        return value or None
+
     @property
     def uses_hook_key(self) -> bool:
         return bool(self.hook_targets or self.mirror_targets)
@@ -1065,6 +1097,8 @@ class Config(BaseSettings):
         quorum(len(ids), self.quorum)
         if self.transport == "amqp" and not self.amqp_url and self.needs_secrets:
             raise ValueError("transport is amqp, but amqp_url is not set")
+        if self.smtp_url and not self.mail_from and self.needs_secrets:
+            raise ValueError("smtp_url needs mail_from, such as git@example.org")
         if (self.tls_certificate is None) != (self.tls_key is None):
             raise ValueError(
                 "tls_certificate and tls_key must be set together: set both or neither"

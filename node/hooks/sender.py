@@ -34,6 +34,7 @@ from node.hooks.cursors import Cursors
 from node.hooks.delivery import AccessRecords, Delivery, Superseded, Unfinished
 from node.hooks.exchange import Exchange
 from node.hooks.follower import Follower
+from node.hooks.mail.mailer import Mailer
 from node.hooks.mirrors.delivery import MirrorDelivery
 from node.hooks.mirrors.reports import reports_of
 from node.hooks.pauses import Pauses
@@ -80,6 +81,7 @@ class Sender:
     ) -> None:
         self.delivery = Delivery(env, storage, cluster, replicas, access, edges)
         self.mirrors = MirrorDelivery(env, storage, cluster, replicas, access, edges)
+        self.mailer = Mailer(env, cluster, edges.mail)
         self.has_mirrors = False
         """Whether the last round has found any mirror."""
         self.backlogs = Backlogs()
@@ -134,6 +136,7 @@ class Sender:
         await self._tasks.end()
         await self._receivers.close()
         await self.mirrors.close()
+        await self.mailer.close()
         await self._cursors.save()
         if self._has_hooks:
             with suppress(NodeError):

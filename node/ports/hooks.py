@@ -2,11 +2,14 @@
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from node.ports.mirrors import MirrorEdges
 from node.protocol.messages import HookCursor
 from node.protocol.model.ids import RepoId
+
+if TYPE_CHECKING:
+    from node.ports.mail import MailServer
 
 RETRY_AFTER_S_MAX = 3600.0
 
@@ -88,3 +91,5 @@ class HookEdges:
     receivers: Receivers
     file: CursorFile
     mirrors: MirrorEdges
+    mail: "MailServer | None" = None
+    """``None`` if ``smtp_url`` is not set."""

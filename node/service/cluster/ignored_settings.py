@@ -92,7 +92,8 @@ class IgnoredSettings:
 def unused_settings(config: Config) -> Iterator[IgnoredSetting]:
     """Yields the settings that differ from their defaults, although their feature is off."""
     features = (
-        ('access = "tokens"', config.access == "tokens", ("ssh_port", "issuers")),
+        ('access = "tokens"', config.access == "tokens", ("ssh_port", "issuers", "smtp_url")),
+        ("smtp_url", config.smtp_url, ("mail_from",)),
         ('transport = "amqp"', config.transport == "amqp", ("amqp_url", "amqp_ca", "queue_type")),
         ("ssh_port", config.ssh_port is not None, ("ssh_host", "public_ssh")),
         ("metrics_port", config.metrics_port is not None, ("metrics_host", "metrics_names")),

@@ -77,6 +77,7 @@ class HookService:
         edits: AccessEdits,
         sender: Sender,
     ) -> None:
+        self.mailer = sender.mailer
         self._clock = clock
         self._access = access
         self._edits = edits

@@ -1,0 +1,1 @@
+"""Mail to people, as one more receiver of the events of pull requests."""

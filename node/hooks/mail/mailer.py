@@ -1,0 +1,54 @@
+"""Sends single mails with this node's settings."""
+
+import secrets
+from dataclasses import replace
+from email.errors import MessageError
+
+from node.catalog.restoration import held_back, holds_webhooks
+from node.common.text.mail_settings import parse_sender
+from node.hooks.mail.message import Mail, written
+from node.ports.mail import REJECTED, UNAVAILABLE, MailReception, MailServer
+from node.replica.parts import ClusterView, Environment
+
+
+class Mailer:
+    """It makes one attempt, and keeps nothing."""
+
+    def __init__(self, env: Environment, cluster: ClusterView, server: MailServer | None) -> None:
+        self._config = env.config
+        self._clock = env.clock
+        self._cluster = cluster
+        self._server = server
+
+    @property
+    def is_configured(self) -> bool:
+        """Whether this node has ``smtp_url`` and ``mail_from``."""
+        return self._server is not None
+
+    def obstacle(self) -> str:
+        """Returns why this node sends no mail, or an empty string."""
+        if not self.is_configured:
+            return (
+                f"{self._config.me} has no mail server: "
+                "set smtp_url and mail_from on every node, and restart it"
+            )
+        if holds_webhooks(self._cluster.catalog.lists):
+            return held_back("no mail is sent")
+        return ""
+
+    async def send(self, mail: Mail) -> MailReception:
+        """Never raises an exception."""
+        obstacle = self.obstacle()
+        if obstacle or self._server is None:
+            return MailReception(UNAVAILABLE, obstacle)
+        key = mail.key or secrets.token_hex(16)
+        mail = replace(mail, key=key, at_ms=mail.at_ms or self._clock.wall_ms())
+        try:
+            message = written(mail, parse_sender(self._config.mail_from or ""))
+        except (ValueError, IndexError, MessageError):
+            return MailReception(REJECTED, "the address is not valid")
+        return await self._server.send(message, mail.to)
+
+    async def close(self) -> None:
+        if self._server is not None:
+            await self._server.close()
