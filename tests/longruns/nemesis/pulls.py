@@ -1,56 +1,35 @@
 """A workload of authors and reviewers, whose pull requests go into one protected branch.
 
-Each call goes to a random node. A request is approved first. Then its merge meets a veto, or races
-with a veto, a push or another merge. Each review has a text of its own, so a repeat after an
-unknown outcome is another review.
+A request is approved first. Then its merge meets a veto, or races with a veto, a push or another
+merge. Each review has a text of its own, so a repeat after an unknown outcome is another review.
 """
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable
 from dataclasses import asdict, dataclass
 from functools import partial
 from itertools import count, cycle
 from pathlib import Path
 from random import Random
-from typing import Any, NamedTuple
-
-import aiohttp
+from typing import Any
 
 from tests.longruns.nemesis.checks import pulls as checks
-from tests.longruns.nemesis.checks.pulls import Call, Move, PullFindings, Request, Review
+from tests.longruns.nemesis.checks.pulls import Call, PullFindings, Request, Review
 from tests.longruns.nemesis.checks.replicas import FinalChecks
-from tests.longruns.nemesis.clients import Recorder, refusal_of
-from tests.longruns.nemesis.faulty_cluster import PATIENCE_S, FaultyCluster
+from tests.longruns.nemesis.clients import Recorder
+from tests.longruns.nemesis.faulty_cluster import FaultyCluster
 from tests.longruns.nemesis.history import Outcome
-from tests.support.cluster.harness import git
+from tests.longruns.nemesis.pull_client import Answer, PullClient
 from tests.support.github import file
-from tests.support.values.access import user
 
-REPOSITORY = "reviewed/web"
-BASE = "refs/heads/main"
 AUTHORS = ("amy", "ben", "cleo", "dan")
 APPROVER = "rita"
 OBJECTOR = "victor"
 METHODS = ("merge", "squash", "rebase")
 EVENTS = {checks.APPROVE: "APPROVE", checks.VETO: "REQUEST_CHANGES", checks.COMMENT: "COMMENT"}
-TIMEOUT_S = 30.0
-RETRY_S = 0.5
 LEAD_S_MAX = 5.0
 """The longest head start of a merge in a race."""
-PAGE = 100
-
-
-class Answer(NamedTuple):
-    outcome: Outcome
-    start: float
-    end: float
-    status: int = 0
-    body: Any = None
-
-    @property
-    def ok(self) -> bool:
-        return self.outcome is Outcome.COMMITTED
 
 
 @dataclass
@@ -64,16 +43,17 @@ class Topic:
 
 
 class Pulls:
+    repository = "reviewed/web"
+
     def __init__(self, cluster: FaultyCluster, recorder: Recorder, seed: int) -> None:
         self._cluster = cluster
-        self._recorder = recorder
         self._rng = Random(f"{seed} pulls")
+        self._api = PullClient(cluster, recorder, self._rng, self.repository)
         self._calls: list[Call] = []
         self._serial = count(1)
         self._stories = cycle(
             (self._race_veto, self._veto, self._race_merge, self._race_veto, self._race_push)
         )
-        self._until = asyncio.Event()
         self._root = ""
         self._merge_s = 0.1
         """How long the latest merge took."""
@@ -82,36 +62,30 @@ class Pulls:
         """What each node shows at ``_version``."""
 
     async def prepare(self) -> None:
-        insist = self._cluster.insist
-        people = (*AUTHORS, APPROVER, OBJECTOR)
-        await insist("PATCH", "/access", {name: user(name) for name in people})
-        await insist("PATCH", "/access", {REPOSITORY.partition("/")[0]: {"kind": "group"}})
-        await insist("POST", "/repos", {"repo_id": REPOSITORY}, (201, 409))
-        await insist("PATCH", "/access", {REPOSITORY: {"grants": dict.fromkeys(people, "write")}})
-        first = partial(self._send, AUTHORS[0], "PUT", "contents/README", file(), (422,))
-        await self._decided(first)
-        self._root = (await self._read("git/ref/heads/main"))["object"]["sha"]
-        await insist("PATCH", "/access", {REPOSITORY: {"protect": {BASE: {"approvals": 1}}}})
+        await self._api.create((*AUTHORS, APPROVER, OBJECTOR))
+        self._root = await self._api.add_file("README")
+        await self._api.protect(approvals=1)
 
     async def live(self, until: asyncio.Event, pace: float) -> None:
-        self._until = until
+        self._api.until = until
         async with asyncio.TaskGroup() as group:
             for author in AUTHORS:
                 group.create_task(self._keep_proposing(author, pace))
 
     async def settle(self) -> None:
         """Reads all requests from every node. It starts again if an unknown write arrives late."""
-        self._until = asyncio.Event()
-        while self._version != (version := await self._present_version()):
+        self._api.until = asyncio.Event()
+        while self._version != (version := await self._api.present_version()):
             self._version = version
             self._stored = {node: await self._requests(node) for node in self._cluster.members}
 
-    def judge(self, seen: FinalChecks, minutes: float, file: Path) -> PullFindings:
-        """Checks the history against a node's disk, and saves it in ``file``."""
-        moves = self._moves(seen)
+    def judge(self, seen: FinalChecks, minutes: float, folder: Path) -> PullFindings:
+        """Checks the history against a node's disk, and saves it in ``folder``."""
+        moves = self._api.moves(seen, self._version, self._root)
         requests, *others = self._stored.values()
         calls = [asdict(each) | {"outcome": each.outcome.value} for each in self._calls]
-        file.write_text(json.dumps({"calls": calls, "requests": self._stored, "moves": moves}))
+        saved = {"calls": calls, "requests": self._stored, "moves": moves}
+        (folder / "pulls.json").write_text(json.dumps(saved))
         found = checks.check_pulls(self._calls, requests, moves)
         if any(each != requests for each in others):
             found.bad.append("the nodes show different pull requests")
@@ -121,7 +95,7 @@ class Pulls:
     # ------------------------------------------------------------ the life of a request
 
     async def _keep_proposing(self, author: str, pace: float) -> None:
-        while not self._until.is_set():
+        while not self._api.until.is_set():
             await asyncio.sleep(pace * self._rng.uniform(0.1, 0.5))
             topic = Topic(f"topic-{next(self._serial)}", author)
             if await self._propose(topic) and await self._approve(topic, APPROVER):
@@ -131,19 +105,19 @@ class Pulls:
     async def _propose(self, topic: Topic) -> bool:
         """After a failure, the author starts again on another branch."""
         branch = {"ref": f"refs/heads/{topic.name}", "sha": self._root}
-        if not (await self._send(topic.author, "POST", "git/refs", branch)).ok:
+        if not (await self._api.send(topic.author, "POST", "git/refs", branch)).ok:
             return False
         if not (await self._commit(topic, "first")).ok:
             return False
         body = {"title": f"Add {topic.name}", "head": topic.name, "base": "main"}
-        answer = await self._send(topic.author, "POST", "pulls", body)
+        answer = await self._api.send(topic.author, "POST", "pulls", body)
         topic.number = answer.body["number"] if answer.ok else 0
         self._record(topic, checks.OPEN, answer, told=topic.number)
         return answer.ok
 
     async def _veto(self, topic: Topic) -> None:
-        await self._decided(partial(self._review, topic, OBJECTOR, checks.VETO))
-        await self._decided(partial(self._merge, topic))
+        await self._api.decided(partial(self._review, topic, OBJECTOR, checks.VETO))
+        await self._api.decided(partial(self._merge, topic))
         await self._perhaps_give_in(topic)
 
     async def _race_veto(self, topic: Topic) -> None:
@@ -179,38 +153,40 @@ class Pulls:
 
     async def _finish(self, topic: Topic) -> None:
         """Merges once more, also if the request is merged already. Then closes what is left."""
-        await self._decided(partial(self._merge, topic))
+        await self._api.decided(partial(self._merge, topic))
         if not await self._look(topic):
             path = f"pulls/{topic.number}"
-            await self._send(topic.author, "PATCH", path, {"state": "closed"}, (422,))
-        await self._send(topic.author, "DELETE", f"git/refs/heads/{topic.name}")
+            await self._api.send(topic.author, "PATCH", path, {"state": "closed"}, (422,))
+        await self._api.send(topic.author, "DELETE", f"git/refs/heads/{topic.name}")
 
     # ------------------------------------------------------------ calls
 
     async def _commit(self, topic: Topic, suffix: str) -> Answer:
         name = f"{topic.name}.{suffix}"
         body = file(name, branch=topic.name)
-        answer = await self._send(topic.author, "PUT", f"contents/{name}", body)
+        answer = await self._api.send(topic.author, "PUT", f"contents/{name}", body)
         if answer.ok:
             topic.head = answer.body["commit"]["sha"]
             topic.files += (name,)
         return answer
 
     async def _approve(self, topic: Topic, by: str) -> bool:
-        return (await self._decided(partial(self._review, topic, by, checks.APPROVE))).ok
+        return (await self._api.decided(partial(self._review, topic, by, checks.APPROVE))).ok
 
     async def _review(self, topic: Topic, by: str, kind: str) -> Answer:
         text = f"review {next(self._serial)}"
         body = {"event": EVENTS[kind], "body": text, "commit_id": topic.head}
         files = topic.files
-        answer = await self._send(by, "POST", f"pulls/{topic.number}/reviews", body, (422,))
+        answer = await self._api.send(by, "POST", f"pulls/{topic.number}/reviews", body, (422,))
         told = answer.body["id"] if answer.ok else None
         self._record(topic, kind, answer, by=by, text=text, files=files, told=told)
         return answer
 
     async def _merge(self, topic: Topic) -> Answer:
         body = {"merge_method": self._rng.choice(METHODS)}
-        answer = await self._send(topic.author, "PUT", f"pulls/{topic.number}/merge", body, (405,))
+        answer = await self._api.send(
+            topic.author, "PUT", f"pulls/{topic.number}/merge", body, (405,)
+        )
         self._record(topic, checks.MERGE, answer, told=answer.body["sha"] if answer.ok else None)
         if answer.ok:
             self._merge_s = answer.end - answer.start
@@ -221,7 +197,7 @@ class Pulls:
         paths = [f"pulls/{topic.number}/merge", f"contents/{topic.files[0]}?ref=main"]
         is_merged = False
         for path in self._rng.sample(paths, len(paths)):
-            answer = await self._send(topic.author, "GET", path, refusals=(404,))
+            answer = await self._api.send(topic.author, "GET", path, refusals=(404,))
             is_merged |= answer.ok
             if answer.ok or answer.status == 404:
                 read = answer._replace(outcome=Outcome.COMMITTED)
@@ -231,100 +207,15 @@ class Pulls:
     def _record(self, topic: Topic, kind: str, answer: Answer, **more: Any) -> None:
         self._calls.append(Call(topic.name, kind, answer.start, answer.end, answer.outcome, **more))
 
-    async def _decided(self, send: Callable[[], Awaitable[Answer]]) -> Answer:
-        """Repeats a call until it is acknowledged or refused, or the run ends."""
-        gives_up_at = self._recorder.now() + PATIENCE_S
-        while True:
-            answer = await send()
-            is_over = self._until.is_set() or answer.end > gives_up_at
-            if is_over or answer.outcome in (Outcome.COMMITTED, Outcome.REJECTED):
-                return answer
-            await asyncio.sleep(RETRY_S)
-
-    async def _send(
-        self,
-        by: str,
-        method: str,
-        path: str,
-        body: object = None,
-        refusals: Collection[int] = (),
-        node: int = 0,
-    ) -> Answer:
-        """``refusals`` are the statuses with which a healthy cluster may refuse this call."""
-        node = node or self._rng.choice(self._cluster.members)
-        url = f"{self._cluster.nodes[node].url}/api/v3/repos/{REPOSITORY}/{path}"
-        headers = {"Authorization": f"Bearer {by}-write"}
-        start = self._recorder.now()
-        try:
-            async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(TIMEOUT_S)) as session:
-                # aiohttp would otherwise repeat a PUT whose connection has broken.
-                session._retry_connection = False
-                async with session.request(method, url, json=body, headers=headers) as response:
-                    status = response.status
-                    said = await response.json(content_type=None)
-        except aiohttp.ClientConnectorError:
-            return Answer(Outcome.UNSENT, start, self._recorder.now())
-        except (aiohttp.ClientError, TimeoutError, OSError):
-            return Answer(Outcome.UNKNOWN, start, self._recorder.now())
-
-        if status < 300:
-            outcome = Outcome.COMMITTED
-        elif status in refusals:
-            outcome = Outcome.REJECTED
-        else:
-            problem = json.dumps({"type": said.get("documentation_url")}).encode()
-            is_unknown = refusal_of(status, problem).outcome is Outcome.UNKNOWN
-            outcome = Outcome.UNKNOWN if is_unknown else Outcome.ABORTED
-            if status <= 500 and status != 429:
-                self._recorder.odd.append(f"{method} {url}: {status} {said}")
-        return Answer(outcome, start, self._recorder.now(), status, said)
-
     # ------------------------------------------------------------ the final state
-
-    async def _read(self, path: str, node: int = 0) -> Any:
-        answer = await self._decided(partial(self._send, APPROVER, "GET", path, node=node))
-        assert answer.ok, f"{path} cannot be read: {answer}"
-        return answer.body
-
-    async def _present_version(self) -> int:
-        path = f"/repos/{REPOSITORY}"
-        status, shown = await self._cluster.answered(self._cluster.members[0], path)
-        assert status == 200, shown
-        return int(shown["version"])
-
-    async def _listed(self, path: str, node: int) -> list[Any]:
-        found: list[Any] = []
-        for number in count(1):
-            page = await self._read(f"{path}per_page={PAGE}&page={number}", node)
-            found += page
-            if len(page) < PAGE:
-                break
-        return found
 
     async def _requests(self, node: int) -> list[Request]:
         requests = []
-        for pull in await self._listed("pulls?state=all&", node):
+        for pull in await self._api.listed("pulls?state=all&", node):
             reviews = [
                 Review(each["id"], each["user"]["login"], each["state"], each["body"])
-                for each in await self._listed(f"pulls/{pull['number']}/reviews?", node)
+                for each in await self._api.listed(f"pulls/{pull['number']}/reviews?", node)
             ]
             commit = pull["merge_commit_sha"] if pull["merged_at"] else None
             requests.append(Request(pull["number"], pull["head"]["ref"], commit, reviews))
         return requests
-
-    def _moves(self, seen: FinalChecks) -> Sequence[Move]:
-        """Returns the moves of the base after its first commit. Stock git lists their files."""
-        node = self._cluster.nodes[min(seen.replicas[REPOSITORY])]
-        bare = node.place.data / seen.folders[REPOSITORY]
-        updates = [
-            update
-            for change in seen.chains[REPOSITORY]
-            if change.version <= self._version
-            for request in change.requests
-            for update in request.updates
-            if update.ref == BASE and update.old != update.new
-        ]
-        changed = partial(git, "diff-tree", "-r", "--name-only", cwd=bare)
-        return [
-            Move(each.new, tuple(changed(each.old, each.new).out.split())) for each in updates[1:]
-        ]

@@ -39,8 +39,7 @@ from tests.longruns.nemesis.lag import lag_kind
 from tests.longruns.nemesis.long_list import BUILT, lengthen_list
 from tests.longruns.nemesis.members import unfinished_moves
 from tests.longruns.nemesis.plan import STALLED, Tally, chosen, record_stalls, strike
-from tests.longruns.nemesis.pulls import REPOSITORY as PULLS_REPOSITORY
-from tests.longruns.nemesis.pulls import Pulls
+from tests.longruns.nemesis.pull_workloads import WORKLOADS, PullWorkload
 from tests.longruns.nemesis.renames import Family, Renames
 from tests.longruns.nemesis.team import REPOSITORY as TEAM_REPOSITORY
 from tests.longruns.nemesis.team import Team
@@ -157,7 +156,7 @@ class Summary:
     revocation_s: float = 0.0
     """The longest time after a revocation at which a node still allowed a read."""
     pulls: dict[str, int] = field(default_factory=dict)
-    """The number of merges, reviews and races of pull requests."""
+    """What the workloads with pull requests have counted, such as merges, reviews and races."""
     write_availability: float = 0.0
     """Acknowledged writes as a fraction of attempted writes.
     Unsent and rejected writes are not counted."""
@@ -243,7 +242,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
         more.append(lag_kind(team))
     kinds, impossible = chosen(options.faults, cluster, more)
     grants = Grants(cluster, recorder, options.seed) if options.grants else None
-    pulls = Pulls(cluster, recorder, options.seed) if options.pulls else None
+    pulls = [make(cluster, recorder, options.seed) for make in WORKLOADS] if options.pulls else []
     cluster.closed = (
         options.grants
         or options.pulls
@@ -272,8 +271,8 @@ async def run(options: RunOptions, say: Say) -> Summary:
         ledgers = await _make_outposts(cluster) if options.outposts else []
         if grants:
             await grants.prepare()
-        if pulls:
-            await pulls.prepare()
+        for workload in pulls:
+            await workload.prepare()
         if team.users:
             await cluster.insist("POST", "/repos", {"repo_id": TEAM_REPOSITORY}, (201, 409))
             await team.open(cluster.token)
@@ -289,7 +288,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
             repositories,
             renames,
             team,
-            [each for each in (grants, pulls) if each],
+            [each for each in (grants, *pulls) if each],
             ledgers,
             recorder,
             tally,
@@ -310,9 +309,9 @@ async def run(options: RunOptions, say: Say) -> Summary:
         for ledger in ledgers:
             await _judge_outpost(summary, cluster, ledger)
         unsettled += await grants.settle() if grants else []
-        if pulls:
-            names.append(PULLS_REPOSITORY)
-            await pulls.settle()
+        for workload in pulls:
+            names.append(workload.repository)
+            await workload.settle()
         unsettled += await replicas.settled(cluster, names)
         for number in await cluster.without_broker():
             summary.bad.append(f"node-{number} has not returned to the broker")
@@ -334,10 +333,10 @@ async def run(options: RunOptions, say: Say) -> Summary:
         }
         say("judging: disks")
         await asyncio.to_thread(replicas.look_at_disks, cluster, seen, needed)
-        if pulls:
-            file = options.folder / "pulls.json"
-            judged = await asyncio.to_thread(pulls.judge, seen, options.seconds / 60, file)
-            summary.pulls = dict(sorted(judged.counts.items()))
+        for workload in pulls:
+            minutes = options.seconds / 60
+            judged = await asyncio.to_thread(workload.judge, seen, minutes, options.folder)
+            summary.pulls |= dict(sorted(judged.counts.items()))
             summary.bad += judged.bad[:20]
     finally:
         await asyncio.to_thread(farm.__exit__, *sys.exc_info())
@@ -413,7 +412,7 @@ async def _storm(
     repositories: Repositories,
     renames: Renames,
     team: Team,
-    workloads: Sequence[Grants | Pulls],
+    workloads: Sequence[Grants | PullWorkload],
     ledgers: Sequence[Ledger],
     recorder: Recorder,
     tally: Tally,
