@@ -307,6 +307,8 @@ class RepositoryRecord(_Strict, frozen=True):
     quota_bytes: Quota | None = None
     archive_lfs: bool = False
     """Whether archives contain large files instead of their pointers."""
+    terraform_auto_merge: bool = False
+    """What Terraform has sent as ``allow_auto_merge``. It grants and forbids nothing."""
     lost_files: Annotated[tuple[_LostFile, ...], msgspec.Meta(max_length=LOST_FILES_MAX)] = ()
     """The missing large files that an admin has marked as lost (``service/lfs/missing.py``)."""
     unfinished: UnfinishedRun | None = None
@@ -384,6 +386,9 @@ def check_level(record: Record | None, level: int) -> None:
     """Raises ``RecordRefused`` if nodes at this cluster level could not read the record."""
     refusal = Feature.IMPORTED_SETTINGS.refusal("recording what an import has written", level)
     if refusal and isinstance(record, RepositoryRecord) and record.imported:
+        raise RecordRefused(refusal)
+    refusal = Feature.AUTOMATIC_MERGES.refusal("allow_auto_merge", level)
+    if refusal and isinstance(record, RepositoryRecord) and record.terraform_auto_merge:
         raise RecordRefused(refusal)
     refusal = Feature.MAIL.refusal("an account's address or choice of mail", level)
     if refusal and isinstance(record, User) and any(getattr(record, each) for each in MAIL_FIELDS):

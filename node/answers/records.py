@@ -91,6 +91,7 @@ class ShownRecord(TypedDict, total=False):
     grants: dict[str, str]
     jobs: dict[str, ShownJob]
     archive_lfs: bool
+    terraform_auto_merge: bool
     lost_files: list[str]
     unfinished: ShownRun
     imported: dict[str, str]

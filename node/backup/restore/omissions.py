@@ -31,6 +31,7 @@ _FLAGS = {
     "topics": "topics",
     "quota_bytes": "quota",
     "archive_lfs": "large files in archives",
+    "terraform_auto_merge": "Terraform's allow_auto_merge",
     "lost_files": "accepted loss of large files",
     "admin": "cluster admin flag",
     "disabled": "disabled flag",
