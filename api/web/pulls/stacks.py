@@ -23,7 +23,7 @@ async def merged_base(req: PageRequest, pull: Pull) -> MergedBase | None:
     register = req.register
     if pull.base_ref == register.head or not reader.has_branches(register, pull):
         return None
-    if any(rule.protection.approvals is not None for rule in reader.rules(register, pull)):
+    if any(rule.protection.needs_pull_request for rule in reader.rules(register, pull)):
         return None
 
     found = await reader.select(register, Selection("all", head=pull.base), slice(SEARCHED_MAX))

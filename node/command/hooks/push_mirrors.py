@@ -46,7 +46,7 @@ Url = Annotated[
         help=(
             "HTTPS URL of the repository on the other host. {name} and {owner} stand for the parts "
             "of each repository's name. mirror_targets in node.toml must list its origin. "
-            "If the host needs a user name, write https://USER@HOST/MIRRORS."
+            "If the host needs a user name, write https://USER@HOST/PATH."
         ),
         metavar="URL",
     ),
