@@ -346,9 +346,6 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
             )
             raise RecordRefused(f"there is no account or group {name}: {advice}")
     wish = visibility.completed(wish) if "/" in name else wish
-    if isinstance(before, User) and isinstance(wish, dict) and "email" in wish:
-        # Neither a later sign-in nor an earlier link may undo this choice.
-        wish = {"email_issuer": None, "confirmation": None} | wish
     fields = wish if isinstance(wish, dict) else {}
     if before is not None and _is_owner(name):
         kind = before.__struct_config__.tag
@@ -376,7 +373,20 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
         for field, entries in collections_of(before).items()
         if isinstance(entries, Entries) and fields.get(field, {}) is not None
     }
+    if isinstance(before, User) and isinstance(after, User):
+        after = _with_address_settled(before, after, fields)
     return with_fields(after, kept)
+
+
+def _with_address_settled(before: User, after: User, patch: Mapping[str, object]) -> User:
+    if "email" in patch and not patch.get("email_issuer"):
+        # Neither a later sign-in nor an earlier link may undo this choice.
+        return msgspec.structs.replace(after, email_issuer="", confirmation=None)
+    unlinked = {issuer for issuer, _ in subjects_of(before) - subjects_of(after)}
+    if "email" not in patch and before.email_issuer in unlinked:
+        # The address may be that of a person who was linked by mistake.
+        return msgspec.structs.replace(after, email="", email_issuer="")
+    return after
 
 
 def _check_labels_are_free(name: Name, old: object, new: object) -> None:

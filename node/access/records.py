@@ -87,6 +87,10 @@ MUTED_MAX = 500
 MAIL_FIELDS = ("email", "email_issuer", "confirmation", "confirmations_s", "mail_off", "muted")
 """The fields of an account that need ``Feature.MAIL``."""
 
+NOT_EXPORTED = ("armed", "confirmation", "confirmations_s")
+"""The fields that no import or restore writes. So it leaves a mirror paused, and revives no link
+that confirms an address."""
+
 RECORD_BYTES_MAX = 48 * 1024
 """With this limit, a record always fits into a prepare message.
 Entries in parts do not count (``parts.py``)."""
@@ -452,7 +456,12 @@ def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
         shown.pop("unused_events", None)
         return shown if record.is_mirror else shown | {"events": record.events}
     totals = {field: part.count for field, part in parts_of(record).items()}
-    return as_json(record, hashes=hashes) | ({"total": totals} if totals else {})
+    shown = as_json(record, hashes=hashes) | ({"total": totals} if totals else {})
+    if isinstance(record, User) and record.confirmation:
+        shown["unconfirmed_email"] = record.confirmation.email
+    if "muted" in shown:
+        shown["muted_count"] = len(shown.pop("muted"))
+    return shown
 
 
 def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:
@@ -465,7 +474,8 @@ def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:
     }
     shown: dict[str, Any] = msgspec.to_builtins(with_fields(record, views))
     shown.pop("parts", None)
-    shown.pop("armed", None)  # an imported mirror must be paused
+    for field in NOT_EXPORTED:
+        shown.pop(field, None)
     if not hashes:
         for token in shown.get("tokens", {}).values():
             del token["sha256"]

@@ -38,6 +38,8 @@ def difference(before: Any, after: Any) -> dict[str, Any]:
             patch[name] = value
     if adds_approvals(before, patch):
         patch["strict"] = after.get("strict")  # otherwise the node would set it
+    if "email" in patch and "email_issuer" in after:
+        patch["email_issuer"] = after["email_issuer"]  # otherwise the node would clear it
     return patch
 
 

@@ -81,6 +81,10 @@ class _Narrowing:
         is_locked_out = later.get("disabled") or later["kind"] == "removed"
         if is_locked_out and saved["kind"] == "user":
             saved["disabled"] = True
+        # A former address may now be somebody else's.
+        if saved.get("email") != later.get("email"):
+            saved |= {"email": "", "email_issuer": ""}
+        saved["mail_off"] = saved.get("mail_off") or later.get("mail_off")
         return self._common(saved, later)
 
     def _repository(self, name: str, saved: Json) -> Json:

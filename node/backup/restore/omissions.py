@@ -35,10 +35,11 @@ _FLAGS = {
     "lost_files": "accepted loss of large files",
     "admin": "cluster admin flag",
     "disabled": "disabled flag",
+    "email": "mail address",
     "team": "team",
 }
 _CREDENTIALS = ("tokens", "keys", "jobs")
-_GIVING = (*GIVING, "kind", "public", "internal", "writers_create", "admin")
+_GIVING = (*GIVING, "kind", "public", "internal", "writers_create", "admin", "email")
 
 
 def omissions(

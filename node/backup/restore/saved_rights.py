@@ -7,7 +7,7 @@ from typing import TypeVar, cast
 
 from node.access.credentials.ssh_keys import fingerprint_of_line
 from node.access.log import by_part
-from node.access.records import ACCESS_REPOSITORY, name_of
+from node.access.records import ACCESS_REPOSITORY, NOT_EXPORTED, name_of
 from node.answers.records import ShownRecord
 from node.backup.folder.backup_set import Backup, BackupSet
 from node.backup.folder.objects import objects_of
@@ -147,7 +147,8 @@ def saved_records(folder: BackupSet, backup: Backup) -> dict[str, ShownRecord]:
         blobs = objects.blobs(list(oids.values()))
         saved = dict(zip(oids, map(json.loads, blobs), strict=True))
         for record in saved.values():
-            record.pop("armed", None)  # a restored mirror must be paused
+            for field in NOT_EXPORTED:
+                record.pop(field, None)
             for field, part in record.pop("parts", {}).items():
                 keys = entries.get(part["id"], {})
                 blobs = objects.blobs([str(oid) for oid in keys.values()])

@@ -1,4 +1,4 @@
-"""``gitquorum user add | list | enable``: manages the accounts of people and bots.
+"""``gitquorum user add | edit | list | enable``: manages the accounts of people and bots.
 
 The name of a removed account cannot be reused, because old grants must not pass to a new holder.
 """
@@ -7,19 +7,26 @@ from typing import Annotated, TypedDict
 
 import typer
 
-from node.client.errors import CommandError
+from node.access.addresses import check_address
+from node.answers.access import WhoAmI
+from node.client.errors import CommandError, Exit
 from node.client.progress import request_reporter
-from node.client.records import applied, change, owned_by, owner_name, records, renames_in
-from node.client.rest import NodeSilent
+from node.client.records import Patch, applied, change, owned_by, owner_name, records, renames_in
+from node.client.rest import NodeSilent, get
 from node.client.tokens import ACCOUNT_DAYS, FIRST, issue
 from node.client.writes import show_notes
 from node.command.access import tokens
 from node.command.options import NodeUrl
 from node.command.output import Output, table
+from node.common.text.shell import quoted
 
 LIST_COMMAND = "gitquorum user list"
 
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
+Email = Annotated[
+    str | None,
+    typer.Option("--email", help="The address for the account's mail.", metavar="ADDRESS"),
+]
 
 
 class _Listed(TypedDict):
@@ -28,6 +35,8 @@ class _Listed(TypedDict):
     disabled: bool
     tokens: int
     groups: list[str]
+    email: str | None
+    mail_off: bool
 
 
 def add(
@@ -38,9 +47,11 @@ def add(
     admin: Annotated[
         bool, typer.Option("--admin", help="Make the account a cluster admin.")
     ] = False,
+    email: Email = None,
 ) -> dict[str, object]:
     """Add an account, and print its first token once."""
     account = owner_name(name)
+    _check_email(email)
     failed = f"{account} was not added"
     added = change(url, {account: {"kind": "user"}}, failed, check_with=LIST_COMMAND)
     # If an earlier run stopped before it created the token, this run finishes the job.
@@ -63,6 +74,12 @@ def add(
     except CommandError as error:  # the token must still be shown
         admin = False
         failure = error
+    try:
+        if email:
+            _change(url, account, {"email": email}, f"--email {quoted(email)}")
+    except CommandError as error:
+        email = None
+        failure = failure or error
 
     # This call must not raise, or the new token would never be shown.
     older = _owned_by(url, account)
@@ -73,9 +90,11 @@ def add(
     ]
     if admin:
         lines.append(f"{account} is a cluster admin")
+    if email:
+        lines.append(f"{account} has the address {email}")
     if older:
         lines.append(f"these repositories are {account}'s now: {', '.join(older)}")
-    result = {"account": account, "admin": admin, **token, "repositories": older}
+    result = {"account": account, "admin": admin, "email": email, **token, "repositories": older}
     output.result(result, "\n".join(lines))
     if failure:
         raise failure
@@ -103,11 +122,13 @@ def _owned_by(url: str, account: str) -> list[str]:
 
 
 def set_admin(url: str, account: str, admin: bool) -> bool:
-    failed = (
-        f"{account} exists, but its admin role was not changed; try again: "
-        f"gitquorum user edit {account} --admin"
-    )
-    answer = applied(url, {account: {"admin": admin}}, failed, check_with=LIST_COMMAND)
+    return _change(url, account, {"admin": admin}, "--admin" if admin else "--no-admin")
+
+
+def _change(url: str, account: str, patch: Patch, options: str) -> bool:
+    """Completes a new account. ``options`` are those with which ``user edit`` does the same."""
+    failed = f"{account} exists, but is not complete; run: gitquorum user edit {account} {options}"
+    answer = applied(url, {account: patch}, failed, check_with=LIST_COMMAND)
     show_notes(answer, request_reporter())
     return bool(answer.get("changed"))
 
@@ -118,17 +139,53 @@ def edit(
     output: Output,
     *,
     admin: Annotated[
-        bool, typer.Option("--admin/--no-admin", help="Whether this is a cluster admin.")
-    ],
+        bool | None, typer.Option("--admin/--no-admin", help="Whether this is a cluster admin.")
+    ] = None,
+    email: Email = None,
+    no_email: Annotated[bool, typer.Option("--no-email", help="Remove the address.")] = False,
 ) -> None:
-    """Grant or revoke the cluster admin role."""
+    """Set an account's mail address, or grant or revoke the cluster admin role."""
     account = owner_name(name)
-    changed = set_admin(url, account, admin)
-    output.result({"account": account, "admin": admin, "changed": changed})
+    _check_email(email)
+    if email and no_email:
+        raise CommandError("give either --email or --no-email", Exit.USAGE)
+    patch: Patch = {} if admin is None else {"admin": admin}
+    if email or no_email:
+        patch["email"] = email
+    if not patch:
+        raise CommandError("give --email ADDRESS, --no-email, --admin or --no-admin", Exit.USAGE)
+    if email:
+        _check_not_own(url, account)
+
+    answer = applied(url, {account: patch}, f"{account} was not changed", check_with=LIST_COMMAND)
+    show_notes(answer, request_reporter())
+    said = f"{account} has the address {email}" if email else f"{account} has no address"
+    output.result(
+        {"account": account, **patch, "changed": bool(answer.get("changed"))},
+        said if "email" in patch else None,
+    )
+
+
+def _check_email(email: str | None) -> None:
+    try:
+        if email is not None:
+            check_address(email)
+    except ValueError as error:
+        raise CommandError(str(error), Exit.USAGE) from error
+
+
+def _check_not_own(url: str, account: str) -> None:
+    """The node would refuse too, but would not name the way that needs no admin."""
+    who = get(url, "/whoami").body_as(WhoAmI)
+    if who.get("account") == account and not who.get("cluster_admin"):
+        raise CommandError(
+            "only a cluster admin can set an address unconfirmed: "
+            f"enter yours at {url}/-/account#mail, and follow the link that is sent to it"
+        )
 
 
 def show_list(url: NodeUrl, output: Output) -> None:
-    """List accounts, their tokens and groups."""
+    """List accounts, their tokens, groups and addresses."""
     everything = records(url)
     groups = dict[str, list[str]]()
     renames = renames_in(everything)
@@ -142,15 +199,21 @@ def show_list(url: NodeUrl, output: Output) -> None:
             "disabled": record.get("disabled", False),
             "tokens": len(record.get("tokens", {})),
             "groups": groups.get(name, []),
+            "email": record.get("email"),
+            "mail_off": record.get("mail_off", False),
         }
         for name, record in everything.items()
         if record.get("kind") == "user"
     ]
 
+    columns = ["account", "state", "tokens", "groups"]
     rows = [
-        (user["account"], _state(user), user["tokens"], ", ".join(user["groups"])) for user in found
+        [user["account"], _state(user), user["tokens"], ", ".join(user["groups"])] for user in found
     ]
-    columns = ("account", "state", "tokens", "groups")
+    if any(user["email"] for user in found):
+        columns.append("email")
+        for row, user in zip(rows, found, strict=True):
+            row.append(_email(user))
     output.result(found, table(columns, rows) if found else "no accounts that you may edit")
 
 
@@ -158,6 +221,11 @@ def _state(user: _Listed) -> str:
     if user["disabled"]:
         return "locked out"
     return "admin" if user["admin"] else ""
+
+
+def _email(user: _Listed) -> str:
+    email = user["email"] or ""
+    return f"{email} (mail is off)" if email and user["mail_off"] else email
 
 
 def enable(url: NodeUrl, name: Account, output: Output) -> None:

@@ -6,6 +6,7 @@ absent: it is either read or reported as an error. The person's access token goe
 UserInfo endpoint and to the configured ``graph_url``.
 """
 
+import asyncio
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -14,13 +15,17 @@ from typing import Any
 import aiohttp
 import msgspec
 
+from node.access.addresses import is_address
 from node.access.credentials import logins
 from node.access.credentials.links import GUID
 from node.access.hooks.hooks import split_url
 from node.config import Issuer
 from node.protocol.model.times import Now
-from node.service.access.issuer_http import BadAnswer, decoded, read
+from node.service.access.issuer_http import FAILURES, BadAnswer, decoded, read
 from node.service.access.issuers import Issuers
+
+ADDRESS_WAIT_S = 3.0
+"""How long a sign-in waits for a UserInfo endpoint from which it wants only the address."""
 
 Claims = Mapping[str, Any]
 
@@ -58,6 +63,19 @@ class ClaimSources:
             return value
         self._user_info = self._user_info or await self._read_user_info(self.userinfo_endpoint)
         return await self._within(self._user_info, name)
+
+    async def verified_address(self) -> str:
+        """Returns the person's address if the issuer vouches for it, or else an empty string.
+        No sign-in depends on the address, so this raises nothing."""
+        address = _verified_address(self.id_token)
+        if address or "email_verified" in self.id_token or not self.userinfo_endpoint:
+            return address
+        try:
+            async with asyncio.timeout(ADDRESS_WAIT_S):
+                user_info = self._user_info or await self._read_user_info(self.userinfo_endpoint)
+        except FAILURES:
+            return ""
+        return _verified_address(user_info)
 
     async def _within(self, claims: Claims, name: str) -> object:
         if claims.get(name) is not None:
@@ -145,6 +163,15 @@ class ClaimSources:
         if groups.next_page:
             raise BadAnswer(f"{url} returned only some of the groups")
         return groups.value
+
+
+def _verified_address(claims: Claims) -> str:
+    """Both claims come from one source, so the second is about the first. Some issuers spell it as
+    a string, and Entra ID calls it ``xms_edov``."""
+    address = claims.get("email")
+    verdict = claims.get("email_verified", claims.get("xms_edov"))
+    is_verified = verdict is True or verdict == "true"
+    return address if is_verified and isinstance(address, str) and is_address(address) else ""
 
 
 def _object(value: object) -> Claims:

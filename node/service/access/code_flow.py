@@ -119,9 +119,9 @@ async def finish(
     now: Now,
     *,
     needed: Callable[[Login], Iterable[str]],
-) -> tuple[Login, Fields]:
-    """Redeems the code in the callback's ``query``. Returns the verified login, and the ID token's
-    claims with those that ``needed`` names."""
+) -> tuple[Login, Fields, str]:
+    """Redeems the code in the callback's ``query``. Returns the verified login, the ID token's
+    claims with those that ``needed`` names, and the verified address if the scopes ask for one."""
     if attempt.issuer != issuer.name or not secrets.compare_digest(
         query.get("state", "").encode(), attempt.state.encode()
     ):
@@ -150,10 +150,9 @@ async def finish(
                 userinfo_endpoint=metadata.userinfo_endpoint,
                 now=now,
             )
-            return login, {
-                **claims,
-                **{name: await _claim(sources, name) for name in needed(login)},
-            }
+            further = {name: await _claim(sources, name) for name in needed(login)}
+            address = await sources.verified_address() if "email" in issuer.scopes.split() else ""
+            return login, {**claims, **further}, address
     except FAILURES as error:
         raise SignInUnavailable(
             f"could not complete the sign-in with {issuer.name} ({reason_of(error)}): try again"

@@ -1,5 +1,5 @@
-"""Company login in the browser: runs the authorization code flow, and updates the account and its
-groups as configured.
+"""Company login in the browser: runs the authorization code flow, and updates the account, its
+address and its groups as configured.
 
 A login is matched to an account only by its links. A name from a claim is used only to name a new
 account, because people can often choose that name themselves.
@@ -7,6 +7,7 @@ account, because people can often choose that name themselves.
 
 import asyncio
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -14,14 +15,16 @@ from urllib.parse import unquote, urlsplit
 
 import structlog
 
+from node.access import mail_edits
 from node.access.credentials import links, logins
 from node.access.edit import edited
-from node.access.records import RESERVED, Group
+from node.access.records import RESERVED, Group, RecordRefused
 from node.access.rules import CLUSTER, RIGHTS, SELF, Credential, Login, Right, Ruling, link_of
 from node.access.state import AccessState
 from node.config import Config, Issuer
-from node.ports.errors import AccessRefused
+from node.ports.errors import AccessRefused, NodeError
 from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.features import Feature
 from node.protocol.model.names import NameRefused, check_owner
 from node.service.access import code_flow
 from node.service.access.authorizer import Access
@@ -55,7 +58,9 @@ class SignIns:
         self._auth_time = AuthTimeSenders(access, writer)
         self._redeeming = asyncio.Semaphore(REDEEMING_MAX)
         self.issuers = {
-            issuer.name: issuer for issuer in config.issuers if issuer.client_id and not access.open
+            issuer.name: _with_email_scope(issuer) if config.smtp_url else issuer
+            for issuer in config.issuers
+            if issuer.client_id and not access.open
         }
         """The issuers that offer sign-in in the browser, by name."""
 
@@ -78,7 +83,7 @@ class SignIns:
         now = self._access.time
         needed = partial(self._needed_claims, issuer)
         async with self._redeeming:
-            login, claims = await code_flow.finish(
+            login, claims, address = await code_flow.finish(
                 issuers, issuer, attempt, query, now, needed=needed
             )
             await self._auth_time.observe(issuer, claims)
@@ -86,7 +91,10 @@ class SignIns:
                 code_flow.check_auth_time(issuer, attempt, claims, now)
         if issuer.create_accounts or issuer.groups:
             await self._enroll(issuer, login, claims)
-        return await self._admit(Credential(login=login))
+        by = await self._admit(Credential(login=login))
+        if address:
+            await self._store_address(issuer, login, address)
+        return by
 
     async def pasted(self, secret: str) -> Credential:
         """Returns the credential for a pasted secret.
@@ -122,7 +130,7 @@ class SignIns:
     async def _enroll(self, issuer: Issuer, login: Login, claims: Mapping[str, Any]) -> None:
         """Creates the account and updates its groups in one change.
         A sign-in that changes nothing writes nothing."""
-        by = Credential(actor=f"operator/sign-in-{issuer.name}")
+        by = _acting_for(issuer)
         await self._access.refresh()
         state = self._access.state
         name = ""
@@ -146,6 +154,24 @@ class SignIns:
                     "too few nodes confirmed the change to your account: sign in again"
                 )
             await self._access.refresh()
+
+    async def _store_address(self, issuer: Issuer, login: Login, address: str) -> None:
+        """A failure does not stop the sign-in, and the next one tries again."""
+
+        def patch(access: AccessState) -> Patch:
+            account = _account_of(access, login)
+            user = access.user(account) if Feature.MAIL.allowed_at(access.level) else None
+            wish = user and mail_edits.from_issuer(user, issuer.name, address)
+            return {account: wish} if wish else {}
+
+        if not patch(self._access.state):
+            return
+        with suppress(NodeError, RecordRefused):
+            await self._edits.change(
+                _acting_for(issuer),
+                {CLUSTER: Right.ADMIN},
+                lambda access, _: edited(access, patch(access)),
+            )
 
     async def _new_name(self, issuer: Issuer, login: Login, claim: object) -> str:
         """Returns the name for a new account.
@@ -176,6 +202,18 @@ class SignIns:
         A new account would gain that repository."""
         await self._access.refresh()
         return await self._directory.owns_any(name)
+
+
+def _with_email_scope(issuer: Issuer) -> Issuer:
+    """Leaves an operator's own scopes alone, because an issuer may refuse one that is not
+    registered."""
+    if issuer.scopes != Issuer.model_fields["scopes"].default:
+        return issuer
+    return issuer.model_copy(update={"scopes": f"{issuer.scopes} email"})
+
+
+def _acting_for(issuer: Issuer) -> Credential:
+    return Credential(actor=f"operator/sign-in-{issuer.name}")
 
 
 def _account_of(access: AccessState, login: Login) -> str:
