@@ -72,7 +72,7 @@ APPROVALS_MAX = 10
 
 NAME_LISTS = ("push", "force", "bypass", "reporters", "approvers", "skip_review")
 """The fields of a protection rule that list roles, accounts and groups."""
-REVIEW_FIELDS = ("approvals", "approvers", "skip_review", "github_flags")
+REVIEW_FIELDS = ("approvals", "approvers", "code_owners", "skip_review", "github_flags")
 """The fields of a protection rule that apply only to pull requests."""
 
 EVERY_WRITER = ("write",)
@@ -154,8 +154,10 @@ class Protection(_Strict, frozen=True):
     ``statuses`` and ``strict`` then apply to the request's head."""
     approvers: tuple[str, ...] = EVERY_WRITER
     """Whose approvals count. If it is empty, nobody's do."""
+    code_owners: bool = False
+    """Whether each path that a merge changes also needs the approval of one of its owners."""
     skip_review: tuple[str, ...] = ()
-    """Who is exempt from ``approvals``."""
+    """Who is exempt from ``approvals`` and ``code_owners``."""
     github_flags: tuple[Literal["dismiss_stale_reviews", "require_last_push_approval"], ...] = ()
     """Which of these were set through GitHub's API. Both are always enforced."""
 
@@ -393,6 +395,9 @@ def check_level(record: Record | None, level: int) -> None:
         raise RecordRefused(refusal)
     refusal = Feature.AUTOMATIC_MERGES.refusal("allow_auto_merge", level)
     if refusal and isinstance(record, RepositoryRecord) and record.terraform_auto_merge:
+        raise RecordRefused(refusal)
+    refusal = Feature.CODE_OWNERS.refusal("requiring the approval of code owners", level)
+    if refusal and any(rule.code_owners for rule in protect_of(record).values()):
         raise RecordRefused(refusal)
     refusal = Feature.MAIL.refusal("an account's address or choice of mail", level)
     if refusal and isinstance(record, User) and any(getattr(record, each) for each in MAIL_FIELDS):
