@@ -11,7 +11,9 @@ from node.access.hooks.hooks import Hook
 from node.access.records import Record, for_logs, parts_of
 from node.access.state import AccessState
 
-_OF_ENTRIES = frozenset({"members", "grants", "protect", "tokens", "keys", "jobs", "links"})
+_OF_ENTRIES = frozenset(
+    {"members", "grants", "protect", "tokens", "keys", "jobs", "links", "autolinks"}
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +25,7 @@ class SettingChange:
     setting: str
     """The record's field. It is empty if a whole hook is added or removed."""
     name: str
-    """The member, grantee, pattern, credential or issuer.
+    """The member, grantee, pattern, prefix, credential or issuer.
     It is empty for a setting that has no entries."""
     before: Any
     after: Any

@@ -13,6 +13,7 @@ from zlib import crc32
 import msgspec
 
 from node.access.addresses import Confirmation, check_address
+from node.access.autolinks import Autolink, check_autolinks
 from node.access.credentials.links import in_force, is_further, issuer_of
 from node.access.credentials.ssh_keys import Key
 from node.access.credentials.tokens import Token
@@ -220,6 +221,8 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     quota_bytes: Quota | None = None
     protect: Mapping[str, Protection] = {}
     """The rules for all of the account's repositories."""
+    autolinks: Mapping[str, Autolink] = {}
+    """The autolinks of all of the account's repositories, by prefix."""
     parts: Mapping[Literal["tokens"], Part] = {}
     email: str = ""
     """The address that an admin or an issuer has given, or that the owner has confirmed."""
@@ -236,6 +239,7 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
         if self.email:
             check_address(self.email)
         _check_owners_rules(self.protect, "an account")
+        check_autolinks(self.autolinks)
         _check_labels(inline(self.tokens), self.keys, set(map(issuer_of, self.links)))
         if any(map(is_further, self.links)):
             msgspec.structs.force_setattr(self, "links", in_force(self.links))
@@ -262,6 +266,8 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
     team: Team | None = None
     protect: Mapping[str, Protection] = {}
     """The rules for all of the group's repositories."""
+    autolinks: Mapping[str, Autolink] = {}
+    """The autolinks of all of the group's repositories, by prefix."""
     writers_create: bool = False
     """Whether members with the role ``write`` may create repositories under the group's name."""
     parts: Mapping[Literal["members"], Part] = {}
@@ -269,6 +275,7 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
     def __post_init__(self) -> None:
         _check_owners(inline(self.members))
         _check_owners_rules(self.protect, "a group")
+        check_autolinks(self.autolinks)
 
 
 class Removed(_Strict, frozen=True, tag_field="kind", tag="removed"):
@@ -315,6 +322,8 @@ class RepositoryRecord(_Strict, frozen=True):
     """Whether archives contain large files instead of their pointers."""
     terraform_auto_merge: bool = False
     """What Terraform has sent as ``allow_auto_merge``. It grants and forbids nothing."""
+    autolinks: Mapping[str, Autolink] = {}
+    """The autolinks by prefix."""
     lost_files: Annotated[tuple[_LostFile, ...], msgspec.Meta(max_length=LOST_FILES_MAX)] = ()
     """The missing large files that an admin has marked as lost (``service/lfs/missing.py``)."""
     unfinished: UnfinishedRun | None = None
@@ -334,6 +343,7 @@ class RepositoryRecord(_Strict, frozen=True):
             raise ValueError("a repository cannot be both public and internal: set only one")
         _check_owners(inline(self.grants))
         _check_rules(self.protect, "a repository")
+        check_autolinks(self.autolinks)
         _check_labels(inline(self.tokens), self.keys, self.jobs)
         if any(token.may == "all" for token in inline(self.tokens).values()):
             raise ValueError(
@@ -390,6 +400,9 @@ def check_name(text: str) -> Name:
 
 def check_level(record: Record | None, level: int) -> None:
     """Raises ``RecordRefused`` if nodes at this cluster level could not read the record."""
+    refusal = Feature.AUTOLINKS.refusal("an autolink", level)
+    if refusal and autolinks_of(record):
+        raise RecordRefused(refusal)
     refusal = Feature.IMPORTED_SETTINGS.refusal("recording what an import has written", level)
     if refusal and isinstance(record, RepositoryRecord) and record.imported:
         raise RecordRefused(refusal)
@@ -521,6 +534,10 @@ def tokens_of(record: Record | None) -> Mapping[str, Token]:
 
 def keys_of(record: Record | None) -> Mapping[str, Key]:
     return record.keys if isinstance(record, User | RepositoryRecord) else {}
+
+
+def autolinks_of(record: Record | None) -> Mapping[str, Autolink]:
+    return record.autolinks if isinstance(record, User | Group | RepositoryRecord) else {}
 
 
 def protect_of(record: Record | None) -> Mapping[str, Protection]:

@@ -55,6 +55,11 @@ class ShownDeletion(TypedDict, total=False):
     erased_ms: int
 
 
+class ShownAutolink(TypedDict, total=False):
+    url: str
+    numeric: bool
+
+
 class ShownRun(TypedDict):
     kind: Literal["restore", "import"]
     source: str
@@ -66,6 +71,7 @@ class ShownRecord(TypedDict, total=False):
     kind: Literal["user", "group", "removed", "hook"]
     quota_bytes: int
     protect: dict[str, ShownRule]
+    autolinks: dict[str, ShownAutolink]
     tokens: dict[str, ShownToken]
     keys: dict[str, ShownKey]
 

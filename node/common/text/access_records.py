@@ -14,7 +14,14 @@ from node.common.text.printable import printable
 
 ANY_REPORTER = "every writer's reports count"
 
-ONE_OF = {"keys": "key", "members": "member", "grants": "grant", "links": "login", "jobs": "job"}
+ONE_OF = {
+    "keys": "key",
+    "members": "member",
+    "grants": "grant",
+    "links": "login",
+    "jobs": "job",
+    "autolinks": "autolink",
+}
 _RULE_FIELDS = frozenset((*NAME_LISTS, *REVIEW_FIELDS, "statuses", "strict"))
 _PERMISSIONS = ("push", "force", "bypass", "skip_review")
 
@@ -122,6 +129,8 @@ def _text(value: Any) -> str:
                 for what, each in value.items()
             )
             return ", ".join(said) or "protected"
+        case dict() if "url" in value:
+            return _text(value["url"]) + (" (digits only)" if value.get("numeric") else "")
         case dict() if "issuer" in value:
             claims = "".join(
                 f" {name}={_text(claim)}" for name, claim in value.get("claims", {}).items()
