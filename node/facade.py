@@ -22,6 +22,7 @@ from node.service.lfs.files import LargeFileService
 from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
+from node.service.mail_choices import MailChoices
 from node.service.metadata.store import MetadataStore
 from node.service.offboarding.offboarding import Offboarding
 from node.service.pulls.service import PullService
@@ -90,6 +91,7 @@ class Service:
     backups: BackupSchedules
     backup_trials: BackupTrials
     sign_ins: SignIns
+    mail_choices: MailChoices
     overview: NodeOverview
     nodes: NodeService
     links: LinkSurvey

@@ -128,6 +128,7 @@ from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
 from node.service.lfs.relatives import Relatives
+from node.service.mail_choices import MailChoices
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.offboarding.cleanup import Cleanup
@@ -1092,6 +1093,7 @@ class AdminServices:
         self.hooks = HookService(env.clock, access, edits, placement.hooks)
         self.mirrors = MirrorService(cluster, access, self.hooks, placement.hooks)
         self.sign_ins = SignIns(env.config, access, edits, git.directory, admin.writer)
+        self.mail_choices = MailChoices(env.config, access, edits, self.hooks.mailer)
         self.restorations = Restorations(env, storage, access, admin.writer)
         self.access_log = AccessLogReader(replication.history, replication.old_records, git.reads)
         self.offboarding = Offboarding(
@@ -1223,6 +1225,7 @@ def _client_service(
         snapshots=repositories.snapshots,
         edits=admin.edits,
         sign_ins=managing.sign_ins,
+        mail_choices=managing.mail_choices,
         offboarding=managing.offboarding,
         access_log=managing.access_log,
         hooks=managing.hooks,

@@ -79,6 +79,12 @@ class ShownRecord(TypedDict, total=False):
     admin: bool
     disabled: bool
     links: dict[str, str]
+    email: str
+    email_issuer: Annotated[str, "The issuer whose sign-ins keep the address up to date."]
+    unconfirmed_email: Annotated[str, "Only in logs and in the changes of an edit."]
+    mail_off: bool
+    muted: Annotated[list[str], "The digests of the muted pull requests."]
+    muted_count: Annotated[int, "Logs and the changes of an edit have this instead of `muted`."]
 
     # A group
     members: dict[str, str]
