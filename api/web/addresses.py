@@ -23,14 +23,26 @@ from api.web import (
     repositories,
     trash,
 )
-from api.web.account import account, sign_in
+from api.web.account import account, mail, sign_in
 from api.web.admin import hooks, log, owners
 from api.web.page_request import Page, PageRequest
-from api.web.pulls import commits, conversation, editing, files, inbox, listing, review, threads
+from api.web.pulls import (
+    commits,
+    conversation,
+    editing,
+    files,
+    inbox,
+    listing,
+    muting,
+    review,
+    threads,
+)
 from api.web.pulls import new as new_pull
 from api.web.pushes import pushes, undo
 from api.web.settings import report, settings
+from node.access.mail import UNSUBSCRIBE_PATH
 from node.access.rules import Right
+from node.service.mail_choices import CONFIRM_PATH
 
 Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
 
@@ -89,6 +101,10 @@ ADDRESSES = (
     _site("/-/trash", ANYBODY, trash.undelete, "POST"),
     _site("/-/account", ANYBODY, account.show),
     _site("/-/account", ANYBODY, account.change, "POST"),
+    _site(CONFIRM_PATH, FULL_TOKEN, mail.show_confirmation),
+    _site(CONFIRM_PATH, FULL_TOKEN, mail.confirm, "POST"),
+    Address(re.compile(UNSUBSCRIBE_PATH), VISITOR, mail.show_subscription, for_programs=True),
+    Address(re.compile(UNSUBSCRIBE_PATH), VISITOR, mail.unsubscribe, "POST", for_programs=True),
     _site("/-/admin/(?P<kind>account)s", CLUSTER_ADMIN, owners.index),
     _site("/-/admin/(?P<kind>account)s", CLUSTER_ADMIN, owners.add, "POST"),
     _site("/-/admin/(?P<kind>account)s/(?P<name>[^/]+)", CLUSTER_ADMIN, owners.show),
@@ -131,6 +147,7 @@ ADDRESSES = (
     _of(f"{_PULL}/files", FETCH, files.show),
     _of(f"{_PULL}/files", READ, review.change, "POST"),
     _of(f"{_PULL}/threads", READ, threads.change, "POST"),
+    _of(f"{_PULL}/mute", READ, muting.change, "POST"),
     _of(_PULL, READ, conversation.change, "POST"),
     _of(f"{_PULL}/commits", FETCH, commits.show),
     _of(f"{_PULL}/edit", WRITE, editing.ask),

@@ -16,6 +16,7 @@ from api.problems import problem
 from api.rate_limiter import RateLimiter
 from api.request_log import client_address, log_entry_of
 from api.web import cluster, downloads, manual
+from api.web.account import mail
 from api.web.account.sign_in import COOKIE
 from api.web.addresses import Address
 from api.web.page_request import NotFound, PageRequest
@@ -44,7 +45,8 @@ async def admit(
     Raises ``NotFound``, ``AccessRefused``, ``ReadRefused``, ``Busy``, ``Problem``."""
     access = req.service.access
     scope = req.request.scope
-    if req.request.method == "POST":
+    # A mail program sends no origin. That route ignores the session, and needs its own token.
+    if req.request.method == "POST" and not (address and address.answer is mail.unsubscribe):
         _check_origin(req)
     if address is not None and address.answer not in (cluster.show, manual.show):
         allow_stand_in(for_repository=address.needs.on is On.REPOSITORY)

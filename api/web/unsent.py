@@ -31,6 +31,7 @@ _TYPED = {
     "repos": "Repositories",
     "refs": "Branches and tags",
     "subject": "Subject",
+    "email": "Address",
 }
 """The labels of the fields of settings that are shown. The others are kept as hidden fields."""
 

@@ -15,10 +15,10 @@ import structlog
 from node.access import mail_edits
 from node.access.addresses import Confirmation, check_address
 from node.access.edit import edited
-from node.access.mail import UNSUBSCRIBE, digest_of
+from node.access.mail import UNSUBSCRIBE, address_for, digest_of
 from node.access.mail_edits import Patch
 from node.access.records import RecordRefused, User
-from node.access.rules import SELF, Credential, Right
+from node.access.rules import SELF, Credential, Right, Who
 from node.access.state import AccessState
 from node.config import Config
 from node.hooks.mail.mailer import Mailer
@@ -26,6 +26,8 @@ from node.hooks.mail.message import Mail
 from node.ports.errors import NodeError
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import OwnerId
+from node.pulls import muting
+from node.pulls.records import Pull
 from node.service.access.authorizer import Access, undecided
 from node.service.records.access_edits import AccessEdits
 
@@ -134,6 +136,18 @@ class MailChoices:
         return await self._change(
             by, account, lambda user: mail_edits.muting(user, pull_key, mutes=mutes)
         )
+
+    def has_muted(self, who: Who, pull: Pull) -> bool | None:
+        """Returns ``None`` if the client gets no mail anyway, or may not choose."""
+        state = self._access.state
+        gets_mail = self._mailer.is_configured and address_for(state, who.holder)
+        if not gets_mail or who.may < Right.ADMIN:
+            return None
+        return muting.has_muted(state, who.holder, pull)
+
+    def is_signed(self, token: str) -> bool:
+        """Whether a node has made this token of an unsubscribe link, and it has not expired."""
+        return self._access.unseal(UNSUBSCRIBE, token) is not None
 
     def subscription(self, token: str) -> Subscription | None:
         """Reads the token of an unsubscribe link. Returns ``None`` if it is forged or has expired,

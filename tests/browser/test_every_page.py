@@ -68,6 +68,8 @@ VISITS = {
     "inbox": Visit("/-/pulls", "Waiting for you"),
     "trash": Visit("/-/trash", "ada/old"),
     "account": Visit("/-/account", "laptop"),
+    "confirm an address": Visit("/-/confirm-email?token=old", "This link does not work", 410),
+    "unsubscribe": Visit("/-/unsubscribe?token=old", "It has expired", 410, signed_in=False),
     "settings": Visit("/ada/web/settings", "Protected branches"),
     "report": Visit("/ada/web/settings/reviews", "plain push"),
     "accounts": Visit("/-/admin/accounts", "cluster admin"),

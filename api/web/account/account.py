@@ -1,4 +1,4 @@
-"""The account page: the viewer's identity, groups, tokens and keys.
+"""The account page: the viewer's identity, groups, mail, tokens and keys.
 A new token's secret is shown only once."""
 
 from typing import Literal
@@ -6,7 +6,7 @@ from typing import Literal
 from starlette.responses import Response
 
 from api.web import forms, paging, shown
-from api.web.account import keys, sign_in
+from api.web.account import keys, mail, sign_in
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from api.web.settings import rules
@@ -72,7 +72,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
 
 
 async def change(req: PageRequest) -> Page | Response:
-    changes = {"": _create, **CHANGES}
+    changes = {"": _create, **CHANGES, **mail.OWN_CHANGES}
     has_account = req.service.access.state.user(req.who.holder)
     return await forms.submit(
         req, changes if has_account else dict.fromkeys(changes, _refuse), show, at="name"

@@ -12,7 +12,7 @@ from starlette.responses import RedirectResponse, Response
 
 from api.problems import problem
 from api.web import forms, paging
-from api.web.account import account
+from api.web.account import account, mail
 from api.web.admin import offboarding
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
@@ -283,4 +283,5 @@ _OF_AN_ACCOUNT: dict[str, forms.Change] = {
     "disable": offboarding.disable,
     **dict.fromkeys(_FLAGS, _set_flag),
     **account.CHANGES,
+    **mail.ADMIN_CHANGES,
 }

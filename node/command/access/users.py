@@ -180,7 +180,7 @@ def _check_not_own(url: str, account: str) -> None:
     if who.get("account") == account and not who.get("cluster_admin"):
         raise CommandError(
             "only a cluster admin can set an address unconfirmed: "
-            f"enter yours at {url}/-/account#mail, and follow the link that is sent to it"
+            "enter yours on the page /-/account, and follow the link that is sent to it"
         )
 
 

@@ -70,6 +70,8 @@ OF_THE_SITE = (
     "/-/pulls",
     "/-/trash",
     "/-/account",
+    "/-/confirm-email",
+    "/-/unsubscribe",
     "/-/cluster",
     "/-/help",
     "/-/push/20260101-0",
