@@ -54,6 +54,17 @@ def set_admin(name, is_admin):
     return Edit(("user", "edit", name, "--admin" if is_admin else "--no-admin"), effect)
 
 
+def set_email(name, email):
+    """An account may remove its address, but only a cluster admin sets one."""
+
+    def effect(e):
+        if email:
+            e.require_admin()
+        e.administered(name, "user").email = email
+
+    return Edit(("user", "edit", name, *(("--email", email) if email else ("--no-email",))), effect)
+
+
 def enable(name):
     def effect(e):
         e.require_admin()

@@ -4,7 +4,7 @@ fact."""
 
 from tests.stateful.rights.model import ADA, NAME_LISTS, Rule, is_literal, label_of
 
-_FLAGS = ("admin", "disabled", "writers_create", "archived")
+_FLAGS = ("admin", "disabled", "mail_off", "writers_create", "archived")
 
 
 def of_model(model):
@@ -16,6 +16,9 @@ def _of_entity(model, number):
     found = model[number]
     yield getattr(found, "kind", "repository"), name
     yield from ((flag, name) for flag in _FLAGS if getattr(found, flag, False))
+    if getattr(found, "email", ""):
+        yield "email", name, found.email
+    yield from (("muted", name, key) for key in getattr(found, "muted", ()))
     if getattr(found, "visibility", "private") != "private":
         yield found.visibility, name
     for kind in ("members", "grants"):
@@ -60,6 +63,9 @@ def _of_record(name, record, present):
     if "kind" in record:
         yield record["kind"], name
     yield from ((flag, name) for flag in (*_FLAGS, "public", "internal") if record.get(flag))
+    if "email" in record:
+        yield "email", name, record["email"]
+    yield from (("muted", name, key) for key in record.get("muted", ()))
     for kind in ("members", "grants"):
         yield from (
             (kind, name, each, role)

@@ -72,6 +72,9 @@ class Owner:
     removed: bool = False
     admin: bool = False
     disabled: bool = False
+    email: str = ""
+    mail_off: bool = False
+    muted: tuple[str, ...] = ()
     writers_create: bool = False
     members: dict[int, str] = field(default_factory=dict)
     rules: dict[str, Rule] = field(default_factory=dict)

@@ -90,3 +90,20 @@ def test_after_a_rollback_only_lockouts_count():
         "carol": {"kind": "user"},
     }
     assert with_lockouts(saved, later) == saved | {"bob": saved["bob"] | {"disabled": True}}
+
+
+@pytest.mark.parametrize(
+    ("later", "kept"),
+    [
+        ({"email": "a@example.org"}, {"email": "a@example.org"}),
+        (
+            {"email": "a@example.org", "mail_off": True},
+            {"email": "a@example.org", "mail_off": True},
+        ),
+        ({"email": "b@example.org"}, {}),
+        ({"kind": "removed"}, {"disabled": True}),
+    ],
+)
+def test_no_mail_goes_to_a_former_address_or_to_somebody_who_has_turned_it_off(later, kept):
+    user = {"kind": "user"}
+    assert result_of("bob", user | {"email": "a@example.org"}, user | later) == user | kept

@@ -15,6 +15,7 @@ from tests.stateful.rights.model import ADAS_TOKEN, GUEST, OPERATOR, Credential
 from tests.stateful.rights.offboarding import depart
 from tests.stateful.rights.rules import (
     credentials,
+    mail,
     owners,
     protection,
     repositories,
@@ -32,6 +33,7 @@ SETTINGS = (
     repositories.grant,
     protection.protect,
     credentials.link_login,
+    mail.set_address,
 )
 CLOSING = (
     *SETTINGS,
@@ -137,6 +139,10 @@ def restore_an_earlier_backup(s):
 
     s.cluster.found_again()
     s.cluster.must("restore", _folder(s), "--number", number)
+    for name, record in s.read("/access")["records"].items():
+        if "email" in record:
+            later = s.model[s.model.names[name]]
+            require(record["email"] == later.email, f"{name} has a former address again")
     for credential, request in requests:
         may_read = all(allows(each, credential, request) for each in (earlier, s.model))
         require(
