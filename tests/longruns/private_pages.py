@@ -60,6 +60,8 @@ OF_THE_SITE = (
     "/-/cluster",
     "/-/sign-in",
     "/-/account",
+    "/-/confirm-email",
+    "/-/unsubscribe",
     "/-/new",
     "/-/pulls",
     "/-/trash",
