@@ -22,6 +22,7 @@ from api.web import addresses, authorization, error_pages, go_import, shown, sta
 from api.web.account import sign_in
 from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
+from api.web.references import with_references
 from api.web.statuses import with_statuses
 from api.web.streaming import PageStream
 from node.common import manual
@@ -145,6 +146,7 @@ class Web:
         answer = await address.answer(req)
         if req.found is not None and isinstance(answer, Page):
             answer.html = await with_statuses(req, answer.html)
+            answer.html = await with_references(req, answer.html)
             if req.signed_in:
                 answer.html = shown.with_identities(req, answer.html)
         # Access may have been revoked during rendering.

@@ -9,6 +9,7 @@ from starlette.responses import RedirectResponse, Response
 
 from api.disconnects import while_connected
 from api.site import base_url
+from api.web import autolinks
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.pulls import links as pull_links
 from api.web.revisions import (
@@ -105,6 +106,7 @@ async def commit(req: PageRequest) -> Page:
     tag_oid = tag_object(req.refs, rev)
     version = req.register.position.version
     options = diff_options(req)
+    options["autolinks"] = autolinks.for_reader(req)
     if req.service.pulls.advice.has_closed(req.register):
         options["base_oid"] = rev_of(req.refs, "HEAD").oid or rev.oid
     page = await _streamed(req, "log", "commit", rev, tag_oid=tag_oid, version=version, **options)

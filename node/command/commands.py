@@ -65,6 +65,7 @@ _REPO = SectionedGroup(
             "access": "repo.settings:show",
             "grant": "repo.settings:grant",
             "protect": "access.protect:protect",
+            "autolink": "repo.autolinks:autolink",
             "job": "access.jobs:job",
         },
         "Undo and recover": {

@@ -13,10 +13,12 @@ _NAME = r"[A-Za-z0-9](?:\.*+[A-Za-z0-9_-]){0,63}+"
 """Matches the name of an account or a group, but not the period that ends a sentence."""
 
 REFERENCE = re.compile(
-    rf"(?<![\w@/+=-])@(?P<name>{_NAME}(?:/{_NAME})?+)(?![\w@])"
-    r"|(?<![\w&/#])#(?P<number>[1-9][0-9]{0,9})(?!\w)"
+    r"://\S++"
+    rf"|(?<![\w@/+=-])@(?P<name>{_NAME}(?:/{_NAME})?+)(?![\w@])"
+    r"|(?<![\w&#])#(?P<number>[1-9][0-9]{0,9})(?!\w)"
     r"|(?<![\w@/#=-])(?P<commit>[0-9a-f]{7,64}+)(?![\w@/-]|\.\w)"
 )
+"""A match without a group is the rest of a URL, in which nothing is a reference."""
 
 _MARKUP = re.compile(
     r"<!--.*?(?:-->|\Z)|<(?P<end>/?)(?P<tag>[A-Za-z][A-Za-z0-9]*+)[^<>]*+>", re.DOTALL

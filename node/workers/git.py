@@ -316,8 +316,7 @@ class Git:
             return False
         with self.reader() as reader:
             (content,) = reader.contents(f"{oid}^{{commit}}")
-        headers = (content or b"").partition(b"\n\n")[0]
-        return f"\ncommitter {RECORDER} ".encode() in headers
+        return is_record(content or b"")
 
     def commit_id(self, oid: str, word: str) -> str:
         """Raises ``Absent``."""
@@ -460,6 +459,12 @@ class _Matches:
             at = found.end()
         self._unparsed = output[at:]
         return self.suffice
+
+
+def is_record(commit: bytes) -> bool:
+    """Whether a commit holds metadata, such as a comment."""
+    headers = commit.partition(b"\n\n")[0]
+    return f"\ncommitter {RECORDER} ".encode() in headers
 
 
 def _entry_of(header: bytes) -> Entry | None:

@@ -14,8 +14,9 @@ import msgspec
 
 from node.workers.budget import Budget
 from node.workers.git import Git, TooMuch, Unreadable
-from node.workers.html import comments, pages
+from node.workers.html import comments, commit_ids, pages
 from node.workers.html.comments_job import CommentsJob
+from node.workers.html.commit_ids import CommitIdsJob
 from node.workers.html.formatting import templates
 from node.workers.html.job import PageJob
 from node.workers.jobs import HEAD_BYTES, MEMORY_BYTES, Limits, Result, framed
@@ -24,7 +25,7 @@ from node.workers.objects.calls import Call, Search
 from node.workers.pulls import operations as pull_operations
 from node.workers.pulls.jobs import PullJob
 
-AnyJob = PageJob | Call | Search | PullJob | CommentsJob
+AnyJob = PageJob | Call | Search | PullJob | CommentsJob | CommitIdsJob
 
 
 def run(job: AnyJob, budget: Budget) -> Result:
@@ -34,6 +35,8 @@ def run(job: AnyJob, budget: Budget) -> Result:
             return pages.run(git, job)
         if isinstance(job, CommentsJob):
             return comments.run(job, budget)
+        if isinstance(job, CommitIdsJob):
+            return commit_ids.run(git, job)
         if isinstance(job, PullJob):
             return pull_operations.run(git, job)
         return operations.run(git, job) if isinstance(job, Call) else search.run(git, job)

@@ -32,7 +32,7 @@ from urllib.parse import unquote
 from api.web import addresses
 from node.client.rest import request
 from node.diagnose.drill.push import ZERO, Fate, commit
-from tests.longruns import private_pulls
+from tests.longruns import private_links, private_pulls
 from tests.longruns.private_pulls import ON_LINE, Call
 from tests.support.cluster.lab import Lab, lab, machine
 from tests.support.cluster.visitor import Browser, Got
@@ -222,6 +222,7 @@ def watch(cluster: Lab, receiver: HttpReceiver, pushes: int, per_s: float = PER_
     viewers = {"account": account(cluster, "viewer"), "stranger": Browser(cluster)}
     admin = account(cluster, "chief", admin=True)
     names = _populate(cluster, receiver, tally.mark, admin, viewers["account"])
+    words = private_links.populate(cluster, tally.mark, admin)
     with closing(cluster.client(1, PUBLIC)) as client:
         own = client.push("refs/heads/more", ZERO, *commit(ZERO, "for everybody")).txn
     with closing(cluster.client(1, names[0])) as client:
@@ -241,6 +242,7 @@ def watch(cluster: Lab, receiver: HttpReceiver, pushes: int, per_s: float = PER_
                 private_pulls.go_on(names[turn % PRIVATE], f"{tally.mark} {turn}", admin)
                 for who, browser in viewers.items():
                     _round(tally, who, browser, turn, names[turn % PRIVATE], own)
+                    _check_links(tally, words, browser, admin, 1 + turn % 3)
                 assert not any(each.done() for each in pushers), [
                     each.exception() for each in pushers if each.done()
                 ]
@@ -262,6 +264,8 @@ def watch(cluster: Lab, receiver: HttpReceiver, pushes: int, per_s: float = PER_
     assert not missed, f"not asked for: {missed}"
     _check_events(tally, receiver, admin)
     _check_guesses_were_right(tally, admin, names[0])
+    told = private_links.told_apart(words, admin.get(1, private_links.PAGE).body)
+    assert list(told) == [right for right, _ in words], "an admin gets a link for each right guess"
     return tally
 
 
@@ -291,6 +295,19 @@ def _populate(
         wait(lambda n=node: viewer.get(n, f"/{mark}/given").status == 404, 60, "rights are lost")
         wait(lambda n=node: viewer.get(n, f"/{GIVEN}").status == 404, 60, "the name is given up")
     return names
+
+
+def _check_links(
+    tally: Tally, words: private_links.Guesses, visitor: Browser, admin: Browser, node: int
+) -> None:
+    """The admin reads first, so that the node's caches hold the links that the visitor must not
+    get. A busy node may refuse the page, or show its text plain."""
+    admin.get(node, private_links.PAGE)
+    got = tally.visit(visitor, node, private_links.PAGE)
+    if got.status == 200 and b'<pre class="plain">' not in got.body:
+        tally.pairs += len(words)
+        told = private_links.told_apart(words, got.body)
+        tally.leaks += [f"a link tells that {word} exists" for word in told]
 
 
 def _check_events(tally: Tally, receiver: HttpReceiver, admin: Browser) -> None:

@@ -10,6 +10,7 @@ from api.authorization import ADMIN as CLUSTER_ADMIN
 from api.authorization import ANYBODY, Needs
 from api.github.request import ApiRequest
 from api.github.settings import (
+    autolinks,
     collaborators,
     fixed,
     hooks,
@@ -75,6 +76,10 @@ ROUTES: tuple[tuple[str, str, Needs, Handler], ...] = (
     ("PUT", _ONE + "/topics", ADMIN, repository.replace_topics),
     ("PUT", _ONE + "/vulnerability-alerts", ADMIN, partial(_unsupported, "vulnerability alerts")),
     ("DELETE", _ONE + "/vulnerability-alerts", ADMIN, partial(_constant, None)),
+    ("GET", _ONE + "/autolinks", ADMIN, autolinks.index),
+    ("POST", _ONE + "/autolinks", ADMIN, autolinks.create),
+    ("GET", _ONE + "/autolinks/{autolink}", ADMIN, autolinks.show),
+    ("DELETE", _ONE + "/autolinks/{autolink}", ADMIN, autolinks.delete),
     ("GET", _ONE + "/keys", ADMIN, keys.index),
     ("POST", _ONE + "/keys", ADMIN, keys.create),
     ("GET", _ONE + "/keys/{key}", ADMIN, keys.show),

@@ -13,7 +13,7 @@ from itertools import islice
 import msgspec
 from starlette.responses import Response
 
-from api.web import forms, paging
+from api.web import autolinks, forms, paging
 from api.web.account import account, keys
 from api.web.admin.hooks import adopt as adopt_hook
 from api.web.admin.hooks import remove as remove_hook
@@ -221,6 +221,7 @@ _OF_THE_RECORD: dict[str, forms.Change] = {
     "revoke": account.CHANGES["revoke"],
     **roles.CHANGES,
     **rules.CHANGES,
+    **autolinks.CHANGES,
     **keys.CHANGES,
     **mirrors.CHANGES,
 }

@@ -155,6 +155,7 @@ def _restrictions(record: ShownRecord, names: Collection[str]) -> ShownRecord:
         topics=record.get("topics", []),
         archived=record.get("archived", False),
         archive_lfs=record.get("archive_lfs", False),
+        autolinks=record.get("autolinks", {}),
         lost_files=record.get("lost_files", []),
         protect=rules,
         imported=record.get("imported", {}),

@@ -20,7 +20,7 @@ from node.client.rest import get, refuse
 from node.client.sending.pieces import refs_of
 from node.common.text.wording import counted
 from node.importing.events import Events, expected_events, hooks_of
-from node.importing.hosts import states, topics
+from node.importing.hosts import autolinks, states, topics
 from node.importing.hosts.api import AFTER_ERROR, SourceApi
 from node.importing.hosts.listing import Host
 from node.importing.hosts.numbers import last_issue
@@ -134,6 +134,8 @@ class Mover:
                 wrote_topics = topics.copy(
                     self._url, self._host, self._api, move, reporter, prune=job.prune
                 )
+            if self.with_settings and report.created:
+                autolinks.copy(self._url, self._host, self._api, move)
             wrote_releases = copier.copy(releases, may_be_archived=self.with_settings)
             if (wrote_releases or wrote_topics) and move.result == "unchanged":
                 move.result = "updated"

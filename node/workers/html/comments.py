@@ -13,6 +13,7 @@ from node.workers.html.highlighting import OutOfTime, in_time
 from node.workers.html.markup.formats import plain
 from node.workers.html.markup.sanitize import sanitized
 from node.workers.html.markup.targets import UncheckedTargets
+from node.workers.html.references import marked_html
 from node.workers.jobs import RESULT_BYTES_MAX
 from node.workers.links import ID_PREFIX, Links
 
@@ -35,6 +36,7 @@ def run(job: CommentsJob, budget: Budget) -> CommentsResult:
         try:
             with in_time(TEXT_S):
                 html = sanitized(markdown.comment_to_html(text), targets)
+                html = marked_html(html, job.autolinks)
         except (OutOfTime, Exception):
             # HTMLParser raises many exception types on malformed input.
             html = plain(text)

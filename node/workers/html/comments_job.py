@@ -4,6 +4,7 @@ from typing import ClassVar
 
 import msgspec
 
+from node.workers.html.references import Autolinks
 from node.workers.jobs import Job, Result
 
 
@@ -17,6 +18,7 @@ class CommentsJob(Job[CommentsResult], frozen=True, kw_only=True):
     repository: str
     root: str
     texts: tuple[tuple[int, str], ...]
+    autolinks: Autolinks = ()
 
     def too_large(self) -> CommentsResult:
         return CommentsResult(cache_s=0)

@@ -22,6 +22,7 @@ from node.common.text.wording import counted, duration
 from node.workers.charsets import INVISIBLE, revealed, visible
 from node.workers.html.job import PageJob
 from node.workers.html.line_breaks import LineBreaks
+from node.workers.html.references import Autolinks, marked_message
 from node.workers.links import Links, fits, manual_address
 from node.workers.revisions import short_name
 
@@ -51,7 +52,9 @@ def environment(*folders: Path) -> Environment:
     made.filters |= {
         "visible": visible,
         "with_manual_links": with_manual_links,
+        "message": marked_message,
         "name": name,
+        "subject": subject,
         "when": when,
         "size": decimal_size,
         "number": number,
@@ -97,9 +100,16 @@ def numbered(lines: Iterable[Markup], first: int = 1) -> Markup:
 
 def name(text: object) -> Markup:
     """Renders an untrusted name on one line."""
-    return Markup("<bdi>{}</bdi>").format(
-        visible(revealed(str(text))).replace("\n", "\\n").replace("\t", "\\t")
-    )
+    return Markup("<bdi>{}</bdi>").format(_on_one_line(str(text)))
+
+
+def subject(text: str, autolinks: Autolinks) -> Markup:
+    """Like ``name``, but marks references."""
+    return Markup("<bdi>{}</bdi>").format(marked_message(_on_one_line(text), autolinks))
+
+
+def _on_one_line(text: str) -> str:
+    return visible(revealed(text)).replace("\n", "\\n").replace("\t", "\\t")
 
 
 def when(at_s: float) -> Markup:

@@ -2,6 +2,7 @@
 
 from typing import ClassVar
 
+from node.workers.html.references import Autolinks
 from node.workers.jobs import LIMITS, PARTIAL_CACHE_S, Job, Result
 
 
@@ -53,6 +54,8 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
     names_only: bool = False
     text: str = ""
     """The notes of a release."""
+    autolinks: Autolinks = ()
+    """Those that the reader may see. They are set only for pages that show a whole message."""
     source: bool = False
     """Show the source of a document or an SVG image."""
     plain_blame: bool = False

@@ -63,6 +63,12 @@ resource "github_repository_deploy_key" "flux" {
   key        = var.key
   read_only  = !var.changed
 }
+resource "github_repository_autolink_reference" "jira" {
+  repository          = github_repository.web.name
+  key_prefix          = "JIRA-"
+  target_url_template = "https://jira.example/<num>"
+  is_alphanumeric     = !var.changed
+}
 resource "github_repository_webhook" "ci" {
   repository = github_repository.web.name
   events     = ["push"]
@@ -238,6 +244,7 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     assert rule_of(first) == rule | {"terraform": "contexts"}
     assert [each["may"] for each in first["acme/web"]["keys"].values()] == ["read"]
     assert first["acme/web"]["topics"] == ["go", "site"]
+    assert first["acme/web"]["autolinks"] == {"JIRA-": {"url": "https://jira.example/<num>"}}
     assert first[team]["members"] == {"eve": "read"}
     kind, body = push("one", "first secret")
     assert kind == "application/x-www-form-urlencoded"
@@ -250,6 +257,7 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     (outsider,) = (node for node in range(1, 5) if not nodes.folder_of(node, "acme/web").exists())
     second = apply(changed=True)
     assert second["acme/web"]["about"] == "The shop"
+    assert second["acme/web"]["autolinks"]["JIRA-"]["numeric"] is True
     assert second["acme/web"]["public"] is True
     assert second["acme/web"]["grants"] == {"bob": "admin", team: "admin"}
     rule = {"push": [team, "ada"], "force": [], "statuses": {"ci/build", "lint"}, "strict": True}

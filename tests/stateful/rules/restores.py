@@ -22,6 +22,7 @@ LEFT_OUT_AS = {
     "grants": "grant",
     "tokens": "token",
     "protect": "protection",
+    "autolinks": "autolink",
 }
 """The word by which a restore lists each setting that it leaves out."""
 RESTORED = situation("a repository is restored")

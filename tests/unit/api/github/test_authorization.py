@@ -99,6 +99,9 @@ ROWS = (
     ),
     (ADMINS, "POST", f"~/keys ~/hooks ~/hooks/{{hook}}/pings {RULE}/required_signatures"),
     (ADMINS, "PUT", f"~/topics ~/vulnerability-alerts ~/collaborators/{{account}} {RULE}"),
+    (ADMINS, "GET", "~/autolinks ~/autolinks/{autolink}"),
+    (ADMINS, "POST", "~/autolinks"),
+    (ADMINS, "DELETE", "~/autolinks/{autolink}"),
     (ADMINS, "PATCH", "~ ~/hooks/{hook}"),
     *((ADMINS, method, f"{RULE}/required_status_checks") for method in ("GET", "PATCH", "DELETE")),
     *(
