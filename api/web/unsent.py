@@ -28,6 +28,8 @@ _TYPED = {
     "force": "Who may force",
     "statuses": "Required statuses",
     "url": "URL",
+    "prefix": "Prefix",
+    "target": "Leads to",
     "repos": "Repositories",
     "refs": "Branches and tags",
     "subject": "Subject",

@@ -5,7 +5,7 @@ from typing import Literal
 
 from starlette.responses import Response
 
-from api.web import forms, paging, shown
+from api.web import autolinks, forms, paging, shown
 from api.web.account import keys, mail, sign_in
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
@@ -139,5 +139,6 @@ CHANGES: dict[str, forms.Change] = {
     "revoke": _revoke,
     **keys.CHANGES,
     **rules.CHANGES,
+    **autolinks.CHANGES,
 }
 """The forms for the tokens, keys and rules of an account. The administration pages use them too."""

@@ -11,7 +11,7 @@ from typing import Any
 from starlette.responses import RedirectResponse, Response
 
 from api.problems import problem
-from api.web import forms, paging
+from api.web import autolinks, forms, paging
 from api.web.account import account, mail
 from api.web.admin import offboarding
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
@@ -276,7 +276,12 @@ async def _set_creators(req: PageRequest, fields: Fields) -> None:
     await forms.edit(req, {"writers_create": writers})
 
 
-_OF_A_GROUP: dict[str, forms.Change] = {"creators": _set_creators, **roles.CHANGES, **rules.CHANGES}
+_OF_A_GROUP: dict[str, forms.Change] = {
+    "creators": _set_creators,
+    **roles.CHANGES,
+    **rules.CHANGES,
+    **autolinks.CHANGES,
+}
 _OF_AN_ACCOUNT: dict[str, forms.Change] = {
     "link": _link,
     "unlink": _unlink,

@@ -21,6 +21,7 @@ _ENTRIES = {
     "jobs": "CI job",
     "links": "login at",
     "protect": "protection of",
+    "autolinks": "autolink",
 }
 _FLAGS = {
     "public": "public access",
@@ -55,6 +56,8 @@ def omissions(
         for owner in sorted({name.partition("/")[0] for name in repositories}):
             if saved.get(owner, {}).get("protect") and not present.get(owner, {}).get("protect"):
                 yield f"{owner}: the rules for all of its repositories"
+            if saved.get(owner, {}).get("autolinks") and "autolinks" not in present.get(owner, {}):
+                yield f"{owner}: the autolinks for all of its repositories"
     patterns = {pattern for name in repositories for pattern in patterns_of(name)}
     for name, record in sorted(saved.items()):
         if name.startswith(PREFIX):

@@ -129,3 +129,12 @@ async def test_the_api_the_command_and_the_pages_set_the_same_autolinks(t, capsy
     (kept,) = await t.ada.get("/api/v3/repos/ada/web/autolinks")
     await t.ada("DELETE", f"/api/v3/repos/ada/web/autolinks/{kept['id']}", status=204)
     assert await links(admin, "/ada/web/pull/1") == {}
+
+
+async def test_the_pages_of_owners_set_their_autolinks(t):
+    root = await t.site.account("root", admin=True)
+    pages = {"root": "/-/account", "bob": "/-/admin/accounts/bob", "acme": "/-/admin/groups/acme"}
+    for owner, path in pages.items():
+        form = {"do": "autolink", "prefix": "IN-", "target": f"{INNER}/{owner}"}
+        assert (await root.post(path, form)).status == 303
+        assert f"{INNER}/{owner}" in await root.reads(path)
