@@ -335,6 +335,7 @@ class Runtime:
         placement.hooks.delivery.subscribe_to_pulls(AnnouncedPulls(self.service.pulls.reader))
         keeper = self.service.pulls.keeper
         self.git.pushes.subscribe(keeper.before_push)
+        self.activity.commit_subscribers.append(self.service.pulls.queue.on_commit)
         self.housekeeping.packing.collector.subscribe(keeper.before_collection)
         admin.edits.subscribe_to_removals(admin.cleanup.on_removal)
         placement.hooks.mirrors.read_files_with(self.git.lfs.download)
@@ -418,6 +419,7 @@ class Runtime:
         spawn(supervisor("the large file scrub", self.repairs.large_files.scrub))
         spawn(supervisor("the bucket monitor", self.service.bucket.watch))
         spawn(supervisor("the outposts", self.admin.outposts.run))
+        spawn(supervisor("the automatic merges", self.service.pulls.queue.run))
         spawn(supervisor("the webhooks", self.hooks.run))
         spawn(supervisor("the upkeep of webhooks", self.admin.hook_upkeep.run))
         spawn(supervisor("the check for a rollback", self.admin.mirror_rollbacks.run))
@@ -1009,6 +1011,7 @@ class WriteServices:
             metadata=git.metadata,
             store=git.pulls,
             pushes=self.pushes,
+            own_pushes=git.pushes,
             locks=git.locked_files,
             access=access,
             quotas=git.quotas,

@@ -20,6 +20,10 @@ _DONE = {
     "synchronize": "pushed to",
     "ready_for_review": "finished the draft of",
     "converted_to_draft": "made a draft of",
+    "auto_merge_enabled": "asked for an automatic merge of",
+    "auto_merge_disabled": "ended the automatic merge of",
+    "enqueued": "queued",
+    "dequeued": "dequeued",
     "review_requested": "asked {login} to review",
     "review_request_removed": "no longer asks {login} to review",
 }

@@ -350,6 +350,10 @@ class Journal(Protocol):
         One that is set aside has no voters."""
         ...
 
+    async def with_intents(self, limit: int) -> Sequence[Held]:
+        """Like ``with_open_pulls``, for those in which one waits for an automatic merge."""
+        ...
+
     async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[Held]:
         """Like ``with_open_pulls``, but returns those of the given repositories that have a row."""
         ...

@@ -1,24 +1,35 @@
 """What has happened to a pull request besides its comments and reviews, and who has done it.
 
 No record stores these events. They are derived from the repository's history, which has the note of
-each write (``notes.py``) and every move of a branch.
+each write (``notes.py``) and every move of a branch. Only the departures of automatic merges come
+from the record, which has their reasons.
 """
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from heapq import merge
 from typing import Literal, NamedTuple, Self
 
 from node.access.rules import client_of
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID
 from node.pulls import notes
-from node.pulls.records import Pull, State, branch_ref
+from node.pulls.records import Departure, Pull, State, branch_ref
 
 EVENTS_MAX = 250
 """So many of the latest pushes are kept, and as many of the other events."""
 
 Kind = Literal[
-    "closed", "reopened", "base-changed", "base-deleted", "pushed", "head-deleted", "head-created"
+    "closed",
+    "reopened",
+    "base-changed",
+    "base-deleted",
+    "pushed",
+    "head-deleted",
+    "head-created",
+    "auto-merge-enabled",
+    "enqueued",
+    "departed",
 ]
 
 
@@ -30,6 +41,7 @@ class Event(NamedTuple):
     old: str = ""
     new: str = ""
     """``old`` and ``new`` are the names of the bases, or the tips of the head branch."""
+    departure: Departure | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,10 +79,11 @@ class Timeline:
         """Returns the events up to the pull request's present state. What happens to the branches
         of a closed one matters only if it is reopened."""
         events = self._with_base(pull.base).events
-        if pull.state != "closed":
-            return events
-        ends = [at + 1 for at, event in enumerate(events) if event.kind == "closed"]
-        return events[: max(ends, default=0)]
+        if pull.state == "closed":
+            ends = [at + 1 for at, event in enumerate(events) if event.kind == "closed"]
+            events = events[: max(ends, default=0)]
+        departures = map(_departed, pull.departures)
+        return tuple(merge(departures, events, key=lambda event: event.at_ms))
 
     def _moves(self, pull: Pull, request: Request, *, is_copy: bool) -> Iterator[Event]:
         head_ref = pull.head_ref
@@ -112,6 +125,15 @@ def _acts(note: notes.Note, request: Request) -> Iterator[Event]:
         yield _event("base-changed", request, note.former_base[0], note.base)
     if "closed" in actions and note.state == "closed":
         yield _event("closed", request)
+    if "auto_merge_enabled" in actions:
+        yield _event("auto-merge-enabled", request)
+    if "enqueued" in actions:
+        yield Event("enqueued", (), request.at_ms, new=note.base)
+
+
+def _departed(departure: Departure) -> Event:
+    logins = (departure.by,) if departure.by else ()
+    return Event("departed", logins, departure.at_ms, departure=departure)
 
 
 def _kind_of(update: RefUpdate) -> Kind:

@@ -13,12 +13,13 @@ from typing import Literal
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.access.hooks.hook_events import RequestEventName
 from node.protocol.model.change import Request
 from node.protocol.model.ids import Oid
 from node.pulls.edits import Edited
-from node.pulls.records import Comment, Pull, State
+from node.pulls.records import Comment, Departure, Pull, State
 
 ACTORS_MAX = 60
 """So many names of the greatest length fit into a note."""
@@ -37,6 +38,10 @@ Action = Literal[
     "dismissed",
     "created",
     "deleted",
+    "auto_merge_enabled",
+    "auto_merge_disabled",
+    "enqueued",
+    "dequeued",
 ]
 
 
@@ -49,6 +54,8 @@ class Act(Struct, frozen=True, array_like=True, omit_defaults=True):
     """The review or the comment."""
     login: str = ""
     """The requested reviewer, or the author of a deleted comment."""
+    is_group: bool = False
+    """Whether the requested reviewer is a group."""
 
 
 class Note(Struct, frozen=True, omit_defaults=True):
@@ -64,6 +71,11 @@ class Note(Struct, frozen=True, omit_defaults=True):
     draft: bool = False
     former_base: tuple[str, Oid] | None = None
     """The name and the tip of the base that this write has replaced."""
+    departure: Departure | None = None
+    """It comes with ``dequeued`` and ``auto_merge_disabled``, and lacks the detail and the link.
+    The record has those under the same ID."""
+    giver: str = ""
+    """Who has asked for the automatic merge that this write enables, enqueues or lands."""
 
     @property
     def was_open(self) -> bool:
@@ -111,8 +123,11 @@ def encode(before: Pull | None, edited: Edited, removed: Sequence[Comment]) -> s
     pull = edited.pull
     acts = [Act("pull_request", "opened")]
     former_base = None
+    departure = None
     if before:
+        departure = _new_departure(before, pull)
         acts = [
+            *(Act("pull_request", action) for action in _of_intent(before, pull, departure)),
             *(Act("pull_request", action) for action in _actions(before, pull)),
             *_of_reviewers(before, pull),
             *_of_reviews(before, pull),
@@ -132,6 +147,8 @@ def encode(before: Pull | None, edited: Edited, removed: Sequence[Comment]) -> s
         base_oid=pull.base_oid,
         draft=pull.draft,
         former_base=former_base,
+        departure=departure,
+        giver=_giver(pull, acts),
     )
     return msgspec.json.encode(note).decode()
 
@@ -145,6 +162,33 @@ def _actions(before: Pull, pull: Pull) -> Iterator[Action]:
         yield "converted_to_draft" if pull.draft else "ready_for_review"
     if before.is_open and not pull.is_open:
         yield "closed"
+
+
+def _new_departure(before: Pull, pull: Pull) -> Departure | None:
+    if pull.departures[-1:] == before.departures[-1:]:
+        return None
+    return replace(pull.departures[-1], detail="", url="")
+
+
+def _of_intent(before: Pull, pull: Pull, departure: Departure | None) -> Iterator[Action]:
+    if departure and departure.was_queued:
+        yield "dequeued"
+    if departure and departure.has_ended:
+        yield "auto_merge_disabled"
+    if pull.intent is None:
+        return
+    earlier = None if departure and departure.has_ended else before.intent
+    if earlier is None:
+        yield "auto_merge_enabled"
+    if pull.intent.is_queued and not (earlier and earlier.is_queued):
+        yield "enqueued"
+
+
+def _giver(pull: Pull, acts: Sequence[Act]) -> str:
+    actions = {act.action for act in acts}
+    if pull.intent and actions & {"auto_merge_enabled", "enqueued"}:
+        return pull.intent.giver
+    return pull.evidence.asked_by if pull.evidence and "closed" in actions else ""
 
 
 def _of_reviewers(before: Pull, pull: Pull) -> Iterator[Act]:

@@ -27,6 +27,10 @@ IDS_PER_REQUEST = 10**6
 """The ID of a review or a comment begins with its request's number, so it needs no index."""
 RECEIPTS_MAX = 100
 """How many of its latest writes with a key a request remembers."""
+INTENTS_MAX = 100
+"""How many pull requests of one repository may wait for an automatic merge."""
+DEPARTURES_MAX = 20
+"""How many of its latest departures a pull request keeps."""
 WHOLE_FILE = 0
 """The line of a comment about a whole file, from level 9 on."""
 
@@ -34,6 +38,23 @@ State = Literal["open", "closed", "merged"]
 Verdict = Literal["approved", "changes_requested", "commented"]
 Method = Literal["merge", "squash", "rebase"]
 Side = Literal["LEFT", "RIGHT"]
+Cause = Literal[
+    "cancelled",
+    "closed",
+    "draft",
+    "base-changed",
+    "pushed",
+    "rights",
+    "restored",
+    "unmet",
+    "conflict",
+    "failed",
+    "unbuilt",
+    "timed-out",
+    "refused",
+    "error",
+]
+"""Why an automatic merge has ended, or has left the queue. ``intents.py`` has a text for each."""
 
 
 class _Record(Struct, frozen=True, omit_defaults=True):
@@ -144,6 +165,16 @@ class CountedStatus(_Record, frozen=True):
     reporter: str
 
 
+class OwnedPaths(_Record, frozen=True):
+    """The changed paths that have the same code owners, and who has approved for those owners."""
+
+    owners: tuple[str, ...]
+    paths: tuple[str, ...]
+    """The first of the paths."""
+    path_count: int
+    approvers: tuple[str, ...]
+
+
 class Evidence(_Record, frozen=True):
     """What was true when the base branch moved. It is written with that move, and stays."""
 
@@ -155,17 +186,93 @@ class Evidence(_Record, frozen=True):
     approvers: tuple[str, ...] = ()
     """The accounts whose approvals counted."""
     statuses: tuple[CountedStatus, ...] = ()
-    """The head's latest statuses: those that a rule required, and then the others."""
+    """The latest statuses of the head, or of the candidate: those that a rule required, and then
+    the others."""
     approvals_required: int | None = None
     """The highest number that a rule demanded, or ``None`` if no rule demanded a request."""
     exempt: bool = False
     """Whether the approvals fell short, and a rule's ``skip_review`` allowed that."""
     title: str = ""
     """The title at the merge. It is copied here when the request gets another, from level 9 on."""
+    owners: tuple[OwnedPaths, ...] = ()
+    asked_by: str = ""
+    """The account that had asked for an automatic merge. It is empty after a direct merge."""
+    asked_ms: int = 0
+    tested: Oid | None = None
+    """The commit that has ``statuses``, after an automatic merge. If that has come through a queue,
+    this is ``commit``."""
 
     @property
     def is_approved(self) -> bool:
         return bool(self.approvers) and not self.exempt
+
+
+class Candidate(_Record, frozen=True):
+    """The commit that the base will move to if it passes."""
+
+    branch: str
+    commit: Oid
+    tree: str
+    parent: Oid
+    """What it was built on: the base's tip, or the candidate before it."""
+    built_ms: int
+    after_status: int = 0
+    """Only statuses with a higher ID count. The others were reported before it was built."""
+
+
+class Origin(_Record, frozen=True):
+    """The repository in which an intent was given. In a copy of it, the intent is void."""
+
+    founder: str
+    """One of the journals that identify the cluster."""
+    repository: str
+    deleted_at_version: int
+
+
+class Intent(_Record, frozen=True):
+    """A writer's wish that the pull request be merged when it is ready, from level 9 on."""
+
+    giver: str
+    """The account, or else the repository's credential."""
+    actor: str
+    """The credential, as in the repository's history."""
+    token_sha256: str
+    """Identifies the credential if it is a token, whose name may be given again. Never show it."""
+    method: Method
+    base: str
+    head: Oid
+    fork: str
+    """The giver has agreed to the diff from ``fork`` to ``head``."""
+    asked_ms: int
+    origin: Origin
+    version: int
+    labeled: int
+    """The repository's version, and its ``Register.labeled``, when ``head`` was agreed to."""
+    title: str | None = None
+    message: str | None = None
+    is_queued: bool = False
+    candidate: Candidate | None = None
+    conflicts_with: Oid | None = None
+    """The earlier candidate on which none could be built."""
+
+
+class Departure(_Record, frozen=True):
+    """An automatic merge has ended without landing, or has left the queue to wait again."""
+
+    id: int
+    """The departures of a pull request are counted from 1."""
+    giver: str
+    cause: Cause
+    at_ms: int
+    has_ended: bool
+    was_queued: bool = False
+    by: str = ""
+    """Whose write has caused it. It is empty if the cluster has decided."""
+    detail: str = ""
+    """It may name rules and pushers, so it is not for guests."""
+    candidate: Candidate | None = None
+    url: str = ""
+    """The link of the status that has failed, or that was still pending."""
 
 
 class Pull(_Record, frozen=True):
@@ -195,6 +302,10 @@ class Pull(_Record, frozen=True):
     The change may then include commits that the author has never proposed."""
     reviewers: tuple[str, ...] = ()
     """The accounts from which a review is requested."""
+    reviewer_groups: tuple[str, ...] = ()
+    """The groups from which a review is requested, from level 9 on."""
+    asked_owners: tuple[str, ...] = ()
+    """The code owners who have been asked for a review. Each is asked only once."""
     reviews: tuple[Review, ...] = ()
     comments: tuple[CommentEntry, ...] = ()
     resolutions: tuple[Resolution, ...] = ()
@@ -207,6 +318,8 @@ class Pull(_Record, frozen=True):
     visibility: Visibility = "private"
     """The repository's, at the latest write that found ``head_oid`` on the branch. Once the branch
     is gone, the head is published no more widely than that."""
+    intent: Intent | None = None
+    departures: tuple[Departure, ...] = ()
 
     @property
     def is_open(self) -> bool:
@@ -260,6 +373,16 @@ class Counter(_Record, frozen=True):
     therefore conflict, and cannot both take the same pair."""
     skipped: int = 0
     """How many numbers an import has left unused."""
+
+
+class Slot(Struct, frozen=True, array_like=True):
+    """An entry in a repository's list of intents. The list is in the order of joining a queue."""
+
+    number: int
+    base: str
+    is_queued: bool
+    first_since_ms: int = 0
+    """When it became the first in the queue of its base, or 0 if it is not."""
 
 
 def branch_ref(name: str) -> RefName:

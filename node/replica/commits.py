@@ -90,6 +90,8 @@ class Commits:
             self._storage.skipped.set()
         else:
             self._applier.add(change, effect.register)
+        for subscriber in self._activity.commit_subscribers:
+            subscriber(effect.register)
 
         for request in change.requests:
             if request.node == me and request.txn not in self._answers:

@@ -5,6 +5,7 @@ the part that it needs.
 """
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from node.common.fault_points import Faults
@@ -21,6 +22,7 @@ from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
 from node.ports.system import Entropy, Signer
 from node.protocol.model.ids import RepoId
+from node.protocol.model.register import Register
 from node.replica.alarms import Alarms
 from node.replica.damage_signs import DamageSigns
 from node.replica.dirty_set import DirtySet
@@ -77,3 +79,5 @@ class NodeActivity:
     files: FileCopies
     report: Report
     alarms: Alarms
+    commit_subscribers: list[Callable[[Register], None]] = field(default_factory=list)
+    """Each gets the result of every commit and snapshot, perhaps before reads see it."""

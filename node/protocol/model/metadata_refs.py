@@ -23,6 +23,8 @@ RELEASES_REF = RefName(f"{METADATA_PREFIX}releases")
 PULLS_PREFIX = f"{METADATA_PREFIX}pulls/"
 OPEN_PULLS_PREFIX = f"{PULLS_PREFIX}open/"
 """A repository has refs with this prefix only while it has an open request."""
+INTENTS_REF = RefName(f"{OPEN_PULLS_PREFIX}intents")
+"""A repository has this ref only while a pull request waits for an automatic merge."""
 RESTORE_OPTION = b"restore-metadata"
 """The push option that lets ``gitquorum restore`` create metadata refs.
 Only a cluster admin may use the option."""

@@ -68,20 +68,25 @@ class RequiredStatuses:
             if (reason := _refusal(each, found[each.commit], judge))
         }
 
+    async def of(self, register: Register, commit: Oid, after: int = 0) -> list[Status]:
+        """Returns a commit's statuses whose IDs are above ``after``, newest first."""
+        found = (await statuses.of_commits(self._metadata, register, [commit]))[commit]
+        return [each for each in found if each.id > after]
+
     async def lacking(
-        self, register: Register, commit: Oid, contexts: Sequence[RequiredStatus]
+        self, register: Register, commit: Oid, contexts: Sequence[RequiredStatus], after: int = 0
     ) -> str:
         """Names the contexts that a commit lacks at this version, if there are any."""
         if not contexts:
             return ""
-        found = await statuses.of_commits(self._metadata, register, [commit])
-        return _lacking(contexts, found[commit], judge_of(self._access.state, register.repository))
+        found = await self.of(register, commit, after)
+        return _lacking(contexts, found, judge_of(self._access.state, register.repository))
 
     async def counted(
-        self, register: Register, commit: Oid, contexts: Sequence[RequiredStatus]
+        self, register: Register, commit: Oid, contexts: Sequence[RequiredStatus], after: int = 0
     ) -> tuple[list[Status], list[Status]]:
         """Returns the statuses that count for these contexts, and the latest of all others."""
-        found = (await statuses.of_commits(self._metadata, register, [commit]))[commit]
+        found = await self.of(register, commit, after)
         judge = judge_of(self._access.state, register.repository)
         wanted = {(context.casefold(), reporters) for context, reporters in contexts}
         required = [

@@ -22,7 +22,16 @@ from node.service.metadata.records import State, Status
 from node.service.metadata.retention import DECODER, encoded, latest
 from node.service.metadata.store import MetadataStore
 
-__all__ = ["State", "Status", "adding", "combined_state", "has_statuses", "latest", "of_commits"]
+__all__ = [
+    "State",
+    "Status",
+    "adding",
+    "combined_state",
+    "has_statuses",
+    "latest",
+    "log_of",
+    "of_commits",
+]
 
 CONTEXTS_MAX = 1000
 
@@ -46,18 +55,18 @@ def adding(status: Status) -> Edit[Status]:
         )
         return Applied(attempt.builder.commit(*chains.appended(tip, encoded([new]))), new)
 
-    return Edit(_ref_of(status.commit), apply)
+    return Edit(log_of(status.commit), apply)
 
 
 async def of_commits(
     store: MetadataStore, register: Register, commits: Collection[str]
 ) -> Mapping[str, Sequence[Status]]:
     """Returns the statuses of each commit, newest first."""
-    tips = await store.loader.tips(register, set(map(_ref_of, commits)))
+    tips = await store.loader.tips(register, set(map(log_of, commits)))
 
     def read() -> Mapping[str, Sequence[Status]]:
         return {
-            commit: _of_commit(chains.messages_of(tips[_ref_of(commit)]), commit)
+            commit: _of_commit(chains.messages_of(tips[log_of(commit)]), commit)
             for commit in commits
         }
 
@@ -69,7 +78,7 @@ async def of_commits(
 
 
 async def has_statuses(store: MetadataStore, register: Register, commit: str) -> bool:
-    ref = _ref_of(commit)
+    ref = log_of(commit)
     tip = (await store.loader.tips(register, [ref]))[ref]
     return any(_beginning(commit) in message for message in chains.messages_of(tip))
 
@@ -105,7 +114,7 @@ def _check_room(status: Status, messages: Sequence[bytes], size_bytes: int) -> N
         )
 
 
-def _ref_of(commit: str) -> RefName:
+def log_of(commit: str) -> RefName:
     return RefName(STATUSES_PREFIX + commit[:2])
 
 

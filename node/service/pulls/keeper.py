@@ -21,12 +21,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from node.access.records import SYSTEM
-from node.access.rules import Right, Who
 from node.ports.errors import Busy, EditRefused
 from node.ports.object_reader import CommitList
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature
+from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.names import RepositoryName
@@ -48,7 +47,7 @@ from node.service.pulls.store import (
     tips_of,
 )
 from node.service.pulls.turns import RefTurns, Turns
-from node.service.pulls.writes import BACKOFF
+from node.service.pulls.writes import BACKOFF, as_cluster
 from node.service.read.contents import RepositoryContents
 from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency, Reads
@@ -125,7 +124,9 @@ class CommitKeeper:
 
     async def before_push(self, name: RepositoryName, updates: Sequence[RefUpdate]) -> None:
         """Records the last head of the open pull requests whose branches these updates delete."""
-        refs_deleted = (update.ref for update in updates if update.deletes)
+        refs_deleted = (
+            each.ref for each in updates if each.deletes and not is_candidate(each.ref, each.old)
+        )
         deleted = {ref.removeprefix(_HEADS) for ref in refs_deleted if ref.startswith(_HEADS)}
         if not deleted:
             return
@@ -291,7 +292,7 @@ class CommitKeeper:
             now_ms = self._env.clock.bounds().best_ms
             prepared = await self._store.prepare_records(register, now_ms, records)
             outcome = await self._metadata.submit(
-                name, _system, register, prepared.built, atomic=True
+                name, as_cluster, register, prepared.built, atomic=True
             )
             if outcome.kind is OutcomeKind.COMMITTED:
                 prepared.remember()
@@ -312,10 +313,6 @@ def _require_unreached(prefix: str, containing: Set[Oid], tips: Mapping[RefName,
             f"{prefix} is still in the history of {refs[0]}{more}: "
             "rewrite or delete each such ref first"
         )
-
-
-async def _system() -> Who:
-    return Who(SYSTEM, Right.ADMIN)
 
 
 def _at_tips(register: Register, pull: Pull) -> Pull:

@@ -6,9 +6,14 @@
 
 If any of them has moved, nothing is written, and the request is judged again. So a merge cannot
 overtake an acknowledged push or veto, and a request is merged exactly if its base has moved.
+
+An automatic merge is the same push, with its giver's credential. From a queue, the base moves to
+the candidate, whose branch is deleted. The merge is still computed and judged as if it were direct,
+and the candidate must have its tree. It only makes up for the branch being behind.
 """
 
 import asyncio
+import dataclasses
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -26,7 +31,8 @@ from node.pulls import people
 from node.pulls.commits import CommitOptions, Landing
 from node.pulls.edits import Edited, check_body, check_open, checked_title, custom, joined
 from node.pulls.errors import HeadMoved, NotMergeable
-from node.pulls.records import CountedStatus, Evidence, Method, Pull
+from node.pulls.queue import awaited
+from node.pulls.records import Candidate, CountedStatus, Evidence, Intent, Method, Pull
 from node.pulls.requirements import Judgment, MergeFacts, approved_diffs, judge
 from node.service.access.authorizer import Access
 from node.service.metadata.commits import joined_packs
@@ -90,58 +96,101 @@ class Merges:
 
     async def merge(self, caller: Caller, number: int, options: MergeOptions) -> Written[Edited]:
         """Raises ``NotMergeable`` and ``HeadMoved`` too."""
-        title = checked_title(options.title) if options.title else None
-        check_body(options.message)
+        options = checked(options)
         now = asyncio.get_running_loop().time
         fresh_until = -inf
 
         async def once(attempt: Attempt) -> Written[Edited] | None:
             nonlocal fresh_until
-            register = attempt.register
             stored = await self._writer.read(attempt, number)
             await self._writer.take_branch(attempt, stored.pull.base_ref)
             if now() >= fresh_until:
                 # An approver who was disabled through another node must not count.
                 await self._access.require_fresh()
                 fresh_until = now() + RIGHTS_FRESH_S
-            pull = await self._reader.with_pushers(register, stored.pull)
-            _check_base(pull, options.base)
-            landing = None
-            if self._reader.has_branches(register, pull):
-                _check_head(pull, options.head)
-                commit_options = self._commit_options(attempt, pull, options, title)
-                diffs = approved_diffs(self._access.state, pull)
-                landing = await attempt.commits.land(
-                    register, pull.base_oid, pull.head_oid, diffs, commit_options
-                )
-            assessment = landing.assessment if landing else None
-            facts = await self._reader.facts(
-                register, pull, attempt.who, assessment, options.method
-            )
-            judgment = judge(self._access.state, attempt.who, facts)
-            if judgment.unmet:
-                raise NotMergeable(". ".join(each.reason for each in judgment.unmet))
-            assert landing is not None, (
-                "a pull request without its branches has an unmet requirement"
-            )
-            if not landing.commit:
-                raise NotMergeable(landing.obstacle)
-
-            def recheck(who: Who) -> None:
-                is_same = self._reader.rules(register, pull) == facts.rules
-                if not is_same or judge(self._access.state, who, facts) != judgment:
-                    reason = "the rules or an approver's rights have just changed: try again"
-                    raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
-
-            evidence = await self._evidence(attempt, facts, judgment, options.method, landing)
-            edited = Edited(self._with_present_names(facts))
-            edited.change(
-                state="merged", closed_ms=attempt.now_ms, size=landing.size, evidence=evidence
-            )
-            move = _Move(pull.base_ref, pull.base_oid, landing, pull.head_ref, True, recheck)
-            return await self._push(caller, attempt, stored, edited, move)
+            return await self._merge(caller, attempt, stored, options)
 
         return await self._writer.run(caller, Right.WRITE, once)
+
+    async def land(
+        self, caller: Caller, attempt: Attempt, stored: Stored
+    ) -> Written[Edited] | None:
+        """Makes one attempt at the merge that the record's intent asks for. ``caller`` has
+        the giver's credential. Raises ``NotMergeable`` too."""
+        intent = stored.pull.intent
+        assert intent is not None
+        await self._writer.take_branch(attempt, stored.pull.base_ref)
+        await self._access.require_fresh()
+        attempt = dataclasses.replace(attempt, who=await self._writer.admit(caller, Right.WRITE))
+        return await self._merge(caller, attempt, stored, _options_of(intent), intent)
+
+    async def result_on(self, attempt: Attempt, pull: Pull, parent: Oid) -> Landing:
+        """Returns what the record's intent would land if the base were at ``parent``."""
+        assert pull.intent is not None
+        giver = people.present(self._access.state, pull.intent.giver)
+        options = self._commit_options(giver, pull, _options_of(pull.intent))
+        return await attempt.commits.land(attempt.register, parent, pull.head_oid, (), options)
+
+    async def _merge(
+        self,
+        caller: Caller,
+        attempt: Attempt,
+        stored: Stored,
+        options: MergeOptions,
+        intent: Intent | None = None,
+    ) -> Written[Edited] | None:
+        register = attempt.register
+        is_automatic = intent is not None
+        pull = await self._reader.with_pushers(register, stored.pull)
+        _check_base(pull, options.base)
+        landing = None
+        if self._reader.has_branches(register, pull):
+            _check_head(pull, options.head)
+            commit_options = self._commit_options(attempt.login, pull, options)
+            diffs = approved_diffs(self._access.state, pull)
+            landing = await attempt.commits.land(
+                register, pull.base_oid, pull.head_oid, diffs, commit_options
+            )
+        assessment = landing.assessment if landing else None
+        facts = await self._reader.facts(
+            register, pull, attempt.who, assessment, options.method, is_automatic=is_automatic
+        )
+        judgment = judge(self._access.state, attempt.who, facts)
+        candidate = intent.candidate if intent else None
+        if unmet := awaited(judgment) if candidate else judgment.unmet:
+            raise NotMergeable(". ".join(each.reason for each in unmet))
+        assert landing is not None, "a pull request without its branches has an unmet requirement"
+        if not landing.commit:
+            raise NotMergeable(landing.obstacle)
+        if candidate:
+            landing = await self._as_tested(attempt, facts, landing, candidate)
+
+        def recheck(who: Who) -> None:
+            is_same = self._reader.rules(register, pull, is_automatic=is_automatic) == facts.rules
+            if not is_same or judge(self._access.state, who, facts) != judgment:
+                reason = "the rules or an approver's rights have just changed: try again"
+                raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
+
+        evidence = await self._evidence(attempt, facts, judgment, options.method, landing, intent)
+        edited = Edited(self._with_present_names(facts))
+        edited.change(
+            state="merged", closed_ms=attempt.now_ms, size=landing.size, evidence=evidence
+        )
+        move = _Move(pull.base_ref, pull.base_oid, landing, pull.head_ref, True, recheck)
+        return await self._push(caller, attempt, stored, edited, move)
+
+    async def _as_tested(
+        self, attempt: Attempt, facts: MergeFacts, landing: Landing, candidate: Candidate
+    ) -> Landing:
+        """Puts the candidate in the place of the new commit, if it has what was just judged."""
+        if (candidate.parent, candidate.tree) != (facts.base, landing.assessment.tree):
+            raise NotMergeable("The candidate is not what a merge would give now: ask again")
+        register = attempt.register
+        contexts = self._reader.required_statuses(register, attempt.who, facts.rules)
+        after = candidate.after_status
+        if lacking := await self._statuses.lacking(register, candidate.commit, contexts, after):
+            raise NotMergeable(f"The candidate lacks required statuses: {lacking}")
+        return replace(landing, commit=candidate.commit, pack=b"")
 
     def _with_present_names(self, facts: MergeFacts) -> Pull:
         """The record becomes a part of the evidence, which has the names at the merge."""
@@ -150,16 +199,15 @@ class Merges:
         author = present(facts.pull.author)
         return replace(facts.pull, author=author, pushers=joined(map(present, pushers)))
 
-    def _commit_options(
-        self, attempt: Attempt, pull: Pull, options: MergeOptions, title: str | None
-    ) -> CommitOptions:
+    def _commit_options(self, committer: str, pull: Pull, options: MergeOptions) -> CommitOptions:
         author = people.present(self._access.state, pull.author)
+        title = options.title
         message = options.message
         if options.method == "merge":
             title = title or f"Merge pull request #{pull.number} from {pull.head}"
             message = pull.title if message is None else message
         title = title or f"{pull.title} (#{pull.number})"
-        return CommitOptions(options.method, attempt.login, author, title, message)
+        return CommitOptions(options.method, committer, author, title, message)
 
     async def _evidence(
         self,
@@ -168,10 +216,14 @@ class Merges:
         judgment: Judgment,
         method: Method,
         landing: Landing,
+        intent: Intent | None,
     ) -> Evidence:
         register = attempt.register
         contexts = self._reader.required_statuses(register, attempt.who, facts.rules)
-        required, others = await self._statuses.counted(register, facts.pull.head_oid, contexts)
+        candidate = intent.candidate if intent else None
+        tested = candidate.commit if candidate else facts.pull.head_oid
+        after = candidate.after_status if candidate else 0
+        required, others = await self._statuses.counted(register, tested, contexts, after)
         statuses = tuple(
             CountedStatus(each.context, each.state, each.creator)
             for each in (*required, *others[:STATUSES_KEPT])
@@ -185,6 +237,9 @@ class Merges:
             statuses=statuses,
             approvals_required=max((each for each in numbers if each is not None), default=None),
             exempt=judgment.is_exempt,
+            asked_by=attempt.login if intent else "",
+            asked_ms=intent.asked_ms if intent else 0,
+            tested=tested if intent and statuses else None,
         )
 
     async def update_branch(
@@ -234,7 +289,8 @@ class Merges:
             Command(move.other, other, other),
             *(Command(each.ref, each.old, each.new) for each in prepared.built.updates),
         ]
-        pack = joined_packs(register.object_format, move.landing.pack, prepared.built.content.pack)
+        packs = filter(None, (move.landing.pack, prepared.built.content.pack))
+        pack = joined_packs(register.object_format, *packs)
         output = ""
 
         def keep(text: str) -> None:
@@ -261,18 +317,35 @@ class Merges:
             prepared.remember()
         if outcome.kind is not OutcomeKind.REJECTED:
             return Written(edited, register, outcome)
-        if _has_lost_a_race(outcome):
+        if has_lost_a_race(outcome):
             return None
         reason = dict(outcome.rejections).get(move.ref) or outcome.reason
         said = f"The push to {move.ref} is refused: {reason}. {' '.join(output.split())}"
         raise (NotMergeable if move.is_merge else EditRefused)(said.rstrip(". "))
 
 
-def _has_lost_a_race(outcome: Outcome) -> bool:
+def has_lost_a_race(outcome: Outcome) -> bool:
     """The reason for a stale hidden ref has no code. A quota refuses the branch too."""
     refs = [ref for ref, _ in outcome.rejections]
     is_stale = any(outcome.code_of(ref) in _STALE for ref in refs)
     return is_stale or (bool(refs) and all(map(is_metadata, refs)))
+
+
+def checked(options: MergeOptions) -> MergeOptions:
+    """Raises ``EditRefused``."""
+    title = checked_title(options.title) if options.title else None
+    check_body(options.message)
+    return dataclasses.replace(options, title=title)
+
+
+def check_expected(pull: Pull, options: MergeOptions) -> None:
+    """Raises ``HeadMoved``."""
+    _check_base(pull, options.base)
+    _check_head(pull, options.head)
+
+
+def _options_of(intent: Intent) -> MergeOptions:
+    return MergeOptions(intent.method, intent.head, intent.title, intent.message, intent.base)
 
 
 def _check_head(pull: Pull, expected: str | None) -> None:

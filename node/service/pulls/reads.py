@@ -12,13 +12,15 @@ from msgspec.structs import replace
 from node.access.actors import Actor
 from node.access.protection.protect import RequiredStatus, Rule, covering, lists_client, required_by
 from node.access.rules import Right, Who, right_of
+from node.peers.identity import ClusterIdentity
 from node.ports.errors import EditRefused, HistorySkipped
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
-from node.pulls import people
+from node.pulls import intents, people
 from node.pulls.commits import Assessment, Commits
 from node.pulls.edits import joined, with_base
-from node.pulls.records import NUMBER_MAX, Method, Pull, Size, Summary, branch_ref
+from node.pulls.queue import without_exemptions
+from node.pulls.records import NUMBER_MAX, Method, Origin, Pull, Size, Summary, branch_ref
 from node.pulls.requirements import Judgment, MergeFacts, approved_diffs, judge, why_never_counted
 from node.service.access.authorizer import Access
 from node.service.metadata.required import RequiredStatuses
@@ -84,8 +86,10 @@ class PullReader:
         statuses: RequiredStatuses,
         locks: LockedFiles,
         access: Access,
+        identity: ClusterIdentity,
     ) -> None:
         self.store = store
+        self._identity = identity
         self._deleted_bases = DeletedBases(store)
         self._pushers = pushers
         self._makers = makers
@@ -103,12 +107,26 @@ class PullReader:
     async def _current(self, register: Register, pull: Pull) -> Pull:
         if not pull.is_open:
             return pull
+        if pull.intent and self._is_copy(register, pull.intent.origin):
+            pull = intents.ended(pull, intents.Why("restored"), pull.updated_ms)
         pull = with_base(pull, await self.base_of(register, pull.base))
         return replace(
             pull,
             head_oid=tip_of(register, pull.head) or pull.head_oid,
             base_oid=tip_of(register, pull.base) or pull.base_oid,
         )
+
+    def origin_of(self, register: Register) -> Origin:
+        founder = min(self._identity.founders, default="")
+        return Origin(founder, register.repository, register.deleted_at_version)
+
+    def _is_copy(self, register: Register, origin: Origin) -> bool:
+        """A restore or a recovery may lack the cancellation, or the push that has ended an intent.
+        So each intent that it brings is void. That needs no write, which would make the repository
+        differ from its backup."""
+        if origin.founder and origin.founder not in self._identity.founders:
+            return True
+        return replace(self.origin_of(register), founder=origin.founder) != origin
 
     async def base_of(self, register: Register, base: str) -> str:
         """Returns the branch that has taken a deleted base's place, or else ``base``."""
@@ -213,8 +231,17 @@ class PullReader:
                 return (await commits.compare(register, pull.base_oid, pull.head_oid)).size
         return pull.size
 
-    async def judged(self, register: Register, pull: Pull, who: Who, commits: Commits) -> Judged:
-        """Judges a merge by this client, with the method that needs the least.
+    async def judged(
+        self,
+        register: Register,
+        pull: Pull,
+        who: Who,
+        commits: Commits,
+        method: Method | None = None,
+        *,
+        is_automatic: bool = False,
+    ) -> Judged:
+        """Judges a merge by this client, by default with the method that needs the least.
         ``pull`` comes from ``get``."""
         assessment = None
         if self.has_branches(register, pull):
@@ -225,7 +252,7 @@ class PullReader:
                 assessment = Assessment((), obstacle=f"The merge cannot be computed: {refused}")
         if pull.reviews:
             pull = await self.with_pushers(register, pull)
-        facts = await self.facts(register, pull, who, assessment)
+        facts = await self.facts(register, pull, who, assessment, method, is_automatic=is_automatic)
         may_write = right_of(self._access.state, who, register.repository) >= Right.WRITE
         if may_write and assessment and assessment.tree:
             lock = await self._locks.merge_refusal(
@@ -255,8 +282,10 @@ class PullReader:
         who: Who,
         assessment: Assessment | None,
         method: Method | None = None,
+        *,
+        is_automatic: bool = False,
     ) -> MergeFacts:
-        rules = self.rules(register, pull)
+        rules = self.rules(register, pull, is_automatic=is_automatic)
         contexts = self.required_statuses(register, who, rules) if assessment else ()
         return MergeFacts(
             repository=register.repository,
@@ -293,11 +322,14 @@ class PullReader:
             makers[login] = await self._makers.of(register.repository, login, since_ms)
         return makers
 
-    def rules(self, register: Register, pull: Pull) -> Sequence[Rule]:
+    def rules(
+        self, register: Register, pull: Pull, *, is_automatic: bool = False
+    ) -> Sequence[Rule]:
         if self._access.open:
             return []
         state = self._access.state
-        return covering(state, register.repository, register.head, register.refs, pull.base_ref)
+        rules = covering(state, register.repository, register.head, register.refs, pull.base_ref)
+        return list(map(without_exemptions, rules)) if is_automatic else rules
 
     def required_statuses(
         self, register: Register, who: Who, rules: Iterable[Rule]

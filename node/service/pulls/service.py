@@ -17,14 +17,19 @@ from node.service.access.record_history import RecordHistory
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.advice import Advice
+from node.service.pulls.auto_merges import AutoMerges
+from node.service.pulls.candidates import Candidates
 from node.service.pulls.events import PullEvents
 from node.service.pulls.former_bases import FormerBases
 from node.service.pulls.inbox import Inbox
+from node.service.pulls.intent_checks import IntentChecks
 from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.makers import CredentialMakers
 from node.service.pulls.merging import Merges
 from node.service.pulls.open_pulls import OpenPulls
 from node.service.pulls.pushers import Pushers
+from node.service.pulls.queue_runner import QueueRunner
+from node.service.pulls.queue_steps import QueueSteps
 from node.service.pulls.reads import PullReader
 from node.service.pulls.report import ReviewReport
 from node.service.pulls.requests import Requests
@@ -38,6 +43,7 @@ from node.service.read.published import PublishedObjects
 from node.service.read.reads import Reads
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.locked_files import LockedFiles
+from node.service.write.push import Pushes
 from node.service.write.quotas import QuotaService
 
 CommitsAdapter = Callable[[RepositoryContents, PublishedObjects, Credential, str], Commits]
@@ -56,6 +62,8 @@ class PullService:
     requests: Requests
     reviews: Reviews
     merges: Merges
+    auto_merges: AutoMerges
+    queue: QueueRunner
     report: ReviewReport
     inbox: Inbox
     keeper: CommitKeeper
@@ -74,6 +82,7 @@ def pull_service(
     metadata: MetadataStore,
     store: PullStore,
     pushes: ClientPushes,
+    own_pushes: Pushes,
     locks: LockedFiles,
     access: Access,
     quotas: QuotaService,
@@ -83,17 +92,26 @@ def pull_service(
     records = RecordHistory(history, replicas, old_records, client="pull requests")
     makers = CredentialMakers(records, access)
     statuses = RequiredStatuses(reads, metadata, access)
-    reader = PullReader(store, pushers, makers, metadata, statuses, locks, access)
+    identity = cluster.peers.identity
+    reader = PullReader(store, pushers, makers, metadata, statuses, locks, access, identity)
     turns = RefTurns(env.config.timing.limit_s)
     writer = PullWriter(env, reads, metadata, reader, access, quotas, turns, commits_for)
     open_pulls = OpenPulls(env, storage, cluster, replicas, reads, reader, access, tasks)
+    merges = Merges(reader, writer, pushes, statuses, access)
+    candidates = Candidates(store, writer, own_pushes, statuses, access)
+    checks = IntentChecks(history, access)
+    steps = QueueSteps(env, reader, writer, merges, candidates, checks, access)
     return PullService(
         reader=reader,
         events=PullEvents(history),
         advice=Advice(reader, access),
         requests=Requests(storage.journal.levels, reader, writer, pushers, access),
         reviews=Reviews(storage.journal.levels, reader, writer, FormerBases(history), access),
-        merges=Merges(reader, writer, pushes, statuses, access),
+        merges=merges,
+        auto_merges=AutoMerges(
+            env.clock, storage.journal.levels, reader, writer, checks, candidates
+        ),
+        queue=QueueRunner(env, storage, cluster, steps, access),
         report=ReviewReport(history, store, RuleHistory(history, old_records, reads, access)),
         inbox=Inbox(cluster, open_pulls, access, reads.limiter),
         keeper=CommitKeeper(env, storage, replicas, reads, contents, metadata, store, turns),

@@ -3,6 +3,7 @@
     pulls/counter       the last number
     pulls/open/7        an index of the open requests whose numbers end in this hexadecimal digit
     pulls/closed/3f     an index of the others, which takes them in blocks of consecutive numbers
+    pulls/open/intents  the requests that wait for an automatic merge, in the order of their queues
 
 Everything is a commit whose message holds JSON. An index has its requests as parents. A request has
 its comments, and from level 9 also the Git commits that it keeps (``keeper.py``). No commit has its
@@ -27,12 +28,13 @@ from node.ports.journal import LevelStore
 from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
-from node.protocol.model.metadata_refs import OPEN_PULLS_PREFIX, PULLS_PREFIX
+from node.protocol.model.metadata_refs import INTENTS_REF, OPEN_PULLS_PREFIX, PULLS_PREFIX
 from node.protocol.model.register import Register
+from node.pulls import intents
 from node.pulls.edits import Edited
 from node.pulls.errors import PullAbsent
 from node.pulls.kept import latest_commits, named_commits
-from node.pulls.records import Comment, Counter, Pull, Summary
+from node.pulls.records import Comment, Counter, Pull, Slot, Summary, branch_ref
 from node.service.access.authorizer import Access
 from node.service.metadata.commits import LOOP_BYTES_MAX, MetadataCommit, PackBuilder
 from node.service.metadata.loader import Loader
@@ -109,7 +111,20 @@ def written_refs(
         refs.add(_ref_of(edited.pull))
     if edited and before:
         refs.add(_ref_of(before.pull))
+    if edited and before and intents.slot_of(before.pull) != intents.slot_of(edited.pull):
+        refs.add(INTENTS_REF)
     return refs
+
+
+def obsolete_candidates(register: Register, before: Pull | None, pull: Pull) -> list[RefUpdate]:
+    """Returns the deletions of the candidates' branches that a record has stopped naming.
+    A void intent has become a departure without any write."""
+    former = {each.candidate for each in (before and before.intent, *pull.departures[-1:]) if each}
+    present = pull.intent and pull.intent.candidate
+    commits = {branch_ref(each.branch): each.commit for each in former if each}
+    if present:
+        commits.pop(branch_ref(present.branch), None)
+    return [RefUpdate(ref, oid, ZERO_OID) for ref, oid in commits.items() if ref in register.refs]
 
 
 def tips_of(register: Register, pull: Pull) -> list[Oid]:
@@ -128,6 +143,10 @@ class PullStore:
     async def counter(self, register: Register) -> Counter:
         tips = _tips(register, [COUNTER_REF])
         return (await self._read(register, tips, Counter))[0][0] if tips else Counter()
+
+    async def slots(self, register: Register) -> Sequence[Slot]:
+        tips = _tips(register, [INTENTS_REF])
+        return (await self._read(register, tips, tuple[Slot, ...]))[0][0] if tips else ()
 
     async def entries(self, register: Register, refs: Iterable[RefName]) -> list[Entry]:
         indexes = await self._read(register, _tips(register, refs), tuple[Summary, ...])
@@ -181,15 +200,24 @@ class PullStore:
         edited: Edited | None,
         counter: Counter | None = None,
     ) -> Prepared:
-        """Builds the updates that replace a record, a counter or both. Raises ``EditRefused``."""
+        """Builds the updates that replace a record, a counter or both. They keep the list of
+        intents and the candidates' branches in step with the record. Raises ``EditRefused``."""
         writer = _Writer(PackBuilder(register.object_format, now_ms))
         tips = {COUNTER_REF: writer.commit(counter, ())} if counter else {}
-        records = []
-        if edited:
-            kept = self.kept(register, before, edited.pull)
-            records.append(Record(edited.pull, writer.comments(before, edited), kept))
-        former = [_ref_of(before.pull)] if before and edited else []
-        return await self._prepared(register, writer, tips, records, former)
+        if edited is None:
+            return await self._prepared(register, writer, tips, (), ())
+
+        pull = edited.pull
+        record = Record(pull, writer.comments(before, edited), self.kept(register, before, pull))
+        deletions = obsolete_candidates(register, before.pull if before else None, pull)
+        slots = await self.slots(register)
+        listed = intents.listed(slots, pull, now_ms)
+        if listed and listed != slots:
+            tips[INTENTS_REF] = writer.commit(listed, ())
+        elif slots and not listed:
+            deletions.append(RefUpdate(INTENTS_REF, register.refs[INTENTS_REF].oid, ZERO_OID))
+        former = [_ref_of(before.pull)] if before else []
+        return await self._prepared(register, writer, tips, [record], former, deletions)
 
     async def prepare_records(
         self, register: Register, now_ms: int, records: Sequence[Record]
@@ -225,6 +253,7 @@ class PullStore:
         tips: dict[RefName, MetadataCommit],
         records: Sequence[Record],
         former: Collection[RefName],
+        deletions: Sequence[RefUpdate] = (),
     ) -> Prepared:
         """``former`` are the indexes that the records may be leaving."""
         records = [each._replace(pull=self._stamped(register, each.pull)) for each in records]
@@ -240,7 +269,8 @@ class PullStore:
                 emptied.append(ref)
 
         refs = register.refs
-        updates = tuple(
+        updates = tuple(deletions)  # branches must come before the hidden refs
+        updates += tuple(
             RefUpdate(ref, refs[ref].oid if ref in refs else ZERO_OID, tip.oid)
             for ref, tip in tips.items()
         )

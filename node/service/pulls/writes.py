@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Generic, NamedTuple, TypeVar
 
+from node.access.records import SYSTEM
 from node.access.rules import Credential, Decision, Right, Ruling, Who, client_of, right_of
 from node.common.backoff import Backoff
 from node.common.concurrency_limiter import ConcurrencyLimiter
@@ -26,6 +27,7 @@ from node.protocol.model.ids import RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
+from node.pulls import intents
 from node.pulls.commits import Commits
 from node.pulls.edits import Edited, check_unwritten
 from node.pulls.people import login_of
@@ -72,6 +74,8 @@ class Caller:
     """If an earlier write to the request had this key, ``AlreadyWritten`` is raised."""
     elsewhere: Elsewhere | None = None
     """It is raised instead of writing, if writes on other nodes compete with this node's."""
+    is_cluster: bool = False
+    """Whether the cluster writes in its own name, which needs no right. ``by`` then only reads."""
 
 
 @dataclass(slots=True)
@@ -109,8 +113,12 @@ CommitsFor = Callable[[Credential, str], Commits]
 """Returns what runs git for a writer, given its credential and its key for fair queuing."""
 
 
-class _Overtaken(Exception):
+class Overtaken(Exception):
     """A ref has moved before the attempt had its turn. The next attempt begins with that turn."""
+
+
+async def as_cluster() -> Who:
+    return Who(SYSTEM, Right.ADMIN)
 
 
 class PullWriter:
@@ -151,7 +159,8 @@ class PullWriter:
         who = await self.admit(caller, right)
         repository = caller.name.key
         login = login_of(who)
-        may_push = self._access.open or right_of(self._access.state, who, repository) >= Right.WRITE
+        is_trusted = self._access.open or caller.is_cluster
+        may_push = is_trusted or right_of(self._access.state, who, repository) >= Right.WRITE
         async with (
             nullcontext() if may_push else self._paced(login),
             self._limiter.turn(RepoId(f"{repository} {login}"), login),
@@ -193,7 +202,7 @@ class PullWriter:
             attempt = Attempt(register, who, clock.bounds().best_ms, commits, turns, caller.key)
             try:
                 written = await once(attempt)
-            except _Overtaken:
+            except Overtaken:
                 continue
             if written:
                 return written._replace(receipt=attempt.receipt)
@@ -208,6 +217,8 @@ class PullWriter:
 
     async def admit(self, caller: Caller, right: Right) -> Who:
         """Readers may comment, but not with a credential that is only for reading."""
+        if caller.is_cluster:
+            return await as_cluster()
         repository = caller.name.key
         who = await self._access.require(caller.by, right, repository)
         if self._access.open:
@@ -288,6 +299,9 @@ class PullWriter:
         counter: Counter | None = None,
     ) -> Prepared:
         """Takes the turns of the hidden refs, and builds their updates."""
+        if before and edited:
+            by = "" if intents.contradiction(before.pull) else attempt.login
+            edited.pull = intents.settled(edited.pull, by, attempt.now_ms)
         refs = written_refs(before, edited, counter)
         if await attempt.turns.take_hidden(refs):
             self._check_unmoved(attempt.register, refs)
@@ -306,7 +320,7 @@ class PullWriter:
     def _check_unmoved(self, read: Register, refs: Collection[RefName]) -> None:
         newest = self._reads.peek(RepositoryName.parse(read.repository))
         if newest and any(newest.refs.get(ref) != read.refs.get(ref) for ref in refs):
-            raise _Overtaken
+            raise Overtaken
 
 
 def _adds_text(before: Stored | None, edited: Edited | None) -> bool:

@@ -513,6 +513,9 @@ class SqliteJournal:
     async def with_open_pulls(self, limit: int) -> Sequence[Held]:
         return await self._query_history(lambda db: reads.with_open_pulls(db, limit))
 
+    async def with_intents(self, limit: int) -> Sequence[Held]:
+        return await self._query_history(lambda db: reads.with_intents(db, limit))
+
     async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[Held]:
         return await self._query_history(lambda db: reads.held_among(db, repositories))
 

@@ -18,6 +18,7 @@ from node.ports.journal import Changed, Committed, Held, Loaded, TransactionReco
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.model.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, FileTable, Lock
+from node.protocol.model.metadata_refs import INTENTS_REF
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY, RefTable
 from node.protocol.model.register import NO_PACKS, ListedPack, Register
@@ -219,6 +220,10 @@ def with_open_pulls(db: sqlite3.Connection, limit: int) -> list[Held]:
     return [_held(*row) for row in db.execute(_READ_WITH_OPEN_PULLS, (limit,))]
 
 
+def with_intents(db: sqlite3.Connection, limit: int) -> list[Held]:
+    return [_held(*row) for row in db.execute(_READ_WITH_INTENTS, (limit,))]
+
+
 def held_among(db: sqlite3.Connection, repositories: Sequence[RepoId]) -> list[Held]:
     query = f"SELECT {_HELD_IN_SERVICE} WHERE repository {AMONG}"
     return [_held(*row) for row in db.execute(query, among(repositories))]
@@ -353,3 +358,9 @@ _HELD_IN_SERVICE = (
 _READ_WITH_OPEN_PULLS = f"""
     SELECT {_HELD_IN_SERVICE}
     WHERE repository IN (SELECT repository FROM refs WHERE {IS_OPEN_PULLS_REF}) LIMIT ?"""
+_READ_WITH_INTENTS = f"""
+    SELECT {_HELD_IN_SERVICE}
+    WHERE repository IN (
+        SELECT repository FROM refs INDEXED BY refs_of_open_pulls
+        WHERE {IS_OPEN_PULLS_REF} AND +name = '{INTENTS_REF}'
+    ) LIMIT ?"""

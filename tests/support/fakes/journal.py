@@ -39,7 +39,7 @@ from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Ballot, NodeId, Position, RepoId, TxnId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, Lock
-from node.protocol.model.metadata_refs import OPEN_PULLS_PREFIX
+from node.protocol.model.metadata_refs import INTENTS_REF, OPEN_PULLS_PREFIX
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY
 from node.protocol.model.register import NO_PACKS, Register
@@ -446,6 +446,15 @@ class MemoryJournal:
             name
             for name, row in sorted(self._rows.items())
             if row.register and OPEN_PULLS_PREFIX.removesuffix("/") in row.register.refs.folders
+        ]
+        return await self.held_among(found[:limit])
+
+    async def with_intents(self, limit: int) -> Sequence[Held]:
+        self._read_history()
+        found = [
+            name
+            for name, row in sorted(self._rows.items())
+            if row.register and INTENTS_REF in row.register.refs
         ]
         return await self.held_among(found[:limit])
 

@@ -76,7 +76,7 @@ async def test_pages_and_the_combined_status_show_the_report_that_a_rule_counts(
 
 async def test_a_failure_that_counts_outlasts_the_expiry_of_its_commit(tmp_path, monkeypatch):
     monkeypatch.setattr(chains, "has_doubled", lambda tip: tip is not None)
-    monkeypatch.setattr(statuses, "_ref_of", lambda _, ref_of=statuses._ref_of: ref_of("00"))
+    monkeypatch.setattr(statuses, "log_of", lambda _, log_of=statuses.log_of: log_of("00"))
     async with team(tmp_path) as (here, _, ada, bob, job):
         old = (await ada.get("commits/main"))["sha"]
         await here.commit(WEB, {"a": "2"})

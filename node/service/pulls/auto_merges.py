@@ -1,0 +1,217 @@
+"""Asks for automatic merges, cancels them, and describes how far they are.
+
+These only write and read the intent. ``queue_runner.py`` does the rest, on one of the voters.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from node.access.rules import Decision, Right, Ruling, Who
+from node.peers.clocks import ClusterClock
+from node.ports.errors import AccessRefused, EditRefused
+from node.ports.journal import LevelStore
+from node.protocol.features import Feature
+from node.protocol.model.register import Register
+from node.pulls import intents, queue
+from node.pulls.commits import Commits
+from node.pulls.edits import Edited, check_open
+from node.pulls.intents import Why
+from node.pulls.records import INTENTS_MAX, Candidate, Intent, Pull, Slot
+from node.pulls.requirements import Unmet
+from node.service.pulls.candidates import Candidates
+from node.service.pulls.checks import Check, must_be_up_to_date
+from node.service.pulls.intent_checks import IntentChecks
+from node.service.pulls.merging import MergeOptions, check_expected, checked
+from node.service.pulls.reads import PullReader
+from node.service.pulls.store import Stored
+from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """How far an automatic merge is."""
+
+    intent: Intent
+    position: int = 0
+    """The place in the base's queue, counted from 1. It is 0 while the intent waits."""
+    length: int = 0
+    """How many entries that queue has."""
+    checks: Sequence[Check] = ()
+    """The statuses of the candidate, and the required ones that it lacks."""
+    has_failed: bool = False
+    """Whether the candidate has failed. It stays until the entries before it have landed."""
+    is_unreported: bool = False
+    """Whether CI has said nothing of the queue's first candidate for ``queue.UNREPORTED_MS``."""
+    leaves_ms: int = 0
+    """When the entry leaves if CI has no result by then. Only the first entry has such a time."""
+
+    @property
+    def candidate(self) -> Candidate | None:
+        return self.intent.candidate
+
+    @property
+    def has_conflict(self) -> bool:
+        """Whether it conflicts with an earlier entry, and waits for the outcome of that."""
+        return self.intent.conflicts_with is not None
+
+
+class AutoMerges:
+    """Methods raise ``NodeError``. The caller of those that only read checks the rights."""
+
+    def __init__(
+        self,
+        clock: ClusterClock,
+        levels: LevelStore,
+        reader: PullReader,
+        writer: PullWriter,
+        checks: IntentChecks,
+        candidates: Candidates,
+    ) -> None:
+        self._clock = clock
+        self._levels = levels
+        self._reader = reader
+        self._writer = writer
+        self._checks = checks
+        self._candidates = candidates
+
+    @property
+    def is_available(self) -> bool:
+        return self._levels.current.allows(Feature.AUTOMATIC_MERGES)
+
+    async def ask(self, caller: Caller, number: int, options: MergeOptions) -> Written[Edited]:
+        """Stores an intent. The same wish again changes nothing, and another replaces it.
+        Raises ``HeadMoved`` too."""
+        options = checked(options)
+
+        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Edited:
+            register = attempt.register
+            pull = edited.pull
+            self._check_askable(register, pull, attempt.who)
+            check_expected(pull, options)
+            intent = Intent(
+                giver=attempt.login,
+                actor=attempt.who.name,
+                token_sha256=caller.by.sha256,
+                method=options.method,
+                base=pull.base,
+                head=pull.head_oid,
+                fork=await attempt.commits.fork(register, pull.base_oid, pull.head_oid),
+                asked_ms=attempt.now_ms,
+                origin=self._reader.origin_of(register),
+                version=register.position.version,
+                labeled=register.labeled,
+                title=options.title,
+                message=options.message,
+            )
+            if pull.intent is None:
+                await self._check_room(register)
+            elif _wish(pull.intent) == _wish(intent):
+                return edited
+            else:
+                why = Why("cancelled", "It was asked for again", by=attempt.login)
+                edited.pull = intents.ended(pull, why, attempt.now_ms)
+            edited.change(intent=intent)
+            return edited
+
+        return await self._writer.edit(caller, Right.WRITE, number, change)
+
+    def _check_askable(self, register: Register, pull: Pull, who: Who) -> None:
+        level = self._levels.current.active
+        if refusal := Feature.AUTOMATIC_MERGES.refusal("an automatic merge", level):
+            raise EditRefused(refusal)
+        check_open(pull, "it cannot be merged automatically")
+        if pull.draft:
+            raise EditRefused(f"#{pull.number} is still a draft: mark it as ready first")
+        if not self._reader.has_branches(register, pull):
+            raise EditRefused(f"{pull.head} or {pull.base} was deleted: push it again")
+        if refusal := self._checks.refusal(register, pull, who):
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, who, refusal))
+
+    async def _check_room(self, register: Register) -> None:
+        slots = await self._reader.store.slots(register)
+        if len(slots) < INTENTS_MAX:
+            return
+        # The list of a restored repository still has the void intents.
+        listed = [await self._reader.get(register, each.number) for each in slots]
+        if sum(each.pull.intent is not None for each in listed) >= INTENTS_MAX:
+            raise EditRefused(
+                f"{INTENTS_MAX} pull requests of a repository can wait for an automatic merge: "
+                "cancel one, or ask again when one has landed"
+            )
+
+    async def cancel(self, caller: Caller, number: int) -> Written[Edited]:
+        """Any writer may cancel. Without an intent, nothing is written, but a pull request that has
+        landed first is refused."""
+
+        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Edited:
+            if edited.pull.state == "merged":
+                raise EditRefused(f"#{number} is already merged")
+            if edited.pull.intent:
+                why = Why("cancelled", by=attempt.login)
+                edited.pull = intents.ended(edited.pull, why, attempt.now_ms)
+            return edited
+
+        return await self._writer.edit(caller, Right.WRITE, number, change, finds_pushers=False)
+
+    def has_queue(self, register: Register, pull: Pull) -> bool:
+        """Whether an automatic merge of this pull request goes through a queue."""
+        return self.is_available and must_be_up_to_date(self._reader.rules(register, pull))
+
+    def may_ask(self, register: Register, pull: Pull, who: Who) -> bool:
+        """Whether ``ask`` would accept this client, which must have the right to write."""
+        try:
+            self._check_askable(register, pull, who)
+        except (EditRefused, AccessRefused):
+            return False
+        return True
+
+    async def awaited(
+        self, register: Register, pull: Pull, who: Who, commits: Commits
+    ) -> list[Unmet]:
+        """Returns what an automatic merge by this client would wait for, in words that it may
+        read. That can be more than its direct merge needs (``queue.py``)."""
+        method = pull.intent.method if pull.intent else None
+        judged = await self._reader.judged(register, pull, who, commits, method, is_automatic=True)
+        return queue.awaited(judged.judgment)
+
+    async def describe(self, register: Register, pull: Pull) -> Progress | None:
+        """Returns ``None`` without an intent. ``pull`` comes from ``PullReader.get``."""
+        intent = pull.intent
+        if intent is None:
+            return None
+        entries = intents.queue_of(await self._reader.store.slots(register), intent.base)
+        numbers = [each.number for each in entries]
+        if pull.number not in numbers:
+            return Progress(intent, length=len(entries))
+        progress = Progress(intent, numbers.index(pull.number) + 1, len(entries))
+
+        rules = self._reader.rules(register, pull)
+        build = await self._candidates.build_of(register, intent.candidate, rules)
+        if intent.candidate is None or build is None:
+            return progress
+        if progress.position == 1:
+            since_ms = queue.waits_since_ms(intent.candidate, entries[0].first_since_ms)
+            progress = replace(progress, leaves_ms=since_ms + queue.limit_ms(build))
+        is_silent = build.state == "unreported"
+        return replace(
+            progress,
+            checks=await self._candidates.checks(register, intent.candidate, rules),
+            has_failed=build.state == "failed",
+            is_unreported=is_silent and await self._is_unreported(register, entries[0]),
+        )
+
+    async def _is_unreported(self, register: Register, first: Slot) -> bool:
+        pull = (await self._reader.get(register, first.number)).pull
+        candidate = pull.intent.candidate if pull.intent else None
+        rules = self._reader.rules(register, pull)
+        build = await self._candidates.build_of(register, candidate, rules)
+        now_ms = self._clock.bounds().best_ms
+        return queue.is_unreported(candidate, build, first.first_since_ms, now_ms)
+
+
+def _wish(intent: Intent) -> object:
+    return (
+        (intent.actor, intent.token_sha256),
+        (intent.method, intent.title, intent.message),
+        (intent.base, intent.head, intent.labeled),
+    )

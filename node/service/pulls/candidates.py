@@ -1,0 +1,145 @@
+"""Builds the candidates of merge queues, and reads what CI has reported on them.
+
+A candidate's branch is written together with the record that names it, so neither outlasts the
+other. The record alone says which commit may land.
+
+A writer can compute a candidate before the cluster does, so statuses from before it was built do
+not count. The exception is a fast-forward, whose candidate is the head and could be merged
+directly. Later statuses count as the rule says. They belong to the commit, so a build of that very
+commit on another branch cannot be told from the queue's own.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from node.access.protection.protect import Rule, required_by
+from node.access.records import SYSTEM
+from node.ports.errors import EditRefused
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.candidate_refs import CandidateName
+from node.protocol.model.ids import ZERO_OID, Oid
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.pulls.commits import Landing
+from node.pulls.edits import Edited
+from node.pulls.queue import Build
+from node.pulls.records import Candidate, Pull, branch_ref
+from node.service.access.authorizer import Access
+from node.service.metadata.commits import joined_packs
+from node.service.metadata.required import RequiredStatuses
+from node.service.metadata.summary import Summarizer
+from node.service.pulls.announcements import note_for
+from node.service.pulls.checks import Check, checks_of
+from node.service.pulls.merging import has_lost_a_race
+from node.service.pulls.reads import tip_of
+from node.service.pulls.store import PullStore, Stored
+from node.service.pulls.writes import Attempt, PullWriter, Written, as_cluster
+from node.service.write.command import Command, PushRequest
+from node.service.write.push import Pushes, as_stream
+from node.service.write.pusher import Pusher
+
+
+class _CandidatePusher(Pusher):
+    """The rules, the locks and ``pre_receive`` judge a candidate when it lands."""
+
+    obeys_quotas = True
+    may_lack_files = True
+
+
+class Candidates:
+    """Methods raise ``NodeError``."""
+
+    def __init__(
+        self,
+        store: PullStore,
+        writer: PullWriter,
+        pushes: Pushes,
+        statuses: RequiredStatuses,
+        access: Access,
+    ) -> None:
+        self._store = store
+        self._writer = writer
+        self._pushes = pushes
+        self._statuses = statuses
+        self._access = access
+
+    async def publish(
+        self, name: RepositoryName, attempt: Attempt, stored: Stored, parent: Oid, landing: Landing
+    ) -> Written[None] | None:
+        """Makes the landing's commit the candidate. Returns ``None`` if it has lost a race, and
+        raises ``EditRefused`` if the branch cannot be created."""
+        register = attempt.register
+        pull = stored.pull
+        assert pull.intent is not None
+        candidate = await self._candidate(attempt, pull, parent, landing)
+        edited = Edited(pull)
+        edited.change(
+            intent=replace(pull.intent, is_queued=True, candidate=candidate, conflicts_with=None)
+        )
+        prepared = await self._writer.prepare(attempt, stored, edited)
+        ref = branch_ref(candidate.branch)
+        commands = [
+            Command(ref, tip_of(register, candidate.branch) or ZERO_OID, candidate.commit),
+            *(Command(each.ref, each.old, each.new) for each in prepared.built.updates),
+        ]
+        pack = joined_packs(register.object_format, landing.pack, prepared.built.content.pack)
+        request = PushRequest(
+            name,
+            commands,
+            as_stream(pack),
+            atomic=True,
+            note=await note_for(self._store, register, stored, edited),
+            source_bytes=len(pack),
+        )
+        outcome = await self._pushes.run(request, _CandidatePusher(SYSTEM, as_cluster))
+        if outcome.kind is OutcomeKind.COMMITTED:
+            prepared.remember()
+        if outcome.kind is not OutcomeKind.REJECTED:
+            return Written(None, register, outcome)
+        if has_lost_a_race(outcome):
+            return None
+        reason = dict(outcome.rejections).get(ref) or outcome.reason
+        raise EditRefused(f"The branch {candidate.branch} cannot be created: {reason}")
+
+    async def _candidate(
+        self, attempt: Attempt, pull: Pull, parent: Oid, landing: Landing
+    ) -> Candidate:
+        commit = Oid(landing.commit)
+        earlier = (
+            [] if commit == pull.head_oid else await self._statuses.of(attempt.register, commit)
+        )
+        return Candidate(
+            branch=CandidateName(pull.base, pull.number, commit).branch,
+            commit=commit,
+            tree=landing.assessment.tree,
+            parent=parent,
+            built_ms=attempt.now_ms,
+            after_status=max((each.id for each in earlier), default=0),
+        )
+
+    async def build_of(
+        self, register: Register, candidate: Candidate | None, rules: Sequence[Rule]
+    ) -> Build | None:
+        """Returns ``None`` if there is no candidate, or if its branch is missing."""
+        if candidate is None or tip_of(register, candidate.branch) != candidate.commit:
+            return None
+        contexts = [context for rule in rules for context in required_by(rule.protection)]
+        question = register, candidate.commit, contexts, candidate.after_status
+        lacking = await self._statuses.lacking(*question)
+        if not lacking:
+            return Build("passed")
+        required, others = await self._statuses.counted(*question)
+        for status in required:
+            if status.state in ("failure", "error"):
+                return Build("failed", lacking, status.target_url or "")
+        if not (required or others):
+            return Build("unreported", lacking)
+        urls = (each.target_url for each in required if each.state == "pending")
+        return Build("pending", lacking, next(filter(None, urls), ""))
+
+    async def checks(
+        self, register: Register, candidate: Candidate, rules: Sequence[Rule]
+    ) -> list[Check]:
+        found = await self._statuses.of(register, candidate.commit, candidate.after_status)
+        return checks_of(Summarizer(self._access, register.repository)(found), rules)

@@ -1,0 +1,308 @@
+"""Takes the next step of a repository's automatic merges (``pulls/queue.py``).
+
+A step is decided from one version of the repository, and is one write that compares the record's
+index. Nothing else is remembered that matters, so any voter can take the next one, and of two that
+try at once, one writes. The cluster makes these writes in its own name, except for the landing,
+which is the giver's merge.
+
+An error concerns only its entry. If it stays while the repository can be read, it ends that intent.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple, assert_never
+
+import structlog
+from msgspec import structs
+
+from node.access.rules import Credential, Right, Who
+from node.common.lru_cache import LruCache
+from node.ports.errors import EditRefused, NodeError
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.ids import Oid, RepoId
+from node.protocol.model.names import RepositoryName
+from node.pulls import intents, queue
+from node.pulls.edits import Edited
+from node.pulls.errors import NotMergeable
+from node.pulls.intents import Why
+from node.pulls.queue import BuildOn, Dequeue, End, Join, Land, Place, Renew, Standing, Step
+from node.pulls.records import Intent, Pull, Slot
+from node.pulls.requirements import Unmet
+from node.replica.parts import Environment
+from node.service.access.authorizer import Access
+from node.service.metadata.statuses import log_of
+from node.service.pulls.candidates import Candidates
+from node.service.pulls.checks import must_be_up_to_date
+from node.service.pulls.intent_checks import IntentChecks, credential_of
+from node.service.pulls.merging import Merges
+from node.service.pulls.reads import PullReader, tip_of
+from node.service.pulls.store import Stored, obsolete_candidates
+from node.service.pulls.writes import Attempt, Caller, Overtaken, PullWriter, Written
+
+ERRORS_MAX = 10
+ERROR_S_MAX = 300.0
+"""An intent ends once so many attempts in a row have failed, over so long a time."""
+JUDGMENTS_MAX = 10_000
+"""How many judgments are kept, so that a commit costs git only for the intents that it concerns."""
+
+log = structlog.get_logger()
+
+
+class Unreported(NamedTuple):
+    """The first candidate of a queue, on which CI has said nothing for ``queue.UNREPORTED_MS``."""
+
+    repository: RepoId
+    number: int
+    branch: str
+    since_ms: int
+
+
+class Failures(NamedTuple):
+    times: int
+    since: float
+
+
+@dataclass(slots=True)
+class Look:
+    """What one look at a repository has found."""
+
+    has_written: bool = False
+    is_undecided: bool = False
+    """Whether a write has neither succeeded nor been refused."""
+    failures: dict[int, Failures] = field(default_factory=dict)
+    """The errors in a row, by the pull request's number."""
+    unreported: list[Unreported] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class _Pass:
+    """One attempt at a step."""
+
+    caller: Caller
+    attempt: Attempt
+    look: Look
+    revision: object
+    """The version of the access records when the attempt began."""
+
+
+class QueueSteps:
+    def __init__(
+        self,
+        env: Environment,
+        reader: PullReader,
+        writer: PullWriter,
+        merges: Merges,
+        candidates: Candidates,
+        checks: IntentChecks,
+        access: Access,
+    ) -> None:
+        self._env = env
+        self._reader = reader
+        self._writer = writer
+        self._merges = merges
+        self._candidates = candidates
+        self._checks = checks
+        self._access = access
+        self._judgments = LruCache[object, Sequence[Unmet]](JUDGMENTS_MAX)
+
+    async def take(self, name: RepositoryName, earlier: Look) -> Look:
+        """Takes one step, if there is any. ``earlier`` is this node's last look at the repository.
+        Raises ``NodeError`` if the repository cannot be read."""
+        caller = Caller(name, Credential(operator=self._env.config.me), is_cluster=True)
+        look = Look(failures=dict(earlier.failures))
+
+        async def once(attempt: Attempt) -> Written[None] | None:
+            look.unreported.clear()
+            return await self._first_step(_Pass(caller, attempt, look, self._access.revision))
+
+        outcome = (await self._writer.run(caller, Right.WRITE, once)).outcome
+        look.has_written = outcome is not None and outcome.kind is OutcomeKind.COMMITTED
+        look.is_undecided = outcome is not None and not look.has_written
+        return look
+
+    async def _first_step(self, run: _Pass) -> Written[None] | None:
+        register = run.attempt.register
+        slots = await self._reader.store.slots(register)
+        records = {each.number: await self._reader.get(register, each.number) for each in slots}
+        run.look.failures = {
+            number: each for number, each in run.look.failures.items() if number in records
+        }
+        has_intents = any(each.pull.intent for each in records.values())
+        for stored in records.values():
+            # A restored repository stays as it was saved, unless its void intents are in the way.
+            is_in_the_way = has_intents or obsolete_candidates(register, None, stored.pull)
+            if stored.pull.intent is None and is_in_the_way:
+                return await self._write(run, stored, stored.pull)
+        if not has_intents:
+            return Written(None, register, None)
+
+        places: dict[str, Place] = {}
+        for slot in sorted(slots, key=lambda each: not each.is_queued):
+            stored = records[slot.number]
+            assert stored.pull.intent is not None
+            first = Place(0, tip_of(register, slot.base), slot.first_since_ms)
+            place = places.get(slot.base, first)
+            written = await self._guarded(run, stored, place)
+            if written is None or written.outcome:
+                return written
+            if slot.is_queued:
+                places[slot.base] = _behind(place, slot, stored.pull.intent, run.look)
+        return Written(None, register, None)
+
+    async def _guarded(self, run: _Pass, stored: Stored, place: Place) -> Written[None] | None:
+        number = stored.pull.number
+        try:
+            written = await self._advance(run, stored, place)
+        except Overtaken:
+            raise
+        except Exception as error:
+            return await self._on_error(run, stored, error)
+        run.look.failures.pop(number, None)
+        return written
+
+    async def _on_error(self, run: _Pass, stored: Stored, error: Exception) -> Written[None] | None:
+        number = stored.pull.number
+        now = self._env.clock.now()
+        count, since = run.look.failures.get(number, Failures(0, now))
+        run.look.failures[number] = Failures(count + 1, since)
+        is_ours = not isinstance(error, NodeError)
+        if not count:
+            log.warning(
+                "automatic merge delayed",
+                repository=run.caller.name.key,
+                number=number,
+                error=str(error),
+                exc_info=is_ours,
+            )
+        if count + 1 < ERRORS_MAX or now - since < ERROR_S_MAX:
+            return Written(None, run.attempt.register, None)
+        detail = f"See the log of {self._env.config.me}" if is_ours else str(error)
+        return await self._take(run, stored, End(Why("error", detail)))
+
+    async def _advance(self, run: _Pass, stored: Stored, place: Place) -> Written[None] | None:
+        step = await self._decide(run, stored.pull, place)
+        if step is None:
+            return Written(None, run.attempt.register, None)
+        try:
+            return await self._take(run, stored, step)
+        except (NotMergeable, EditRefused) as refusal:
+            return await self._take(run, stored, End(Why("refused", str(refusal))))
+
+    async def _decide(self, run: _Pass, pull: Pull, place: Place) -> Step | None:
+        attempt = run.attempt
+        register = attempt.register
+        intent = pull.intent
+        assert intent is not None
+        if cause := intents.contradiction(pull):
+            return End(Why(cause))
+        giver = await self._checks.giver(register, pull, intent)
+        if isinstance(giver, Why):
+            return End(giver)
+        is_outdated = (intent.head, intent.labeled) != (pull.head_oid, register.labeled)
+        if is_outdated and self._reader.has_branches(register, pull):
+            why = await self._checks.objection(register, pull, intent, attempt.commits)
+            return End(why) if why else Renew()
+
+        rules = self._reader.rules(register, pull)
+        build = await self._candidates.build_of(register, intent.candidate, rules)
+        standing = Standing(
+            await self._unmet(attempt, pull, giver), must_be_up_to_date(rules), build
+        )
+        is_first = intent.is_queued and not place.ahead
+        candidate = intent.candidate if is_first else None
+        if candidate and queue.is_unreported(
+            candidate, build, place.first_since_ms, attempt.now_ms
+        ):
+            since_ms = queue.waits_since_ms(candidate, place.first_since_ms)
+            found = Unreported(register.repository, pull.number, candidate.branch, since_ms)
+            run.look.unreported.append(found)
+        return queue.next_step(intent, standing, place, attempt.now_ms)
+
+    async def _unmet(self, attempt: Attempt, pull: Pull, giver: Who) -> Sequence[Unmet]:
+        """The landing does not rely on this: it judges for itself."""
+        register = attempt.register
+        assert pull.intent is not None
+        refs = (pull.head_ref, pull.base_ref, log_of(pull.head_oid))
+        key = (
+            (register.repository, register.deleted_at_version, register.head, register.locks.sum),
+            (pull.number, pull.updated_ms, self._access.revision),
+            tuple(register.refs.get(ref) for ref in refs),
+        )
+        known = self._judgments.get(key)
+        if known is not None:
+            return known
+        judged = await self._reader.judged(
+            register, pull, giver, attempt.commits, pull.intent.method, is_automatic=True
+        )
+        return self._judgments.put(key, queue.awaited(judged.judgment))
+
+    async def _take(self, run: _Pass, stored: Stored, step: Step) -> Written[None] | None:
+        pull = stored.pull
+        intent = pull.intent
+        assert intent is not None
+        match step:
+            case End(why):
+                return await self._depart(run, stored, why, intents.ended)
+            case Dequeue(why):
+                return await self._depart(run, stored, why, intents.dequeued)
+            case Renew():
+                return await self._write(run, stored, await _renewed(run.attempt, pull))
+            case Join():
+                return await self._write(run, stored, _with(pull, is_queued=True))
+            case BuildOn(parent):
+                return await self._build(run, stored, parent)
+            case Land():
+                caller = Caller(run.caller.name, credential_of(intent))
+                written = await self._merges.land(caller, run.attempt, stored)
+                return Written(None, written.register, written.outcome) if written else None
+            case _:
+                assert_never(step)
+
+    async def _depart(
+        self, run: _Pass, stored: Stored, why: Why, change: Callable[[Pull, Why, int], Pull]
+    ) -> Written[None] | None:
+        if why.cause in ("rights", "pushed", "unmet", "refused", "failed"):
+            # These depend on rules and rights, which this node may not have had yet.
+            await self._access.require_fresh()
+            if self._access.revision != run.revision:
+                return None
+        return await self._write(run, stored, change(stored.pull, why, run.attempt.now_ms))
+
+    async def _build(self, run: _Pass, stored: Stored, parent: Oid) -> Written[None] | None:
+        pull = stored.pull
+        landing = await self._merges.result_on(run.attempt, pull, parent)
+        if landing.commit:
+            name = run.caller.name
+            return await self._candidates.publish(name, run.attempt, stored, parent, landing)
+        if parent == pull.base_oid:
+            raise NotMergeable(landing.obstacle or landing.assessment.obstacle)
+        waiting = _with(pull, is_queued=True, candidate=None, conflicts_with=parent)
+        return await self._write(run, stored, waiting)
+
+    async def _write(self, run: _Pass, stored: Stored, pull: Pull) -> Written[None] | None:
+        edited = Edited(pull)
+        return await self._writer.submit(run.caller, Right.WRITE, run.attempt, None, stored, edited)
+
+
+def _behind(place: Place, slot: Slot, intent: Intent, look: Look) -> Place:
+    """Nothing is built behind an entry that could not be judged, unless its candidate fits."""
+    behind = queue.place_behind(place, intent)
+    is_unknown = slot.number in look.failures and behind.parent == place.parent
+    return behind._replace(parent=None) if is_unknown else behind
+
+
+async def _renewed(attempt: Attempt, pull: Pull) -> Pull:
+    register = attempt.register
+    intent = pull.intent
+    assert intent is not None
+    if intent.head != pull.head_oid:
+        if intent.is_queued:
+            pull = intents.dequeued(pull, Why("pushed"), attempt.now_ms)
+        fork = await attempt.commits.fork(register, pull.base_oid, pull.head_oid)
+        pull = _with(pull, head=pull.head_oid, fork=fork)
+    return _with(pull, version=register.position.version, labeled=register.labeled)
+
+
+def _with(pull: Pull, **fields: object) -> Pull:
+    assert pull.intent is not None
+    return structs.replace(pull, intent=structs.replace(pull.intent, **fields))
