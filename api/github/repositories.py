@@ -320,6 +320,7 @@ def summary(req: ApiRequest, register: Register) -> Json:
         "url": f"{req.site_url}{PREFIX}/repos/{name}",
         "permissions": permissions,
         **fixed.REPOSITORY,
+        "allow_auto_merge": fixed.allows_auto_merge(req, register.repository),
         "disabled": False,
         "size": sum(each.pack.size_bytes for each in register.packs.values()) // 1024,
         **dict.fromkeys(("subscribers_count", "network_count"), 0),

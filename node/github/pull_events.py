@@ -1,15 +1,31 @@
 """The payloads of the events of pull requests, reviews and comments."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from node.github.pulls import PullShapes
 from node.github.values import Json, timestamp
 from node.protocol.model.ids import Oid
 from node.pulls.commits import Moved
+from node.pulls.intents import CAUSES
 from node.pulls.notes import Act
-from node.pulls.records import Anchor, Comment, Pull, Review
+from node.pulls.records import Anchor, Cause, Comment, Departure, Pull, Review
 
 _REACTIONS = ("total_count", "+1", "-1", "confused", "eyes", "heart", "hooray", "laugh", "rocket")
+_REMOVAL_REASONS: Mapping[Cause, str] = {
+    "cancelled": "MANUAL",
+    "closed": "MANUAL",
+    "draft": "MANUAL",
+    "base-changed": "MANUAL",
+    "conflict": "MERGE_CONFLICT",
+    "failed": "CI_FAILURE",
+    "unbuilt": "CI_TIMEOUT",
+    "timed-out": "CI_TIMEOUT",
+    "rights": "BRANCH_PROTECTIONS",
+    "unmet": "BRANCH_PROTECTIONS",
+    "refused": "BRANCH_PROTECTIONS",
+}
+"""GitHub's words for why an entry has left a merge queue."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +41,8 @@ class Subject:
     before: str
     """For ``synchronize``, the former head."""
     former_base: tuple[str, Oid] | None
+    departure: Departure | None = None
+    """It comes with ``dequeued`` and ``auto_merge_disabled``."""
 
 
 def payload(shapes: PullShapes, subject: Subject) -> Json:
@@ -68,6 +86,10 @@ def _of_request(shapes: PullShapes, subject: Subject) -> Json:
     if subject.former_base:
         name, oid = subject.former_base
         shown["changes"] = {"base": {"ref": {"from": name}, "sha": {"from": oid}}}
+    if subject.departure and subject.act.action == "dequeued":
+        shown["reason"] = _REMOVAL_REASONS.get(subject.departure.cause, "UNKNOWN_REMOVAL_REASON")
+    elif subject.departure:
+        shown["reason"] = CAUSES[subject.departure.cause]
     return shown
 
 

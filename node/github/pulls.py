@@ -11,7 +11,7 @@ from node.github.values import Json, timestamp
 from node.protocol.model.ids import RepoId, number_of
 from node.pulls import people
 from node.pulls.commits import Moved
-from node.pulls.records import Comment, Pull, Review, Size
+from node.pulls.records import Comment, Intent, Pull, Review, Size
 from node.pulls.requirements import Judgment, Requirement
 
 _MERGEABLE_STATES = {
@@ -82,10 +82,22 @@ class PullShapes:
             "merge_commit_sha": pull.evidence.commit if pull.evidence else None,
             "requested_reviewers": [self.user(each) for each in pull.reviewers],
             **{name: [] for name in ("labels", "assignees", "requested_teams")},
-            **dict.fromkeys(("milestone", "assignee", "auto_merge", "active_lock_reason")),
+            **dict.fromkeys(("milestone", "assignee", "active_lock_reason")),
+            "auto_merge": self._auto_merge(pull.intent) if pull.intent else None,
             "head": _branch(self.repository, pull.head, pull.head_oid),
             "base": _branch(self.repository, pull.base, pull.base_oid),
             "_links": {name: {"href": link} for name, link in links.items()},
+        }
+
+    def _auto_merge(self, intent: Intent) -> Json:
+        """GitHub lacks the last two fields."""
+        return {
+            "enabled_by": self.user(intent.giver),
+            "merge_method": intent.method,
+            "commit_title": intent.title,
+            "commit_message": intent.message,
+            "enabled_at": _time(intent.asked_ms),
+            "queued": intent.is_queued,
         }
 
     def full(self, pull: Pull, size: Size, judgment: Judgment | None = None) -> Json:

@@ -73,10 +73,13 @@ def _subject(event: RequestEvent, present: Present) -> Subject | None:
     cause = event.cause
     before = ""
     former_base = None
+    departure = None
     if isinstance(cause, Pushed):
         before = ObjectFormat.of(cause.new).spelled(cause.old)
     elif act.action == "edited":
         former_base = cause.former_base
+    elif act.action in ("dequeued", "auto_merge_disabled"):
+        departure = cause.departure
     return Subject(
         act=act,
         pull=_at_the_time(event, present.pull),
@@ -85,12 +88,14 @@ def _subject(event: RequestEvent, present: Present) -> Subject | None:
         text=present.text,
         before=before,
         former_base=former_base,
+        departure=departure,
     )
 
 
 def _at_the_time(event: RequestEvent, pull: Pull) -> Pull:
     cause = event.cause
-    pull = replace(pull, base=cause.base, updated_ms=event.at_ms)
+    intent = pull.intent if pull.intent and pull.intent.asked_ms <= event.at_ms else None
+    pull = replace(pull, base=cause.base, updated_ms=event.at_ms, intent=intent)
     if isinstance(cause, Pushed):
         return replace(pull, state="open", evidence=None, head_oid=cause.new)
     is_closing = event.act.action == "closed"
@@ -147,4 +152,6 @@ def _data(identifier: str, shapes: PullShapes, subject: Subject, event: RequestE
         data["reviewer"] = act.login
     elif subject.before:
         data["before"] = subject.before
+    elif subject.departure:
+        data["reason"] = subject.departure.cause
     return data

@@ -15,6 +15,7 @@ from msgspec import Struct
 from starlette.responses import Response
 
 from api.github.graphql import (
+    auto_merges,
     changes,
     commits,
     conversation,
@@ -46,6 +47,7 @@ RESOLVERS: Resolvers = {
     **releases.RESOLVERS,
     **commits.RESOLVERS,
     **pulls.RESOLVERS,
+    **auto_merges.RESOLVERS,
     **changes.RESOLVERS,
     **conversation.RESOLVERS,
     **search.RESOLVERS,

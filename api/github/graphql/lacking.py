@@ -1,22 +1,21 @@
-"""The fields of features that gitquorum lacks. They read as empty, and a write is refused."""
+"""The fields of features that gitquorum lacks. They read as empty."""
 
 from functools import partial
 
 from api.github.graphql.objects import Resolvers, page_of
-from api.problems import problem
 
 _FALSE = {
     "Repository": (
         "hasIssuesEnabled hasWikiEnabled hasProjectsEnabled hasDiscussionsEnabled isTemplate "
-        "hasVulnerabilityAlertsEnabled deleteBranchOnMerge autoMergeAllowed isMirror"
+        "hasVulnerabilityAlertsEnabled deleteBranchOnMerge isMirror"
     ),
-    "PullRequest": "isCrossRepository maintainerCanModify isInMergeQueue isMergeQueueEnabled",
+    "PullRequest": "isCrossRepository maintainerCanModify",
     "IssueComment": "isMinimized",
     "PullRequestReview": "includesCreatedEdit",
 }
 _NULL = {
-    "Repository": "parent mergeQueue",
-    "PullRequest": "milestone autoMergeRequest potentialMergeCommit",
+    "Repository": "parent",
+    "PullRequest": "milestone potentialMergeCommit",
     "IssueComment": "minimizedReason",
 }
 _NO_TEXT = {"PullRequest": "viewerMergeHeadlineText viewerMergeBodyText"}
@@ -38,20 +37,10 @@ def _constant(value: object, *_: object, **_arguments: object) -> object:
     return value
 
 
-def _no_automatic_merge(*_: object, **_arguments: object) -> None:
-    raise problem(
-        "invalid-request",
-        "gitquorum has no automatic merges. Merge the pull request once it meets its requirements. "
-        "Its page names those that it lacks, and so does gh pr merge --admin, which skips none.",
-    )
-
-
 RESOLVERS: Resolvers = {
     **_always(False, _FALSE),
     **_always(None, _NULL),
     **_always("", _NO_TEXT),
     **_always([], _NO_ITEMS),
     **_always(page_of([]), _EMPTY_PAGE),
-    "Mutation.enablePullRequestAutoMerge": _no_automatic_merge,
-    "Mutation.disablePullRequestAutoMerge": _no_automatic_merge,
 }

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from api.github.graphql import conversation, ids, owners, pulls
-from api.github.graphql.objects import Resolvers, pairs
+from api.github.graphql.objects import Resolvers, pairs, renamed
 from api.github.graphql.repositories import repository
 from api.github.graphql.work import RestFailed, Work
 from api.github.root import EXCLUDED
@@ -79,13 +79,36 @@ async def _review(work: Work, given: Json) -> Json:
 
 
 async def _merge(work: Work, given: Json) -> Json:
-    if given.get("authorEmail"):
-        raise problem("invalid-request", "The address of a merge's author cannot be chosen.")
+    body = _merge_body(given)
     found = await _pull_in(work, given)
-    body = _body(given, "commitHeadline:commit_title commitBody:commit_message expectedHeadOid:sha")
-    body["merge_method"] = (given.get("mergeMethod") or "merge").lower()
     await work.write("PUT", f"{_path(found)}/merge", body)
     return {"path": found.path, "number": found.number}
+
+
+async def _enable_auto_merge(work: Work, given: Json) -> Json:
+    body = _merge_body(given)
+    found = await _pull_in(work, given)
+    return {"pullRequest": pulls.pull(await work.write("PUT", f"{_path(found)}/auto_merge", body))}
+
+
+async def _disable_auto_merge(work: Work, given: Json) -> Json:
+    found = await _pull_in(work, given)
+    return {"pullRequest": pulls.pull(await work.write("DELETE", f"{_path(found)}/auto_merge"))}
+
+
+async def _enqueue(work: Work, given: Json) -> Json:
+    """This mutation names no method and no message, so it keeps those that were asked for."""
+    found = await _pull_in(work, given)
+    asked = (await pulls.numbered(work, {"path": found.path}, found.number))["autoMerge"]
+    kept = "commitHeadline:commit_title commitBody:commit_message mergeMethod:merge_method"
+    return await _enable_auto_merge(work, given | (renamed(asked, kept) if asked else {}))
+
+
+def _merge_body(given: Json) -> Json:
+    if given.get("authorEmail"):
+        raise problem("invalid-request", "The address of a merge's author cannot be chosen.")
+    body = _body(given, "commitHeadline:commit_title commitBody:commit_message expectedHeadOid:sha")
+    return body | {"merge_method": (given.get("mergeMethod") or "merge").lower()}
 
 
 async def _update_branch(work: Work, given: Json) -> Json:
@@ -153,6 +176,9 @@ _WRITES: Resolvers = {
     "requestReviews": _request_reviews,
     "addPullRequestReview": _review,
     "mergePullRequest": _merge,
+    "enablePullRequestAutoMerge": _enable_auto_merge,
+    "disablePullRequestAutoMerge": _disable_auto_merge,
+    "enqueuePullRequest": _enqueue,
     "updatePullRequestBranch": _update_branch,
     "addComment": _comment,
     "updateIssueComment": _edit_comment,

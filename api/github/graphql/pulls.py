@@ -43,6 +43,7 @@ def pull(shown: Json) -> Json:
         **renamed(shown["base"], "baseRefName:ref baseRefOid:sha"),
         **dict.fromkeys(("repository", "baseRepository", "headRepository"), repository),
         "mergeCommit": landed and commits.commit(path, landed),
+        "autoMerge": shown["auto_merge"],
         "reviewers": shown["requested_reviewers"],
         "path": path,
         "pullPath": f"{path}/pulls/{shown['number']}",

@@ -20,7 +20,8 @@ _REPOSITORY = (
     "id:node_id databaseId:id name nameWithOwner:full_name description url:html_url "
     "sshUrl:ssh_url homepageUrl:homepage isPrivate:private isArchived:archived "
     "stargazerCount:stargazers_count mergeCommitAllowed:allow_merge_commit "
-    "rebaseMergeAllowed:allow_rebase_merge squashMergeAllowed:allow_squash_merge"
+    "rebaseMergeAllowed:allow_rebase_merge squashMergeAllowed:allow_squash_merge "
+    "autoMergeAllowed:allow_auto_merge"
 )
 _DETAILS = "createdAt:created_at updatedAt:updated_at pushedAt:pushed_at isFork:fork diskUsage:size"
 _ANY = Search()

@@ -11,6 +11,8 @@ from api.problems import problem
 from api.web.pulls.calls import caller_of
 from node.protocol.model.ids import Oid
 from node.protocol.model.names import check_oid
+from node.pulls.records import Method
+from node.service.pulls.merging import MergeOptions
 from node.service.pulls.store import Stored
 from node.service.pulls.writes import Caller, Written
 
@@ -21,6 +23,19 @@ Value = TypeVar("Value")
 
 class Body(msgspec.Struct, forbid_unknown_fields=True):
     """A field for something that gitquorum lacks, such as labels, is refused and not ignored."""
+
+
+class _Merge(Body):
+    commit_title: str | None = None
+    commit_message: str | None = None
+    sha: str | None = None
+    merge_method: Method = "merge"
+
+
+def merge_options_in(req: ApiRequest) -> MergeOptions:
+    asked = req.decode_body(_Merge)
+    head = commit_in(asked.sha)
+    return MergeOptions(asked.merge_method, head, asked.commit_title, asked.commit_message)
 
 
 def number_in(req: ApiRequest, part: str = "number") -> int:

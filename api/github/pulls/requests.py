@@ -6,8 +6,15 @@ from msgspec import UNSET, UnsetType
 from starlette.responses import Response
 
 from api.github.contents import commit as show_commit
-from api.github.pulls import shapes
-from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, written
+from api.github.pulls import auto_merges, shapes
+from api.github.pulls.calls import (
+    Body,
+    commit_in,
+    merge_options_in,
+    number_in,
+    stored_pull,
+    written,
+)
 from api.github.request import ApiRequest
 from api.problems import Problem, problem
 from api.rest.bodies import too_large
@@ -15,9 +22,8 @@ from api.web.pulls.calls import commits_of
 from api.web.revisions import Rev
 from node.protocol.model.ids import Oid
 from node.pulls.decision import review_decision
-from node.pulls.records import Method, Pull
+from node.pulls.records import Pull
 from node.pulls.requirements import allowed_methods
-from node.service.pulls.merging import MergeOptions
 from node.service.pulls.origins import numbers_for
 from node.service.pulls.reads import Selection
 from node.service.pulls.requests import Changes, Proposal
@@ -47,13 +53,6 @@ class _Changes(Body):
     state: Literal["open", "closed"] | None = None
     draft: bool | None = None
     maintainer_can_modify: bool = False
-
-
-class _Merge(Body):
-    commit_title: str | None = None
-    commit_message: str | None = None
-    sha: str | None = None
-    merge_method: Method = "merge"
 
 
 class _Update(Body):
@@ -140,7 +139,7 @@ async def show(req: ApiRequest) -> Response:
     shown = shapes.of(req).full(pull, size, judged.judgment)
     shown["review_decision"] = review_decision(req.access_state, pull, judged)
     shown["merge_methods"] = allowed_methods(req.access_state, req.who, judged.facts)
-    return req.answer(shown)
+    return req.answer(shown | await auto_merges.details(req, pull))
 
 
 async def contents(operation: str, req: ApiRequest) -> Response:
@@ -196,10 +195,7 @@ async def is_merged(req: ApiRequest) -> Response:
 
 
 async def merge(req: ApiRequest) -> Response:
-    asked = req.decode_body(_Merge)
-    options = MergeOptions(
-        asked.merge_method, commit_in(asked.sha), asked.commit_title, asked.commit_message
-    )
+    options = merge_options_in(req)
     merges = req.service.pulls.merges
     pull = (await written(req, lambda by: merges.merge(by, number_in(req), options))).pull
     assert pull.evidence is not None

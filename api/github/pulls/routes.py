@@ -6,7 +6,7 @@ from functools import partial
 from starlette.responses import Response
 
 from api.authorization import Needs, On
-from api.github.pulls import checks, comments, numbers, requests, reviews, search
+from api.github.pulls import auto_merges, checks, comments, numbers, requests, reviews, search
 from api.github.request import ApiRequest
 from api.web.addresses import ADMIN, FETCH, WRITE
 from node.access.rules import Right
@@ -30,6 +30,8 @@ ROUTES: tuple[tuple[str, str, Needs, Callable[[ApiRequest], Awaitable[Response]]
     ("GET", _PULL + "/files", FETCH, partial(requests.contents, "files_ahead")),
     ("GET", _PULL + "/merge", FETCH, requests.is_merged),
     ("PUT", _PULL + "/merge", WRITE, requests.merge),
+    ("PUT", _PULL + "/auto_merge", WRITE, auto_merges.enable),
+    ("DELETE", _PULL + "/auto_merge", WRITE, auto_merges.disable),
     ("PUT", _PULL + "/update-branch", WRITE, requests.update_branch),
     ("GET", _PULL + "/requested_reviewers", FETCH, requests.reviewers),
     ("POST", _PULL + "/requested_reviewers", WRITE, requests.add_reviewers),

@@ -15,6 +15,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from api.github.request import ApiRequest, from_terraform
 from api.problems import Problem, problem, shortened
 from node.access.visibility import Visibility
+from node.protocol.features import Feature
+from node.protocol.model.ids import RepoId
 from node.workers.objects.calls import Body
 
 REPOSITORY: Mapping[str, object] = {
@@ -32,7 +34,7 @@ REPOSITORY: Mapping[str, object] = {
     **dict.fromkeys(
         ("allow_merge_commit", "allow_squash_merge", "allow_rebase_merge", "allow_forking"), True
     ),
-    **dict.fromkeys(("allow_auto_merge", "allow_update_branch", "delete_branch_on_merge"), False),
+    **dict.fromkeys(("allow_update_branch", "delete_branch_on_merge"), False),
     "web_commit_signoff_required": False,
     "merge_commit_title": "MERGE_MESSAGE",
     "merge_commit_message": "PR_TITLE",
@@ -52,6 +54,7 @@ class Settings(Struct):
     visibility: Visibility | Literal[""] | None = None
     default_branch: str | None = None
     archived: bool | None = None
+    allow_auto_merge: bool | None = None
     security_and_analysis: dict[str, object] | None = None
 
 
@@ -73,6 +76,7 @@ def repository_settings(req: ApiRequest) -> Settings:
         },
         {},
     )
+    _check_auto_merge(req, asked.allow_auto_merge)
     if (
         asked.description
         or asked.archived
@@ -81,6 +85,25 @@ def repository_settings(req: ApiRequest) -> Settings:
     ):
         require_access_control(req)
     return asked
+
+
+def allows_auto_merge(req: ApiRequest, repository: RepoId) -> bool:
+    """Automatic merges cannot be turned off, because they need no right that a merge does not need.
+    Terraform sends false by default, and would plan a change unless it read its own value."""
+    access = req.access_state
+    if from_terraform(req.request.headers):
+        return access.repository(repository).terraform_auto_merge
+    return Feature.AUTOMATIC_MERGES.allowed_at(access.level)
+
+
+def _check_auto_merge(req: ApiRequest, wanted: bool | None) -> None:
+    refusal = Feature.AUTOMATIC_MERGES.refusal("allow_auto_merge", req.access_state.level)
+    if wanted and refusal:
+        raise invalid(f"Validation Failed: {refusal}.")
+    if not from_terraform(req.request.headers):
+        check({"allow_auto_merge": wanted}, {"allow_auto_merge": not refusal})
+    elif wanted:
+        require_access_control(req)
 
 
 def require_access_control(req: ApiRequest) -> None:

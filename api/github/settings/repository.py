@@ -8,7 +8,7 @@ from starlette.responses import Response
 
 from api.github import repositories
 from api.github.pushes import branch_ref, require_committed
-from api.github.request import ApiRequest
+from api.github.request import ApiRequest, from_terraform
 from api.github.settings import fixed, records
 from node.access.visibility import Visibility, patch_for
 from node.catalog.repository_edits import NameTaken
@@ -40,6 +40,8 @@ async def update(req: ApiRequest) -> Response:
         await req.read_repository()
     about = None if asked.description is UNSET else asked.description or ""
     wanted = {"about": about, "archived": asked.archived}
+    if from_terraform(req.request.headers):
+        wanted["terraform_auto_merge"] = asked.allow_auto_merge
     patch = {
         name: value
         for name, value in wanted.items()

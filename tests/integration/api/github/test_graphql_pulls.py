@@ -263,7 +263,7 @@ async def check_refused_writes(t):
         ("updatePullRequest", 'title:"New",labelIds:["a"]'): EXCLUDED,
         ("updatePullRequest", 'assigneeIds:["a"]'): EXCLUDED,
         ("addLabelsToLabelable", ""): EXCLUDED,
-        ("enablePullRequestAutoMerge", ""): "no automatic merges",
+        ("enablePullRequestAutoMerge", 'authorEmail:"a@example.org"'): "cannot be chosen",
         ("requestReviews", 'teamIds:["a"]'): "only from accounts",
         ("requestReviews", 'userIds:["U_1"]'): "NOT_FOUND",
         ("addPullRequestReview", 'body:"Later"'): "cannot be pending",

@@ -1,0 +1,111 @@
+"""Tests how tools ask for automatic merges, and what they read about them."""
+
+import pytest
+
+from node.protocol.features import Feature
+from node.protocol.levels import HIGHEST
+from tests.integration.api.github.test_graphql_pulls import ON_WEB, data, error, pull
+from tests.integration.api.github.test_settings import REPOSITORY, TERRAFORM
+from tests.support.github import validate
+from tests.support.merge_queue import STRICT, Queue
+from tests.support.pulls import team
+
+pytestmark = pytest.mark.usefixtures("unpaced_queries")
+
+ENABLE = "enablePullRequestAutoMerge"
+DISABLE = "disablePullRequestAutoMerge"
+
+
+async def mutation(t, name, number, more="", fields="__typename"):
+    identifier = (await t.bob.get(f"pulls/{number}"))["node_id"]
+    return f'mutation{{{name}(input:{{pullRequestId:"{identifier}",{more}}}){{{fields}}}}}'
+
+
+async def test_tools_ask_for_a_merge_follow_it_through_the_queue_and_cancel_it(tmp_path):
+    async with team(tmp_path) as t:
+        await check_without_a_queue(t)
+        await t.protect(**STRICT)
+        await check_with_a_queue(t, Queue(t))
+
+
+async def check_without_a_queue(t):
+    number = await t.propose("topic")
+    repository = await data(t.bob, ON_WEB % "autoMergeAllowed mergeQueue{id}")
+    assert repository == {"autoMergeAllowed": True, "mergeQueue": None}
+
+    # Renovate would otherwise merge before CI has begun.
+    for rule in ({}, {"approvals": 0}, {"approvals": 1, "skip_review": ["bob"]}):
+        await t.protect(**{"approvals": None, **rule})
+        assert "clean status" in await error(t.bob, await mutation(t, ENABLE, number))
+    await t.protect(approvals=1, skip_review=None)
+
+    assert "FORBIDDEN" in await error(t.rita, await mutation(t, ENABLE, number))
+    stale = await mutation(t, ENABLE, number, f'expectedHeadOid:"{await t.tip()}"')
+    assert "Head branch was modified" in await error(t.bob, stale)
+    await data(t.bob, await mutation(t, ENABLE, number, 'mergeMethod:SQUASH,commitHeadline:"Go"'))
+    fields = "isInMergeQueue autoMergeRequest{mergeMethod commitHeadline enabledBy{login}}"
+    assert await pull(t.rita, fields) == {
+        "isInMergeQueue": False,
+        "autoMergeRequest": {
+            "mergeMethod": "SQUASH",
+            "commitHeadline": "Go",
+            "enabledBy": {"login": "bob"},
+        },
+    }
+    validate("AutoMerge", (await t.rita.get("pulls"))[0]["auto_merge"])
+
+    assert "FORBIDDEN" in await error(t.rita, await mutation(t, DISABLE, number))
+    for _ in range(2):
+        await data(t.dave, await mutation(t, DISABLE, number))
+    shown = await t.bob.get("pulls/1")
+    assert shown["auto_merge"] is None
+    assert shown["auto_merge_ended"]["cause"] == "cancelled"
+
+
+async def check_with_a_queue(t, queue):
+    assert (await data(t.rita, ON_WEB % "mergeQueue{id}"))["mergeQueue"]
+    assert await data(t.bob, ON_WEB % 'mergeQueue(branch:"topic"){id}') == {"mergeQueue": None}
+    number = await queue.ready("queued")
+    await data(t.bob, await mutation(t, ENABLE, number, "mergeMethod:SQUASH"))
+    candidate = await queue.candidate(number)
+
+    fields = "isInMergeQueue isMergeQueueEnabled mergeQueueEntry{position headCommit{oid}}"
+    assert await pull(t.bob, fields, number) == {
+        "isInMergeQueue": True,
+        "isMergeQueueEnabled": False,
+        "mergeQueueEntry": {"position": 1, "headCommit": {"oid": candidate.commit}},
+    }
+    query = {"query": ON_WEB % f"pullRequest(number:{number}){{isInMergeQueue}}"}
+    of_gh = {"user_agent": "GitHub CLI 2.102.0", "graphql_features": "merge_queue"}
+    answer = (await t.bob("POST", "/api/graphql", query, **of_gh)).json
+    assert answer["data"]["repository"]["pullRequest"] == {"isInMergeQueue": False}
+
+    again = await mutation(t, "enqueuePullRequest", number, fields="mergeQueueEntry{position}")
+    assert await data(t.bob, again) == {"mergeQueueEntry": {"position": 1}}
+    await queue.report(candidate.commit)
+    assert (await queue.landed(number)).method == "squash"
+    assert "already merged" in await error(t.bob, await mutation(t, DISABLE, number))
+
+
+async def test_automatic_merges_stay_allowed_and_terraform_reads_its_own_value(
+    tmp_path, monkeypatch
+):
+    async def allowed(method, body=None, **headers):
+        return (await t.ada(method, REPOSITORY, body, 200, **headers)).json["allow_auto_merge"]
+
+    async with team(tmp_path) as t:
+        assert await allowed("GET", accept=TERRAFORM) is False
+        for value in (True, False):
+            assert await allowed("PATCH", {"allow_auto_merge": value}, accept=TERRAFORM) is value
+            assert await allowed("GET") is True
+        assert await allowed("PATCH", {"allow_auto_merge": True}) is True
+        refused = await t.ada("PATCH", REPOSITORY, {"allow_auto_merge": False}, 422)
+        assert "set allow_auto_merge to true" in refused.json["message"]
+
+        await t.protect(**STRICT)
+        monkeypatch.setattr(Feature.AUTOMATIC_MERGES, "level", HIGHEST + 1)
+        assert await allowed("PATCH", {"allow_auto_merge": False}) is False
+        refused = await t.ada("PATCH", REPOSITORY, {"allow_auto_merge": True}, 422)
+        assert "upgrade finalize" in refused.json["message"]
+        repository = await data(t.bob, ON_WEB % "autoMergeAllowed mergeQueue{id}")
+        assert repository == {"autoMergeAllowed": False, "mergeQueue": None}
