@@ -12,7 +12,8 @@ from node.common.lru_cache import LruCache
 from node.ports.errors import Busy
 from node.protocol.model.ids import Oid
 from node.pulls.events import Event
-from node.pulls.records import Pull
+from node.pulls.intents import CAUSES
+from node.pulls.records import Departure, Pull
 from node.workers.pulls.jobs import PullJob
 
 VERDICTS_MAX = 16_384
@@ -29,6 +30,10 @@ class Shown(NamedTuple):
     """The pushes that are known to have dropped commits."""
     lacks_earlier: bool
     lacks_later: bool
+
+    @staticmethod
+    def because(departure: Departure) -> str:
+        return CAUSES[departure.cause]
 
 
 async def events_of(req: PageRequest, pull: Pull) -> Shown:

@@ -7,7 +7,7 @@ never act on a change that the viewer has not seen.
 import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple, cast, get_args
 
@@ -17,6 +17,7 @@ from api.git.exchange import take_txn
 from api.web.forms import NotDone, check, redirect
 from api.web.page_request import PageRequest
 from api.web.pulls import forms as pull_forms
+from api.web.pulls.auto_merge import AutoMerge, auto_merge_of
 from api.web.pulls.calls import caller_of, commits_of
 from api.web.pulls.forms import PullForm
 from api.web.pulls.stacks import MergedBase, merged_base
@@ -75,10 +76,12 @@ class Box:
     merged_base: MergedBase | None = None
     other_base: str = ""
     """The base with which a closed request can be reopened, if its own was deleted."""
+    auto: AutoMerge = field(default_factory=AutoMerge)
 
     @property
     def is_ready(self) -> bool:
-        return self.is_judged and not self.unmet
+        """Whether the box offers a direct merge."""
+        return self.is_judged and not self.unmet and not self.auto.progress
 
     @property
     def counted(self) -> set[int]:
@@ -110,11 +113,15 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
 
     try:
         judged = await reader.judged(req.register, pull, req.who, commits_of(req))
-    except Busy:  # the conversation is still worth showing
-        return Box(await _reviewers(req, view, None))
+        auto = await auto_merge_of(req, view, judged.judgment.unmet)
+    except Busy:  # the conversation is still worth showing, and a merge can still be cancelled
+        progress = await req.service.pulls.auto_merges.describe(req.register, pull)
+        return Box(await _reviewers(req, view, None), auto=AutoMerge(progress))
     facts, judgment = judged
     forks = facts.assessment.forks if facts.assessment else ()
     merges = bool(facts.assessment and facts.assessment.tree)
+    is_behind = merges and facts.base not in forks and facts.head not in forks
+    is_queued = bool(pull.intent and pull.intent.is_queued)
     has_conflict = bool(forks) and any(
         each.requirement is Requirement.CONFLICT for each in judgment.unmet
     )
@@ -122,15 +129,16 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         reviewers=await _reviewers(req, view, judged),
         is_judged=True,
         merged_base=await merged_base(req, pull),
-        unmet=judgment.unmet,
+        unmet=auto.awaited if auto.progress else judgment.unmet,
         is_exempt=judgment.is_exempt,
         is_passing=judgment.is_passing,
-        can_update=merges and facts.base not in forks and facts.head not in forks,
+        can_update=is_behind and not is_queued,
         has_several_forks=len(forks) > 1,
         has_moved_files=bool(facts.assessment and facts.assessment.displaced),
         must_fast_forward=judgment.must_fast_forward,
         must_squash=needs_squash(req.service.access.state, req.who, facts),
         commands=_conflict_commands(pull) if has_conflict else "",
+        auto=auto,
     )
 
 
@@ -189,18 +197,34 @@ def back(req: PageRequest) -> Response:
 
 
 async def _merge(req: PageRequest, form: PullForm) -> Response:
+    options = _merge_options(form)
+    await form.write(lambda caller: req.service.pulls.merges.merge(caller, number_of(req), options))
+    return back(req)
+
+
+async def _merge_when_ready(req: PageRequest, form: PullForm) -> Response:
+    options = _merge_options(form)
+    auto_merges = req.service.pulls.auto_merges
+    await form.write(lambda caller: auto_merges.ask(caller, number_of(req), options))
+    return back(req)
+
+
+async def _cancel_auto_merge(req: PageRequest, form: PullForm) -> Response:
+    await form.write(lambda caller: req.service.pulls.auto_merges.cancel(caller, number_of(req)))
+    return back(req)
+
+
+def _merge_options(form: PullForm) -> MergeOptions:
     method = form.get("method")
     if method not in get_args(Method):
         raise NotDone("Not done: choose a method.")
-    options = MergeOptions(
+    return MergeOptions(
         cast(Method, method),
         head=form.get("head"),
         base=form.get("base"),
         title=form.get("title").strip() or None,
         message=form.get("body").strip() or None,
     )
-    await form.write(lambda caller: req.service.pulls.merges.merge(caller, number_of(req), options))
-    return back(req)
 
 
 async def _update(req: PageRequest, form: PullForm) -> Response:
@@ -264,6 +288,8 @@ async def _change_base(req: PageRequest, form: PullForm) -> Response:
 
 CHANGES: dict[str, pull_forms.Change] = {
     "merge": _merge,
+    "auto-merge": _merge_when_ready,
+    "cancel-auto-merge": _cancel_auto_merge,
     "update": _update,
     "ready": partial(_set_draft, False),
     "draft": partial(_set_draft, True),

@@ -1,0 +1,60 @@
+"""The merge box's part for automatic merges (``pull_auto_merge.html``)."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from api.web.page_request import PageRequest
+from api.web.pulls.calls import commits_of
+from api.web.pulls.viewed import Viewed
+from node.pulls import intents
+from node.pulls.requirements import Requirement, Unmet
+from node.service.pulls.auto_merges import Progress
+
+_WITHOUT_RESULT = (Requirement.BRANCH, Requirement.NOTHING_TO_MERGE, Requirement.CONFLICT)
+
+
+@dataclass(frozen=True, slots=True)
+class AutoMerge:
+    progress: Progress | None = None
+    """It is ``None`` unless somebody has asked for an automatic merge."""
+    awaited: Sequence[Unmet] = ()
+    queue_length: int = 0
+    is_offered: bool = False
+    ended_because: str = ""
+    """Why the last automatic merge has ended, unless it was cancelled."""
+
+
+async def auto_merge_of(req: PageRequest, view: Viewed, unmet: Sequence[Unmet]) -> AutoMerge:
+    """``unmet`` is what the viewer's direct merge lacks. Raises ``Busy``."""
+    auto_merges = req.service.pulls.auto_merges
+    register = req.register
+    pull = view.pull
+    if progress := await auto_merges.describe(register, pull):
+        awaited = await auto_merges.awaited(register, pull, req.who, commits_of(req))
+        return AutoMerge(progress, awaited)
+
+    has_queue = auto_merges.has_queue(register, pull)
+    slots = await req.service.pulls.reader.store.slots(register) if has_queue else ()
+    queue_length = len(intents.queue_of(slots, pull.base))
+    ending = intents.last_ending(pull)
+    cause = ending.cause if ending else "cancelled"
+    return AutoMerge(
+        queue_length=queue_length,
+        is_offered=await _is_offered(req, view, unmet, queue_length),
+        ended_because="" if cause == "cancelled" else intents.CAUSES[cause],
+    )
+
+
+async def _is_offered(
+    req: PageRequest, view: Viewed, unmet: Sequence[Unmet], queue_length: int
+) -> bool:
+    """Whether the viewer may ask for an automatic merge, and it would wait for something."""
+    auto_merges = req.service.pulls.auto_merges
+    if not (view.viewer.may_write and auto_merges.may_ask(req.register, view.pull, req.who)):
+        return False
+    if unmet:
+        return unmet[0].requirement not in _WITHOUT_RESULT
+    if queue_length:
+        return True
+    # The viewer may be exempt from something that an automatic merge waits for.
+    return bool(await auto_merges.awaited(req.register, view.pull, req.who, commits_of(req)))
