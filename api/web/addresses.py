@@ -97,6 +97,7 @@ ADDRESSES = (
     _site("/-/new", ANYBODY, new.ask),
     _site("/-/new", ANYBODY, new.create, "POST"),
     _site("/-/pulls", ANYBODY, inbox.show),
+    Address(re.compile("/-/pulls/count"), ANYBODY, inbox.count, for_programs=True),
     _site("/-/trash", ANYBODY, trash.show),
     _site("/-/trash", ANYBODY, trash.undelete, "POST"),
     _site("/-/account", ANYBODY, account.show),

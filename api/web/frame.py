@@ -27,6 +27,8 @@ from node.access.rules import Right
 from node.ports.errors import NodeError
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
+from node.protocol.queries import PULLS_MAX
+from node.pulls.people import is_account
 from node.workers.html.formatting import with_times
 
 THREAD_ABOVE_BYTES = 48 * 1024
@@ -91,11 +93,29 @@ async def frame_of(req: PageRequest, page: Page) -> tuple[bytes, bytes]:
         address=static.address,
         expiring=_expiring_token(req),
         alone_s=req.service.contents.alone_s if req.old else 0,
+        count=_count(req),
         has_pushes=req.found is not None and req.has_role(req.found.repository),
         has_settings=req.found is not None and req.may(Right.ADMIN, req.found.repository),
     )
     before, _, after = frame.rpartition(b"<!-- middle -->")
     return before, after
+
+
+class Count(NamedTuple):
+    """How many pull requests wait for the viewer. No page waits for it: ``page.js`` fetches it."""
+
+    words: str
+    """The last known number. It is empty for 0."""
+    address: str
+
+
+def _count(req: PageRequest) -> Count | None:
+    if not (req.has_session and is_account(req.service.access.state, req.who)):
+        return None
+    number = req.service.pulls.inbox.known_count(req.who) or 0
+    words = f"{PULLS_MAX}+" if number > PULLS_MAX else str(number or "")
+    # Forms lead to a pull request's page, where the count must show their effect.
+    return Count(words, f"{req.root}/-/pulls/count{'?now=1' if req.is_about_pull else ''}")
 
 
 class ExpiringToken(NamedTuple):

@@ -23,6 +23,7 @@ class Feature(Enum):
     CODE_OWNERS = 9, "rules that require the approval of code owners"
     GROUP_REVIEWS = 9, "asking a group for a review"
     MAIL = 9, "mail, the addresses of accounts, and muted pull requests"
+    ATTENTION = 9, "lists of all that waits for a person, and marking a pull request as done"
     AUTOLINKS = 9, "patterns that become links"
 
     def __init__(self, level: int, description: str) -> None:

@@ -6,6 +6,7 @@ from node.protocol.model.ids import Digest, Oid, Position, RefName, RepoId
 from node.protocol.model.lfs import LargeFile, Lock
 from node.protocol.model.names import check_repo_id
 from node.protocol.model.quorum import VoterSet
+from node.protocol.unset import UNSET, Unset
 
 LOCATIONS_MAX = 512
 HOLDERS_MAX = LOCKS_PAGE_MAX = 200
@@ -13,6 +14,8 @@ CREDENTIALS_MAX = 1000
 FILES_MAX = 1000
 PULLS_MAX = 200
 """How many requests a reply has of an author, and how many of a reviewer."""
+AWAITED_MAX = 5
+"""How many of those for whom a pull request is waiting a reply names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,6 +174,17 @@ class StandingVerdict:
 
 
 @dataclass(frozen=True, slots=True)
+class PullNotice:
+    """Why a pull request is waiting for somebody. The fields are those of ``attention.Notice``."""
+
+    name: str
+    reason: str
+    by: str
+    id: int
+    kind: str
+
+
+@dataclass(frozen=True, slots=True)
 class OpenPull:
     """What a list shows of an open pull request. Accounts may have former names."""
 
@@ -186,6 +200,11 @@ class OpenPull:
     comment_count: int
     reviewers: tuple[str, ...]
     verdicts: tuple[StandingVerdict, ...]
+    notice: PullNotice | Unset | None = UNSET
+    """Why it waits for the query's reviewer, from level 9 on."""
+    awaited: tuple[PullNotice, ...] | Unset = UNSET
+    """For whom the query's author is waiting, from level 9 on. It has one more than
+    ``AWAITED_MAX`` if there are more."""
 
 
 @dataclass(frozen=True, slots=True)

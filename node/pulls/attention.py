@@ -58,6 +58,8 @@ class Notice(NamedTuple):
     """Who has acted, if that is known."""
     id: int = 0
     """The review or the comment."""
+    kind: str = ""
+    """What ``id`` is, as in ``Comment.kind``. It is empty unless the notice is of such a text."""
 
 
 class Remark(NamedTuple):
@@ -71,6 +73,15 @@ class Remark(NamedTuple):
     """It is ``None`` for the description and for a review's text."""
     review: int | None = None
     """The review with which it was sent."""
+
+    @property
+    def kind(self) -> str:
+        """What it is or belongs to, as in ``Notice.kind``."""
+        if self.review is not None:
+            return "review"
+        if self.thread is None:
+            return ""
+        return "conversation" if self.thread == _CONVERSATION else "line"
 
     @classmethod
     def of(cls, comment: Comment, mentions: tuple[str, ...]) -> "Remark":
@@ -125,10 +136,11 @@ def of_texts(pull: Pull, remarks: Sequence[Remark], only: int | None = None) -> 
     """Yields the notices of every review and comment, or of ``only`` one."""
     writers = defaultdict[int, dict[str, None]](dict)
     texts = {remark.id for remark in remarks}
-    for each in sorted([*pull.reviews, *remarks], key=lambda each: each.id):
+    written: list[Review | Remark] = [*pull.reviews, *remarks]
+    for each in sorted(written, key=lambda each: each.id):
         if isinstance(each, Review):
             if only in (None, each.id):
-                yield Notice(pull.author, _reason_of(each), each.author, each.id)
+                yield Notice(pull.author, _reason_of(each), each.author, each.id, "review")
             if _invites_answer(each, texts):
                 writers[_CONVERSATION][each.author] = None
             continue
@@ -137,11 +149,11 @@ def of_texts(pull: Pull, remarks: Sequence[Remark], only: int | None = None) -> 
         earlier = {} if each.thread is None else writers[each.thread]
         if only in (None, identifier):
             for name in each.mentions:
-                yield Notice(name, Reason.MENTIONED, each.author, identifier)
+                yield Notice(name, Reason.MENTIONED, each.author, identifier, each.kind)
             for name in earlier:
-                yield Notice(name, Reason.ANSWERED, each.author, identifier)
+                yield Notice(name, Reason.ANSWERED, each.author, identifier, each.kind)
             if each.review is None and each.thread is not None:
-                yield Notice(pull.author, Reason.COMMENTED, each.author, identifier)
+                yield Notice(pull.author, Reason.COMMENTED, each.author, identifier, each.kind)
         earlier[each.author] = None
 
 

@@ -31,6 +31,8 @@ INTENTS_MAX = 100
 """How many pull requests of one repository may wait for an automatic merge."""
 DEPARTURES_MAX = 20
 """How many of its latest departures a pull request keeps."""
+DONE_MAX = 200
+"""How many people can have marked one pull request as done. The oldest mark gives way."""
 WHOLE_FILE = 0
 """The line of a comment about a whole file, from level 9 on."""
 
@@ -130,6 +132,18 @@ class Resolution(_Record, frozen=True):
     thread: int
     is_resolved: bool
     by: str
+
+
+class Done(_Record, frozen=True):
+    """What a person had seen when they took the pull request off their list, from level 9 on."""
+
+    login: str
+    last_id: int
+    """The ID of the latest review or comment."""
+    head: Oid
+    at_ms: int
+    groups: tuple[str, ...] = ()
+    """The person's groups that were asked for a review, and have been ever since."""
 
 
 class Receipt(Struct, frozen=True, array_like=True):
@@ -309,6 +323,7 @@ class Pull(_Record, frozen=True):
     reviews: tuple[Review, ...] = ()
     comments: tuple[CommentEntry, ...] = ()
     resolutions: tuple[Resolution, ...] = ()
+    done: tuple[Done, ...] = ()
     receipts: tuple[Receipt, ...] = ()
     last_id: int = 0
     """How many IDs the request has given to reviews and comments."""

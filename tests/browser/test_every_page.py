@@ -13,6 +13,7 @@ from playwright.sync_api import Browser, Page
 
 from api.web import addresses, contents, downloads, releases
 from api.web.account import sign_in
+from api.web.pulls import inbox
 from api.web.settings import report
 from tests.browser.chromium import tab
 from tests.browser.examination import SQUEEZED, TWO_VIEWS, VIEWS, examine
@@ -129,6 +130,7 @@ def visit(page: Page, scene: Scene, wanted: Visit) -> None:
 
 def test_the_tests_visit_every_page_route() -> None:
     files = {downloads.raw, downloads.patch, downloads.archive, releases.asset, report.download}
+    files.add(inbox.count)
     showing = {
         each for each in addresses.ADDRESSES if each.method == "GET" and each.answer not in files
     }

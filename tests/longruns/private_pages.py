@@ -52,6 +52,10 @@ OWN = "viewer/own"
 GIVEN = "viewer/given"
 """It is transferred to the private owner."""
 
+COUNT = "/-/pulls/count"
+READABLE_WAITING = 2
+"""Of the pull requests that wait for the viewer, those in ``PUBLIC`` and ``OWN`` stay readable."""
+
 OF_THE_SITE = (
     "/",
     "/?q=e",
@@ -64,6 +68,7 @@ OF_THE_SITE = (
     "/-/unsubscribe",
     "/-/new",
     "/-/pulls",
+    COUNT,
     "/-/trash",
     "/-/none",
     "/-/help",
@@ -149,6 +154,7 @@ class Tally:
     size_bytes: int = 0
     pairs: int = 0
     events: int = 0
+    counts: int = 0
     leaks: list[str] = field(default_factory=list)
     asked: set[object] = field(default_factory=set)
     times_s: defaultdict[str, list[tuple[float, float]]] = field(
@@ -180,6 +186,11 @@ class Tally:
         """Checks a response, which may repeat the ``echoes``."""
         got = reduce(Got.without, echoes, self.look(browser, node, asked))
         self.check(asked, f"{got.headers}{got.body.decode(errors='replace')}")
+        count = _count_in(got)
+        if count is not None:
+            self.counts += 1
+            if count != READABLE_WAITING:
+                self.leaks.append(f"{asked} counts {count} pull requests")
         return got
 
     def guess(
@@ -202,6 +213,12 @@ class Tally:
             self.times_s[what].append((hit.took_s, miss.took_s))
             if hit.stable != miss.stable:
                 self.leaks.append(f"{right} gives {hit.stable}, but {wrong} gives {miss.stable}")
+
+
+def _count_in(got: Got) -> int | None:
+    """Returns the number of waiting pull requests in a page's header, or in the script's answer."""
+    found = re.search(rb'^\{"count":(\d+)|id="count"[^>]*>\s*<b>(\d+)', got.body)
+    return int(found[1] or found[2]) if found else None
 
 
 @contextmanager
@@ -262,6 +279,7 @@ def watch(cluster: Lab, receiver: HttpReceiver, pushes: int, per_s: float = PER_
         if each.method == "GET" and each not in tally.asked
     ]
     assert not missed, f"not asked for: {missed}"
+    assert tally.counts, "no response had a count"
     _check_events(tally, receiver, admin)
     _check_guesses_were_right(tally, admin, names[0])
     told = private_links.told_apart(words, admin.get(1, private_links.PAGE).body)
@@ -288,6 +306,8 @@ def _populate(
     for name in names:
         private_pulls.discuss(cluster, name, mark, admin, viewer)
     assert mark in viewer.get(1, "/-/pulls").words
+    for node in (1, 2, 3):
+        wait(lambda n=node: (_count_in(viewer.get(n, COUNT)) or 0) > PRIVATE, 60, "all are counted")
 
     _edit(cluster, {name: {"grants": {"viewer": None}} for name in names})
     private_pulls.must(admin, Call("POST", f"/repos/{GIVEN}/rename", {"to": f"{mark}/given"}))

@@ -11,8 +11,8 @@ from node.access.search import FIELDS, LENGTH_MAX, Search
 from node.github.values import Json
 from node.protocol.model.names import RepositoryName, check_owner
 from node.pulls import people
+from node.pulls.inbox import REQUESTS
 from node.pulls.search import PullSearch
-from node.pulls.waiting import Reason
 
 _QUALIFIERS = (
     "is:public",
@@ -99,7 +99,7 @@ async def _in_all_repositories(
 
     items = found.authored
     if search.reviewer:
-        items = [each for each in found.to_review if each.reason is Reason.REQUESTED]
+        items = [each for each in found.waiting if each.notice and each.notice.reason in REQUESTS]
     if search.reviewer and search.author:
         by_author = partial(people.is_among, req.access_state, search.author)
         items = [each for each in items if by_author([each.pull.author])]

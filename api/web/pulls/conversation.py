@@ -11,7 +11,7 @@ from starlette.responses import Response
 from api.web.forms import UNSENT, SubmittedForm, redirect
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import forms as pull_forms
-from api.web.pulls import merge_box, repeats
+from api.web.pulls import merge_box, repeats, waiting
 from api.web.pulls.events import events_of
 from api.web.pulls.forms import PullForm
 from api.web.pulls.texts import rendered
@@ -47,6 +47,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     happened = await events_of(req, pull)
     written = _entries(pull, comments, await threads_of(req, view, comments))
     entries = _with_events(written, happened.events)
+    awaited = await waiting.waiting_for(req, [view.stored], waiting.SHOWN_MAX)
     render = partial(
         pull_page,
         req,
@@ -58,6 +59,8 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         happened=happened,
         texts=texts,
         box=await merge_box.box_of(req, view),
+        waiting=awaited.get(pull.number),
+        may_mark=waiting.may_mark_as_done(req),
         typed=typed,
     )
     is_short = len(comments) + len(happened.events) <= LOOP_COMMENTS_MAX
@@ -147,5 +150,6 @@ _CHANGES: dict[str, pull_forms.Change] = {
     "close": _close,
     "reopen": _reopen,
     "dismiss": _dismiss,
+    "done": waiting.mark_as_done,
     **merge_box.CHANGES,
 }

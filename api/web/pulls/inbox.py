@@ -4,31 +4,33 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import NamedTuple
 
+from starlette.responses import JSONResponse, Response
+
+from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
 from api.web.pulls.listing import UNCHECKED, approval_state, obstacle
+from api.web.pulls.quick_commits import checking_address
+from api.web.pulls.waiting import Waiting, in_words, may_mark_as_done
 from node.access.rules import SELF, Right
-from node.ports.errors import NodeError
+from node.ports.errors import Busy, NodeError
 from node.protocol.model.names import RepositoryName
 from node.protocol.queries import PULLS_MAX, OpenPull
 from node.pulls import people
+from node.pulls.inbox import Item, decoded
 from node.pulls.records import Pull
-from node.pulls.waiting import Item, Reason
+from node.service.pulls.inbox import COUNT_FRESH_S
 from node.service.read.reads import Consistency
 from node.workers.links import Links
-
-_REASONS = {
-    Reason.REQUESTED: "Your review is requested",
-    Reason.VETOED: "Changed since you requested changes",
-    Reason.APPROVED: "Changed since you approved",
-}
 
 
 class Row(NamedTuple):
     pull: OpenPull
     links: Links
     author: str
-    note: str
-    tone: str
+    waiting: Waiting
+    tone: str = ""
+    review: str = ""
+    is_checked: bool = True
 
 
 async def show(req: PageRequest) -> Page:
@@ -36,8 +38,8 @@ async def show(req: PageRequest) -> Page:
     found = await req.service.pulls.inbox.search(
         req.who, author=login, reviewer=login, client=req.client
     )
-    to_review = [await _row(req, item) for item in found.to_review]
-    authored = [await _row(req, item) for item in found.authored]
+    waiting = [_row(req, item) for item in found.waiting]
+    authored = [await _own_row(req, item) for item in found.authored]
     # The credential may have been revoked while the nodes were answering.
     await req.service.access.require(req.by, Right.FETCH, SELF)
     return req.page(
@@ -45,43 +47,69 @@ async def show(req: PageRequest) -> Page:
         "Pull requests",
         tab="inbox",
         found=found,
-        to_review=to_review,
+        waiting=waiting,
         authored=authored,
+        checking="" if all(row.is_checked for row in authored) else checking_address(req),
+        may_mark=may_mark_as_done(req),
         shown_max=PULLS_MAX,
     )
 
 
-async def _row(req: PageRequest, item: Item) -> Row:
+async def count(req: PageRequest) -> Response:
+    """Gives ``page.js`` the number for the header. It is null if too few nodes have answered."""
+    age_s_max = 0.0 if req.query("now") else COUNT_FRESH_S
+    number = await req.service.pulls.inbox.count(req.who, age_s_max)
+    await req.service.access.require(req.by, Right.FETCH, SELF)
+    body = {"count": number, "most": PULLS_MAX}
+    return JSONResponse(body, headers=GUARDS | {"cache-control": "no-store"})
+
+
+def _row(req: PageRequest, item: Item) -> Row:
     state = req.service.access.state
     name = state.lists.name_of(item.repository)
-    note, tone = (_REASONS[item.reason], "") if item.reason else await _review_of(req, item)
     author = people.present(state, item.pull.author)
-    return Row(item.pull, Links(name, root=req.root), author, note, tone)
+    return Row(item.pull, Links(name, root=req.root), author, in_words(state, item.notice, ()))
 
 
-async def _review_of(req: PageRequest, item: Item) -> tuple[str, str]:
+async def _own_row(req: PageRequest, item: Item) -> Row:
     state = req.service.access.state
     pull = item.pull
+    row = _row(req, item)
+    own = decoded(pull.notice) if pull.notice else None
+    others = [decoded(each) for each in pull.awaited or () if each.name != row.author]
+    row = row._replace(waiting=in_words(state, own, others))
+
     local = await _local_copy(req, item)
-    with suppress(NodeError):
-        if local and (found := await obstacle(*local)):
-            tone, note = found
-            return note, tone
+    found = None
+    try:
+        found = await obstacle(*local) if local else None
+    except Busy:
+        row = row._replace(is_checked=False)
+    except NodeError:
+        local = None
+    tone, review = found or await _review_of(req, item, local)
+    return row._replace(tone=tone, review=review)
+
+
+async def _review_of(
+    req: PageRequest, item: Item, local: tuple[PageRequest, Pull] | None
+) -> tuple[str, str]:
+    state = req.service.access.state
+    pull = item.pull
     if not all(verdict.approves for verdict in pull.verdicts):
-        return "Changes requested", "bad"
+        return "bad", "Changes requested"
     if pull.reviewers:
         names = [people.present(state, each) for each in pull.reviewers]
         gone = [each for each in names if not people.may_be_asked(state, each, item.repository)]
         if gone:
-            return f"Asked, but without access: {', '.join(gone)}", "warn"
-        return f"Waiting for {', '.join(names)}", ""
+            return "warn", f"Asked, but without access: {', '.join(gone)}"
+        return "", "Review requested" if pull.awaited else f"Waiting for {', '.join(names)}"
     if not pull.verdicts:
-        return "No review yet", ""
-    tone, note = UNCHECKED
+        return "", "No review yet"
     with suppress(NodeError):
         if local:
-            tone, note = await approval_state(*local)
-    return note, tone
+            return await approval_state(*local)
+    return UNCHECKED
 
 
 async def _local_copy(req: PageRequest, item: Item) -> tuple[PageRequest, Pull] | None:

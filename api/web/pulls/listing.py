@@ -1,13 +1,15 @@
 """A repository's list of requests, newest first, with the state of their reviews and statuses."""
 
 import re
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
 from api.web.page_request import Page, PageRequest
-from api.web.pulls.calls import commits_of
+from api.web.pulls.quick_commits import checking_address, may_run_git, quick_commits_of
 from api.web.pulls.stacks import merged_base
 from api.web.pulls.viewed import Viewer
+from api.web.pulls.waiting import Waiting, waiting_for
 from node.ports.errors import Busy, EditRefused
 from node.pulls.decision import review_decision
 from node.pulls.records import NUMBER_MAX, Pull
@@ -17,10 +19,7 @@ from node.service.pulls.reads import Selection
 from node.service.pulls.search import search
 
 SHOWN = 25
-JUDGING_S = 1.0
-"""After workers have spent this long on a page, its other requests are shown as unchecked."""
 UNCHECKED = "", "Approval not checked"
-_NOT_COMPARED = "Conflicts not checked"
 
 _TABS = {"open": frozenset({"open"}), "closed": frozenset({"closed", "merged"}), "all": ALL_STATES}
 _STATE_TERM = re.compile(r"(?<!\S)(is|states?):(open|closed|merged|unmerged)\S*", re.IGNORECASE)
@@ -30,6 +29,8 @@ class Row(NamedTuple):
     pull: Pull
     tone: str
     review: str
+    waiting: Waiting | None
+    is_checked: bool
 
 
 async def index(req: PageRequest) -> Page:
@@ -54,6 +55,7 @@ async def index(req: PageRequest) -> Page:
     found = await search(reader, req.service.access.state, req.register, wanted, window)
     open_count = len(await reader.open_summaries(req.register))
     count = (await reader.select(req.register, Selection("all"), slice(0, 0))).total
+    rows = await _rows(req, found.pulls)
     return req.page(
         "pulls.html",
         "Pull requests",
@@ -65,35 +67,50 @@ async def index(req: PageRequest) -> Page:
         text_for_tabs=_STATE_TERM.sub("", text).strip(),
         refusal=refusal,
         counts={"open": open_count, "closed": count - open_count, "all": count},
-        rows=[Row(pull, *await _review_state(req, pull)) for pull in found.pulls],
+        rows=rows,
+        checking="" if all(row.is_checked for row in rows) else checking_address(req),
         skipped=skipped,
         following=found.end if found.has_more else 0,
     )
 
 
-async def _review_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
-    """Returns a tone and words. What keeps any review from leading to a merge comes first."""
+async def _rows(req: PageRequest, pulls: Sequence[Pull]) -> list[Row]:
+    service = req.service.pulls
+    states = [await _review_state(req, pull) for pull in pulls]
+    put_off = {
+        pull.number
+        for pull in pulls
+        if not may_run_git(req) and service.attention.needs_comparison(req.register, pull)
+    }
+    numbers = [pull.number for pull in pulls if pull.is_open and pull.number not in put_off]
+    stored = [await service.reader.get(req.register, number) for number in numbers]
+    waiting = await waiting_for(req, stored)
+    return [
+        Row(pull, tone, words, waiting.get(pull.number), is_checked and pull.number not in put_off)
+        for pull, (tone, words, is_checked) in zip(pulls, states, strict=True)
+    ]
+
+
+async def _review_state(req: PageRequest, pull: Pull) -> tuple[str, str, bool]:
+    """Returns a tone, words, and whether the merge has been computed. What keeps any review from
+    leading to a merge comes first."""
     if not pull.is_open:
-        return "", ""
+        return "", "", True
     try:
-        if found := await obstacle(req, pull):
-            return found
+        return *(await obstacle(req, pull) or await _verdict_state(req, pull)), True
     except Busy:
-        tone, words = await _verdict_state(req, pull)
-        return tone, f"{words} · {_NOT_COMPARED}" if words else _NOT_COMPARED
-    return await _verdict_state(req, pull)
+        return *await _verdict_state(req, pull), False
 
 
 async def obstacle(req: PageRequest, pull: Pull) -> tuple[str, str] | None:
     """Returns a tone and words if the open request cannot land as it is. Raises ``Busy``."""
     if not req.service.pulls.reader.has_branches(req.register, pull):
         return "warn", "A branch was deleted"
-    if req.spent.running_s >= JUDGING_S:
-        raise Busy("the page has used its time")
+    commits = quick_commits_of(req)
     # With these diffs, the judgment of the approvals finds the result in the cache.
     diffs = approved_diffs(req.service.access.state, pull)
     try:
-        found = await commits_of(req).assess(req.register, pull.base_oid, pull.head_oid, diffs)
+        found = await commits.assess(req.register, pull.base_oid, pull.head_oid, diffs)
     except EditRefused:
         return "warn", "Cannot be merged"
     if pull.head_oid in found.forks:
@@ -122,10 +139,8 @@ async def approval_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
     """Sums up the judgment of an open request that has approvals, and no veto."""
     reader = req.service.pulls.reader
     access = req.service.access.state
-    if req.spent.running_s >= JUDGING_S:
-        return UNCHECKED
     try:
-        judged = await reader.judged(req.register, pull, req.who, commits_of(req))
+        judged = await reader.judged(req.register, pull, req.who, quick_commits_of(req))
     except Busy:
         return UNCHECKED
     facts, judgment = judged

@@ -201,6 +201,43 @@ async function finishFolder() {
 
 finishFolder();
 
+// ---- no page waits for the number of pull requests that wait for the viewer. After a node's start, it takes a moment to be known.
+
+const COUNT_PAUSES_MS = [0, 2000, 5000];
+
+async function showCount() {
+  const count = one("#count");
+  for (const pause of COUNT_PAUSES_MS) {
+    await new Promise((done) => setTimeout(done, pause));
+    if (document.hidden) return;
+    const answer = await fetch(count.dataset.address).catch(() => null);
+    const known = answer?.ok ? await answer.json().catch(() => null) : null;
+    one("b", count).textContent = known?.count > known?.most ? `${known.most}+` : known?.count;
+    count.hidden = !known?.count;
+    const isRefused = answer?.status >= 400 && answer.status < 500;
+    if (isRefused || Number.isInteger(known?.count)) return;
+  }
+}
+
+if (one("#count")) {
+  showCount();
+  document.addEventListener("visibilitychange", showCount);
+}
+
+// ---- a list of pull requests appears before git has computed their merges. Each request computes more of them.
+
+async function checkPulls() {
+  for (let round = 0; round < 10 && one("#unchecked"); round++) {
+    const page = await load(one("#unchecked a").href);
+    if (!page || !one(".pulls", page)) return;
+    const checked = new Map(all("[data-checked]", page).map((each) => [each.dataset.checked, each]));
+    all("[data-checked]").forEach((each) => each.replaceWith(checked.get(each.dataset.checked) ?? each));
+    if (!one("#unchecked", page)) one("#unchecked").remove();
+  }
+}
+
+checkPulls();
+
 // ---- a double click submits a form only once, because only the first response contains a new token.
 
 document.addEventListener("submit", (event) => {

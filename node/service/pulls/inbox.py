@@ -13,15 +13,17 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from node.access.rules import Who
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
+from node.common.lru_cache import LruCache
 from node.common.tasks import cancel_all
 from node.ports.errors import NodeError
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.queries import PULLS_MAX, CopyPulls, PullQuery, PullReport
-from node.pulls import waiting
-from node.pulls.waiting import Item, Matches
+from node.pulls import inbox, people
+from node.pulls.inbox import Item, Matches
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
 from node.service.pulls.open_pulls import WAIT_S, OpenPulls
@@ -29,6 +31,12 @@ from node.service.pulls.open_pulls import WAIT_S, OpenPulls
 QUERY_TIMEOUT_S = WAIT_S + 1.0
 PATIENCE_S = 0.25
 """After this time, a query no longer waits for nodes that the result can do without."""
+COUNT_FRESH_S = 5.0
+"""For this long, a count is not asked for again."""
+COUNT_SHOWN_S = 60.0
+"""For this long, pages begin with a count, which their script then brings up to date."""
+COUNTS_MAX = 10_000
+COUNTS_AT_ONCE = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,11 +44,21 @@ class Found:
     """Both lists begin with the most recently updated request."""
 
     authored: list[Item] = field(default_factory=list)
-    to_review: list[Item] = field(default_factory=list)
+    waiting: list[Item] = field(default_factory=list)
     has_more_authored: bool = False
-    has_more_to_review: bool = False
+    has_more_waiting: bool = False
     is_complete: bool = True
     """If not, requests may be missing or outdated."""
+
+    @property
+    def count(self) -> int:
+        return PULLS_MAX + 1 if self.has_more_waiting else len(self.waiting)
+
+
+class _Counted(NamedTuple):
+    number: int
+    counted_at: float
+    access_version: int
 
 
 class Inbox:
@@ -57,44 +75,81 @@ class Inbox:
         self.local = local
         self._access = access
         self._limiter = limiter
+        self._counts = LruCache[Who, _Counted](COUNTS_MAX)
+        # Counts have a queue of their own, so that no page waits behind them.
+        self._counting = ConcurrencyLimiter(
+            "counts of pull requests",
+            at_once=COUNTS_AT_ONCE,
+            at_once_each=1,
+            waiting=256,
+            wait_s=QUERY_TIMEOUT_S,
+            each="account",
+        )
 
     async def search(
         self, who: Who, *, author: str = "", reviewer: str = "", client: str = ""
     ) -> Found:
         """Returns the requests of ``author``, and those that wait for ``reviewer``, in the
         repositories that ``who`` may read now. Raises ``Busy``."""
-        query = PullQuery(who.holder, author, reviewer, self._catalog.version)
         async with self._limiter.turn(ANY, client):
-            reports = await self._ask(query)
-            copies = _newest(_copies_in(reports))
-            first = self._matches(who, query, copies)
-            shown = {item.repository for item in (*first.authored, *first.to_review)}
-            copies = {repository: copies[repository] for repository in shown}
-            is_complete = self._suffice(reports)
+            return await self._search(who, author, reviewer)
 
-            if disputed := _disputed(reports, copies):
-                reports = await self._ask(replace(query, repositories=disputed))
-                is_complete = is_complete and self._suffice(reports)
-                copies = _newest([*copies.values(), *_copies_in(reports)])
+    async def count(self, who: Who, age_s_max: float = COUNT_FRESH_S) -> int | None:
+        """Returns how many pull requests wait for the client, or ``None`` if too few nodes have
+        answered. ``PULLS_MAX + 1`` stands for any higher number. Raises ``Busy``."""
+        async with self._counting.turn(RepoId(who.holder), who.holder):
+            known = self.known_count(who, age_s_max)
+            if known is not None:
+                return known
+            found = await self._search(who, "", people.login_of(who))
+        return found.count if found.is_complete else None
 
-        found = self._matches(who, query, copies)
-        return Found(
-            authored=found.authored[:PULLS_MAX],
-            to_review=found.to_review[:PULLS_MAX],
+    def known_count(self, who: Who, age_s_max: float = COUNT_SHOWN_S) -> int | None:
+        """Returns a recent count without any waiting. A change of rights voids it."""
+        counted = self._counts.get(who)
+        if counted is None or counted.access_version != self._catalog.version:
+            return None
+        age_s = asyncio.get_running_loop().time() - counted.counted_at
+        return counted.number if age_s < age_s_max else None
+
+    async def _search(self, who: Who, author: str, reviewer: str) -> Found:
+        began_at = asyncio.get_running_loop().time()
+        query = PullQuery(who.holder, author, reviewer, self._catalog.version)
+        reports = await self._ask(query)
+        copies = _newest(_copies_in(reports))
+        first = self._matches(who, query, copies)
+        shown = {item.repository for item in (*first.authored, *first.waiting)}
+        copies = {repository: copies[repository] for repository in shown}
+        is_complete = self._suffice(reports)
+
+        if disputed := _disputed(reports, copies):
+            reports = await self._ask(replace(query, repositories=disputed))
+            is_complete = is_complete and self._suffice(reports)
+            copies = _newest([*copies.values(), *_copies_in(reports)])
+
+        matches = self._matches(who, query, copies)
+        found = Found(
+            authored=matches.authored[:PULLS_MAX],
+            waiting=matches.waiting[:PULLS_MAX],
             has_more_authored=len(first.authored) > PULLS_MAX,
-            has_more_to_review=len(first.to_review) > PULLS_MAX,
+            has_more_waiting=len(first.waiting) > PULLS_MAX,
             is_complete=is_complete,
         )
+        if reviewer == people.login_of(who):
+            self._counts.discard(who)
+            if is_complete:
+                self._counts.put(who, _Counted(found.count, began_at, query.access_version))
+        return found
 
     def _matches(self, who: Who, query: PullQuery, copies: Mapping[RepoId, CopyPulls]) -> Matches:
         state = self._access.state
         pulls = (
             (repository, pull)
             for repository, copy in copies.items()
-            if waiting.is_shown(state, who, repository)
+            if inbox.is_shown(state, who, repository)
             for pull in copy.pulls
         )
-        return waiting.matches(state, query, pulls)
+        return inbox.matches(state, query, pulls)
 
     async def _ask(self, query: PullQuery) -> dict[NodeId, PullReport]:
         reports: dict[NodeId, PullReport] = {}

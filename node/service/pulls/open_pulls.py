@@ -3,42 +3,66 @@
 An index of the journal names the repositories that have open requests, and their positions. What
 was read from a repository is kept with its position, and is read again when a query finds another
 one there. So no write has to tell this module anything, and nothing needs repair after a restart, a
-move or a restore.
+move or a restore. Of a repository, only the pull requests whose inputs have changed are read again.
 """
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from node.access.rules import Right, Who
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
 from node.ports.journal import Held
+from node.protocol.features import Feature
 from node.protocol.model.ids import Oid, Position, RepoId
 from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.queries import LOCATIONS_MAX, CopyPulls, OpenPull, PullQuery, PullReport
-from node.pulls import waiting
-from node.pulls.records import OPEN_MAX
+from node.pulls import inbox
+from node.pulls.inbox import Known
+from node.pulls.unanswered import merger_of
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
-from node.service.pulls.reads import PullReader, Selection, tip_of
-from node.service.pulls.store import OPEN_REFS
+from node.service.metadata.statuses import log_of
+from node.service.pulls.attention import FAILED, Attention
+from node.service.pulls.reads import PullReader, tip_of
+from node.service.pulls.store import OPEN_REFS, Entry
 from node.service.read.reads import Consistency, Reads
 
 REPOSITORIES_MAX = 10_000
 KEPT_MAX = 50_000
 """Beyond so many repositories with open requests, or so many requests, replies are incomplete."""
 READS_AT_ONCE = 2
+JUDGED_AT_ONCE = 100
+"""So many pull requests are judged without a pause for other work."""
 WAIT_S = 2.0
 """How long a query waits for repositories to be read. The reads then go on for the next query."""
 
 Value = TypeVar("Value")
+
+
+class _Inputs(NamedTuple):
+    """What a pull request's notices depend on, except the access records."""
+
+    record: Oid
+    head: Oid | None
+    has_base: bool
+    statuses: Oid | None
+    deleted_at_version: int
+    """An undeletion ends automatic merges without a write."""
+
+
+class _Judged(NamedTuple):
+    inputs: _Inputs
+    known: Known
+    ruled: tuple[str, ...]
+    """Whom a failed status concerns if the rules require it. Those can change at any position."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,9 +70,10 @@ class _Read:
     """The open requests of one repository at one position."""
 
     position: Position
-    indexes: tuple[Oid, ...]
-    pulls: Sequence[OpenPull]
-    people: frozenset[str]
+    access_version: int
+    pulls: Mapping[int, _Judged]
+    by_name: Mapping[str, Sequence[Known]]
+    ruled: frozenset[str]
 
 
 class OpenPulls:
@@ -60,6 +85,7 @@ class OpenPulls:
         replicas: Replicas,
         reads: Reads,
         reader: PullReader,
+        attention: Attention,
         access: Access,
         tasks: Tasks,
     ) -> None:
@@ -71,6 +97,7 @@ class OpenPulls:
         self._replicas = replicas
         self._reads = reads
         self._reader = reader
+        self._attention = attention
         self._access = access
         self._tasks = tasks
         self._kept: dict[RepoId, _Read] = {}
@@ -89,7 +116,8 @@ class OpenPulls:
         rows = await self._rows(query)
         is_cut = len(rows) > REPOSITORIES_MAX
         rows = [row for row in rows if self._counts(row)]
-        current = {row.repository: read for row in rows if (read := self._current(row))}
+        names = inbox.names_in(self._access.state, query)
+        current = {row.repository: read for row in rows if (read := self._current(row, names))}
         outdated = [
             row
             for row in rows
@@ -99,7 +127,7 @@ class OpenPulls:
 
         unread = [row.repository for row in outdated if row.repository not in current]
         unread += undecided
-        matching = self._matching(query, current)
+        matching = self._matching(query, names, current)
         copies = (
             CopyPulls(
                 row.repository,
@@ -131,27 +159,34 @@ class OpenPulls:
         is_voter = row.voters is None or self._me in row.voters.nodes
         return row.exists and is_voter and not self._fence.unrestored(row.repository)
 
-    def _current(self, row: Held) -> _Read | None:
+    def _current(self, row: Held, names: frozenset[str]) -> _Read | None:
         read = self._kept.get(row.repository)
-        return read if read and row.voters and read.position == row.position else None
+        if not (read and row.voters and read.position == row.position):
+            return None
+        has_same_rules = read.access_version == self._catalog.version
+        return read if has_same_rules or names.isdisjoint(read.ruled) else None
 
     def _may_read(self, query: PullQuery, repository: RepoId) -> bool:
         reader = Who(query.reader, Right.FETCH, query.reader)
-        return waiting.is_shown(self._access.state, reader, repository)
+        return inbox.is_shown(self._access.state, reader, repository)
 
     def _matching(
-        self, query: PullQuery, current: dict[RepoId, _Read]
+        self, query: PullQuery, names: frozenset[str], current: dict[RepoId, _Read]
     ) -> dict[RepoId, Collection[OpenPull]]:
-        people = waiting.people_of(self._access.state, query)
-        pulls = (
-            (repository, pull)
+        state = self._access.state
+        candidates = {
+            (repository, each.pull.number): (repository, each)
             for repository, read in current.items()
-            if not people.isdisjoint(read.people) and self._may_read(query, repository)
-            for pull in read.pulls
-        )
-        found = waiting.matches(self._access.state, query, pulls)
+            if not read.by_name.keys().isdisjoint(names) and self._may_read(query, repository)
+            for name in names
+            for each in read.by_name.get(name, ())
+        }.values()
+        if Feature.ATTENTION.allowed_at(state.level):
+            found = inbox.reported(state, query, candidates)
+        else:
+            found = inbox.matches(state, query, ((key, each.pull) for key, each in candidates))
         by_number = defaultdict[RepoId, dict[int, OpenPull]](dict)
-        for item in (*found.authored, *found.to_review):
+        for item in (*found.authored, *found.waiting):
             by_number[item.repository][item.pull.number] = item.pull
         return {repository: each.values() for repository, each in by_number.items()}
 
@@ -221,21 +256,51 @@ class OpenPulls:
         return read
 
     async def _derive(self, register: Register, earlier: _Read | None) -> _Read:
-        """After mere pushes, the refs have everything that is new, so git is not needed."""
-        indexes = tuple(register.refs[ref].oid for ref in OPEN_REFS if ref in register.refs)
-        if earlier and earlier.indexes == indexes:
-            moved = [
-                replace(pull, head_oid=head)
-                for pull in earlier.pulls
-                if (head := tip_of(register, pull.head))
-                if tip_of(register, pull.base)
-            ]
-            if len(moved) == len(earlier.pulls):
-                return replace(earlier, position=register.position, pulls=moved)
+        access_version = self._catalog.version
+        before = earlier.pulls if earlier else {}
+        has_same_rules = earlier is not None and earlier.access_version == access_version
+        pulls = {}
+        changed = []
+        for entry in await self._reader.store.entries(register, OPEN_REFS):
+            summary = entry.summary
+            head = tip_of(register, summary.head)
+            has_base = tip_of(register, summary.base) is not None
+            log = register.refs.get(log_of(head or summary.head_oid))
+            statuses = log.oid if log else None
+            inputs = _Inputs(entry.oid, head, has_base, statuses, register.deleted_at_version)
+            judged = before.get(summary.number)
+            if judged and judged.inputs == inputs and (has_same_rules or not judged.ruled):
+                pulls[summary.number] = judged
+            else:
+                changed.append((entry, inputs))
+        for at in range(0, len(changed), JUDGED_AT_ONCE):
+            pulls |= await self._judge(register, changed[at : at + JUDGED_AT_ONCE])
+            await asyncio.sleep(0)
 
-        page = await self._reader.select(register, Selection(), slice(0, OPEN_MAX))
-        pulls = [waiting.listed(self._access.state, pull) for pull in page.pulls]
-        return _Read(register.position, indexes, pulls, waiting.people_in(pulls))
+        if earlier and not changed and len(pulls) == len(before):
+            return replace(earlier, position=register.position, access_version=access_version)
+        by_name = defaultdict[str, list[Known]](list)
+        for each in pulls.values():
+            for name in each.known.names:
+                by_name[name].append(each.known)
+        ruled = frozenset(name for each in pulls.values() for name in each.ruled)
+        return _Read(register.position, access_version, pulls, dict(by_name), ruled)
+
+    async def _judge(
+        self, register: Register, changed: Sequence[tuple[Entry, _Inputs]]
+    ) -> dict[int, _Judged]:
+        loaded = await self._reader.store.load(register, [entry for entry, _ in changed])
+        stored = [await self._reader.with_tips(register, each) for each in loaded]
+        pulls = [each.pull for each in stored]
+        statuses = await self._attention.statuses(register, pulls)
+        found = await self._attention.unanswered(register, stored)
+        judged = {}
+        for (_, inputs), pull, unanswered in zip(changed, pulls, found, strict=True):
+            has_failed = any(each.state in FAILED for each in statuses[pull.head_oid])
+            ruled = (pull.author, merger_of(pull)) if has_failed else ()
+            known = Known(inbox.listed(self._access.state, pull), unanswered)
+            judged[pull.number] = _Judged(inputs, known, ruled)
+        return judged
 
     def _forget(self, repository: RepoId) -> None:
         read = self._kept.pop(repository, None)

@@ -100,7 +100,9 @@ class PullReader:
 
     async def get(self, register: Register, number: int) -> Stored:
         """Returns the record with its branches' present tips. Raises ``PullAbsent``."""
-        stored = await self.store.get(register, number)
+        return await self.with_tips(register, await self.store.get(register, number))
+
+    async def with_tips(self, register: Register, stored: Stored) -> Stored:
         pull = await self._current(register, stored.pull)
         return Stored(pull, stored.comment_oids, stored.kept)
 

@@ -17,6 +17,7 @@ from node.service.access.record_history import RecordHistory
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.advice import Advice
+from node.service.pulls.attention import Attention
 from node.service.pulls.auto_merges import AutoMerges
 from node.service.pulls.candidates import Candidates
 from node.service.pulls.events import PullEvents
@@ -65,6 +66,7 @@ class PullService:
     auto_merges: AutoMerges
     queue: QueueRunner
     report: ReviewReport
+    attention: Attention
     inbox: Inbox
     keeper: CommitKeeper
 
@@ -96,7 +98,8 @@ def pull_service(
     reader = PullReader(store, pushers, makers, metadata, statuses, locks, access, identity)
     turns = RefTurns(env.config.timing.limit_s)
     writer = PullWriter(env, reads, metadata, reader, access, quotas, turns, commits_for)
-    open_pulls = OpenPulls(env, storage, cluster, replicas, reads, reader, access, tasks)
+    attention = Attention(env.config.me, reader, writer, metadata, access, commits_for)
+    open_pulls = OpenPulls(env, storage, cluster, replicas, reads, reader, attention, access, tasks)
     merges = Merges(reader, writer, pushes, statuses, access)
     candidates = Candidates(store, writer, own_pushes, statuses, access)
     checks = IntentChecks(history, access)
@@ -113,6 +116,7 @@ def pull_service(
         ),
         queue=QueueRunner(env, storage, cluster, steps, access),
         report=ReviewReport(history, store, RuleHistory(history, old_records, reads, access)),
+        attention=attention,
         inbox=Inbox(cluster, open_pulls, access, reads.limiter),
         keeper=CommitKeeper(env, storage, replicas, reads, contents, metadata, store, turns),
     )

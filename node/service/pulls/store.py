@@ -190,6 +190,10 @@ class PullStore:
         """Returns those of the comments that exist, oldest first."""
         pairs = zip(stored.pull.comments, stored.comment_oids, strict=True)
         oids = [oid for entry, oid in pairs if entry.id in ids]
+        return await self.comments_at(register, oids)
+
+    async def comments_at(self, register: Register, oids: Sequence[Oid]) -> list[Comment]:
+        """``oids`` are among the ``comment_oids`` of any records."""
         return [comment for comment, _ in await self._read(register, oids, Comment)]
 
     async def prepare(

@@ -32,6 +32,7 @@ from node.pulls.commits import Commits
 from node.pulls.edits import Edited, check_unwritten
 from node.pulls.people import login_of
 from node.pulls.records import IDS_PER_REQUEST, Counter, Receipt
+from node.pulls.unanswered import without_ended_requests
 from node.replica.parts import Environment
 from node.service.access.authorizer import Access
 from node.service.metadata.store import MetadataStore
@@ -306,6 +307,7 @@ class PullWriter:
         if await attempt.turns.take_hidden(refs):
             self._check_unmoved(attempt.register, refs)
         if edited:
+            edited.pull = without_ended_requests(edited.pull)
             edited.change(updated_ms=max(attempt.now_ms, edited.pull.updated_ms + 1))
         if edited and attempt.key:
             attempt.receipt = edited.add_receipt(attempt.key, before.pull if before else None)

@@ -68,6 +68,7 @@ OF_THE_SITE = (
     "/-/sign-in",
     "/-/new",
     "/-/pulls",
+    "/-/pulls/count",
     "/-/trash",
     "/-/account",
     "/-/confirm-email",

@@ -27,7 +27,7 @@ async def test_the_pages_say_how_to_go_on_without_a_disabled_reviewer(tmp_path):
             assert says in page.words
             assert "Ask again: carol" not in page.labels
 
-        own = (await visit(t, "bob", "/-/pulls")).words
+        own = (await visit(t, "bob", "/-/pulls?check=1")).words
         assert "Approval does not count" in own
         assert "Asked, but without access: carol" in own
 

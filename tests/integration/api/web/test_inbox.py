@@ -1,6 +1,7 @@
 """The page of the pull requests that wait for the viewer, across repositories and nodes."""
 
 import asyncio
+import json
 import re
 
 import pytest
@@ -8,7 +9,7 @@ from structlog.testing import capture_logs
 
 from node.protocol.messages import Commit, History, Prepare, SnapshotWanted
 from node.protocol.model.names import RepositoryName
-from node.pulls import waiting
+from node.pulls import inbox as matching
 from node.service.pulls import inbox, open_pulls
 from tests.support.github import WEB
 from tests.support.in_process.forwarding import forwarding_site, switch_off
@@ -23,10 +24,10 @@ pytestmark = pytest.mark.usefixtures("unpaced_queries")
 INCOMPLETE = "A part of the cluster has not answered"
 
 
-async def page_of(t, name, node=A):
+async def page_of(t, name, node=A, path="/-/pulls"):
     visitor = Visitor(t.site.apps[node])
     await visitor.post("/-/sign-in", {"token": t.tokens[name]})
-    answer = await visitor.get("/-/pulls")
+    answer = await visitor.get(path)
     assert answer.status == 200, words(answer)
     return answer
 
@@ -35,7 +36,11 @@ async def lists_of(t, name, node=A, *, is_complete=True):
     """Returns the links to the requests that wait for this account, and to its own."""
     page = (await page_of(t, name, node)).body.decode()
     assert (INCOMPLETE not in page) == is_complete
-    return [re.findall(r'href="/([^"]+/pull/\d+)"', part) for part in page.split('id="own"')]
+    return [re.findall(r'ink" href="/([^"]+/pull/\d+)"', part) for part in page.split('id="own"')]
+
+
+async def count_of(t, name, node):
+    return json.loads((await page_of(t, name, node, "/-/pulls/count?now=1")).body)["count"]
 
 
 def links(*numbers, name=WEB):
@@ -50,7 +55,7 @@ async def ask_carol(t, branch):
 
 async def test_a_request_waits_while_a_review_is_requested_or_a_verdict_is_outdated(tmp_path):
     async with team(tmp_path) as t:
-        assert "Nothing waits for your review" in words(await page_of(t, "carol"))
+        assert "Nothing waits for you" in words(await page_of(t, "carol"))
         await ask_carol(t, "topic")
         await t.propose("other", title="<b>Other</b>")
         assert await lists_of(t, "carol") == [links(1), []]
@@ -65,7 +70,7 @@ async def test_a_request_waits_while_a_review_is_requested_or_a_verdict_is_outda
             await t.write("topic", "text", text(l1=event))
             assert f"Changed since you {said}" in words(await page_of(t, "carol"))
         await t.ada("PUT", f"pulls/1/reviews/{review['id']}/dismissals", {"message": "Old"})
-        assert await lists_of(t, "carol") == [[], []]
+        assert "ada answered" in words(await page_of(t, "carol"))
 
         await t.land(1)
         await t.bob("PATCH", "pulls/2", {"state": "closed"})
@@ -97,21 +102,21 @@ async def test_the_page_follows_rights_names_the_trash_and_a_restart(tmp_path, c
 
 async def test_a_view_reads_only_changed_records_and_says_what_it_leaves_out(tmp_path, monkeypatch):
     async with team(tmp_path) as t:
-        reader = t.site.service.pulls.reader
-        select = reader.select
+        attention = t.site.service.pulls.attention
+        unanswered = attention.unanswered
         released = asyncio.Event()
         reads = []
 
-        async def held_back(register, *more):
-            reads.append(register.repository)
+        async def held_back(register, stored):
+            reads.append(sorted(each.pull.number for each in stored))
             await released.wait()
-            return await select(register, *more)
+            return await unanswered(register, stored)
 
         for branch in ("one", "two"):
             await ask_carol(t, branch)
         await t.site.create("acme/idle", {"text": "1\n"})
         t.tokens["eve"] = (await t.site.account("eve")).token
-        monkeypatch.setattr(reader, "select", held_back)
+        monkeypatch.setattr(attention, "unanswered", held_back)
         with monkeypatch.context() as impatient:
             impatient.setattr(open_pulls, "WAIT_S", 0.01)
             assert await lists_of(t, "carol", is_complete=False) == [[], []]
@@ -120,9 +125,9 @@ async def test_a_view_reads_only_changed_records_and_says_what_it_leaves_out(tmp
         assert await lists_of(t, "carol") == [links(2, 1), []]
         await t.write("one", "more", "1\n")
         assert await lists_of(t, "carol") == [links(2, 1), []]
-        assert reads == [WEB]
+        assert reads == [[1, 2], [1]]
 
-        for module in (inbox, waiting):
+        for module in (inbox, matching):
             monkeypatch.setattr(module, "PULLS_MAX", 1)
         assert await lists_of(t, "carol") == [links(2), []]
         assert "most recently updated" in words(await page_of(t, "carol"))
@@ -153,10 +158,12 @@ async def test_the_newest_copy_counts_and_one_node_may_be_down(tmp_path):
             await ask_carol(t, "one")
             await t.at(lagging, "bob").get("pulls/1")
             assert await lists_of(t, "carol", outsider) == [links(1), []]
+            assert await count_of(t, "carol", outsider) == 1
 
             network.rule = without((Prepare, Commit, History, SnapshotWanted), [lagging])
             await t.bob("PATCH", "pulls/1", {"state": "closed"})
             for node in (outsider, lagging):
+                assert await count_of(t, "carol", node) == 0
                 assert await lists_of(t, "carol", node) == [[], []]
             await ask_carol(t, "two")
             await switch_off(here, [first])
@@ -166,6 +173,7 @@ async def test_the_newest_copy_counts_and_one_node_may_be_down(tmp_path):
 
             await switch_off(here, [second])
             assert await lists_of(t, "carol", outsider, is_complete=False) == [links(1), []]
+            assert await count_of(t, "carol", outsider) is None
 
 
 @pytest.mark.long

@@ -9,7 +9,7 @@ from tests.support.page_forms import visit
 from tests.support.pulls import team, text
 
 PULL = f"/{WEB}/pull/1"
-LISTS = (f"/{WEB}/pulls", "/-/pulls")
+LISTS = (f"/{WEB}/pulls?check=1", "/-/pulls?check=1")
 
 
 @pytest.fixture

@@ -79,7 +79,7 @@ async def test_a_request_is_opened_once_with_the_base_that_was_compared(t, monke
 
 
 async def test_the_list_filters_and_shows_what_is_true_of_reviews(t, monkeypatch):
-    monkeypatch.setattr("api.web.pulls.listing.JUDGING_S", 600.0)
+    monkeypatch.setattr("api.web.pulls.quick_commits.JUDGING_S", 600.0)
     for name in ("approved", "vetoed", "changed", "closed", "merged"):
         await t.propose(name)
     await t.propose("drafted", draft=True)
@@ -92,7 +92,10 @@ async def test_the_list_filters_and_shows_what_is_true_of_reviews(t, monkeypatch
     await t.bob("POST", "pulls/6/requested_reviewers", {"reviewers": ["carol"]})
     await t.bob("POST", "statuses/vetoed", {"state": "failure"})
 
-    page = await visit(t, "carol", f"/{WEB}/pulls")
+    with monkeypatch.context() as hurried:
+        hurried.setattr("api.web.pulls.quick_commits.JUDGING_S", 0)
+        assert "Approved" not in (await visit(t, "carol", f"/{WEB}/pulls?check=1")).words
+    page = await visit(t, "carol", f"/{WEB}/pulls?check=1")
     assert "Open 4 Closed 2 All 6" in page.words
     rows = dict(row.split(" ", 1) for row in page.words.split(" Add ")[1:])
     assert rows["approved"].endswith("✓ Approved")
@@ -112,8 +115,6 @@ async def test_the_list_filters_and_shows_what_is_true_of_reviews(t, monkeypatch
     }.items():
         assert await listed(t, f"?{query}") == numbers, query
 
-    monkeypatch.setattr(listing, "JUDGING_S", 0)
-    assert "Approved" not in (await visit(t, "carol", f"/{WEB}/pulls")).words
     assert "Cannot search for odd:term" in (await visit(t, "bob", f"/{WEB}/pulls?q=odd:term")).words
     monkeypatch.setattr(listing, "SHOWN", 2)
     monkeypatch.setattr(search, "SCANNED_MAX", 4)

@@ -1,0 +1,116 @@
+"""Says in words whom a pull request is waiting for, and takes it off the viewer's list."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from starlette.responses import Response
+
+from api.web.forms import redirect
+from api.web.page_request import PageRequest
+from api.web.pulls.forms import PullForm, invalid
+from api.web.pulls.viewed import number_of
+from node.access.rules import Right
+from node.access.state import AccessState
+from node.ports.errors import NodeError
+from node.protocol.features import Feature
+from node.protocol.queries import AWAITED_MAX
+from node.pulls import inbox, people
+from node.pulls.attention import Notice, Reason
+from node.pulls.unanswered import Names, Unanswered
+from node.service.pulls.store import Stored
+
+SHOWN_MAX = 20
+"""How many of those who are waited for a pull request's own page names."""
+
+_WORDS = {
+    Reason.REQUESTED: ("Your review is requested", "a review is requested"),
+    Reason.GROUP_REQUESTED: ("A review by {name} is requested", "a review is requested"),
+    Reason.PUSHED_AFTER_VETO: (
+        "Changed since you requested changes",
+        "changed since their request for changes",
+    ),
+    Reason.APPROVAL_OUTDATED: ("Changed since you approved", "changed since their approval"),
+    Reason.MERGE_ENDED: ("The automatic merge has ended", "the automatic merge has ended"),
+    Reason.STATUS_FAILED: ("A required status has failed", "a required status has failed"),
+    Reason.VETOED: ("{by} requested changes", "{by} requested changes"),
+    Reason.APPROVED: ("{by} approved", "{by} approved"),
+    Reason.MENTIONED: ("{by} mentioned you", "mentioned by {by}"),
+    Reason.ANSWERED: ("{by} answered", "{by} answered"),
+    Reason.COMMENTED: ("{by} commented", "{by} commented"),
+}
+"""The words for the person who is waited for, and those for everybody else."""
+_FRAGMENTS = {
+    "conversation": "#issuecomment-",
+    "line": "#discussion_r",
+    "review": "#pullrequestreview-",
+}
+
+
+class Awaited(NamedTuple):
+    name: str
+    why: str
+    fragment: str = ""
+    """It leads to the review or the comment on the pull request's page."""
+
+
+class Waiting(NamedTuple):
+    """Templates show it with ``pull_waiting.html``."""
+
+    own: Awaited | None = None
+    """It is set if the viewer is waited for."""
+    others: Sequence[Awaited] = ()
+    has_more: bool = False
+
+
+async def waiting_for(
+    req: PageRequest, stored: Sequence[Stored], shown_max: int = AWAITED_MAX
+) -> dict[int, Waiting]:
+    """Returns the entries by the pull requests' numbers. If they cannot be read, there are none."""
+    state = req.service.access.state
+    repository = req.register.repository
+    found: Sequence[Unanswered] = ()
+    with suppress(NodeError):
+        if not state.repository(repository).archived:
+            found = await req.service.pulls.attention.unanswered(req.register, stored)
+    names = Names.of(state, people.login_of(req.who) if req.signed_in else "")
+    entries = {}
+    for each, unanswered in zip(stored, found, strict=False):
+        awaited = inbox.awaited(state, req.who.holder, repository, unanswered, shown_max + 2)
+        own = unanswered.notice_for(names)
+        others = [e for e in awaited if e.name not in names.own and not (own and e == own)]
+        entries[each.pull.number] = in_words(state, own, others, shown_max)
+    return entries
+
+
+def in_words(
+    access: AccessState, own: Notice | None, others: Sequence[Notice], shown_max: int = AWAITED_MAX
+) -> Waiting:
+    def awaited(notice: Notice, *, is_own: bool) -> Awaited:
+        name = people.present(access, notice.name)
+        for_viewer, for_others = _WORDS[notice.reason]
+        words = for_viewer if is_own else for_others
+        why = words.format(name=name, by=people.present(access, notice.by) if notice.by else "")
+        return Awaited(name, why, f"{_FRAGMENTS[notice.kind]}{notice.id}" if notice.kind else "")
+
+    return Waiting(
+        awaited(own, is_own=True) if own else None,
+        [awaited(each, is_own=False) for each in others[:shown_max]],
+        len(others) > shown_max,
+    )
+
+
+def may_mark_as_done(req: PageRequest) -> bool:
+    is_offered = Feature.ATTENTION.allowed_at(req.service.access.state.level)
+    return is_offered and req.signed_in and req.who.may >= Right.WRITE
+
+
+async def mark_as_done(req: PageRequest, form: PullForm) -> Response:
+    updated = form.get("updated")
+    if not (updated.isascii() and updated.isdigit() and len(updated) < 20):
+        raise invalid()
+    number = number_of(req)
+    attention = req.service.pulls.attention
+    head = form.get("head")
+    await form.write(lambda caller: attention.mark_as_done(caller, number, int(updated), head))
+    return redirect(f"{req.root}/-/pulls" if form.get("from") == "list" else req.links.pull(number))

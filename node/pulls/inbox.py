@@ -1,0 +1,186 @@
+"""Selects the open pull requests of a person's list: their own, and those that wait for them."""
+
+import heapq
+from collections.abc import Iterable
+from dataclasses import replace
+from itertools import islice
+from typing import NamedTuple
+
+from node.access.rules import Right, Who, is_guest, right_of
+from node.access.state import AccessState
+from node.protocol.model.ids import RepoId
+from node.protocol.queries import (
+    AWAITED_MAX,
+    PULLS_MAX,
+    OpenPull,
+    PullNotice,
+    PullQuery,
+    StandingVerdict,
+)
+from node.protocol.unset import UNSET
+from node.pulls.attention import Notice, Reason
+from node.pulls.records import Pull
+from node.pulls.requirements import standing_verdicts
+from node.pulls.unanswered import Names, Unanswered
+
+REQUESTS = (Reason.REQUESTED, Reason.GROUP_REQUESTED)
+
+
+class Item(NamedTuple):
+    repository: RepoId
+    pull: OpenPull
+    notice: Notice | None = None
+    """It is set in the list of what waits for somebody."""
+
+
+class Matches(NamedTuple):
+    """Both lists begin with the most recently updated pull request. Each has one more than
+    ``PULLS_MAX`` if there are more."""
+
+    authored: list[Item]
+    waiting: list[Item]
+
+
+class Known(NamedTuple):
+    """An open pull request, as a voter keeps it for all queries."""
+
+    pull: OpenPull
+    unanswered: Unanswered
+
+    @property
+    def names(self) -> list[str]:
+        """It matches only a query that has one of these among its ``names_in``."""
+        pull = self.pull
+        notified = (each.name for each in self.unanswered.notices)
+        return [pull.author, *notified, *(each.author for each in pull.verdicts)]
+
+
+def names_in(access: AccessState, query: PullQuery) -> frozenset[str]:
+    reviewer = Names.of(access, query.reviewer)
+    return Names.of(access, query.author).own | reviewer.own | reviewer.asked_as
+
+
+def reported(
+    access: AccessState, query: PullQuery, pulls: Iterable[tuple[RepoId, Known]]
+) -> Matches:
+    """Selects a voter's reply, from level 9 on."""
+    authors = Names.of(access, query.author).own
+    reviewer = Names.of(access, query.reviewer)
+    known = {}
+    authored = []
+    waiting = []
+    for repository, each in pulls:
+        item = Item(repository, each.pull, each.unanswered.notice_for(reviewer))
+        if item.notice and access.repository(repository).archived:
+            item = item._replace(notice=None)
+        if item.notice:
+            waiting.append(item)
+        if each.pull.author in authors:
+            authored.append(item._replace(notice=None))
+        known[repository, each.pull.number] = each.unanswered, item.notice
+
+    def completed(item: Item) -> Item:
+        unanswered, notice = known[item.repository, item.pull.number]
+        is_own = item.pull.author in authors
+        shown = awaited(access, query.reader, item.repository, unanswered) if is_own else []
+        pull = replace(
+            item.pull,
+            notice=_encoded(notice) if notice else None,
+            awaited=tuple(map(_encoded, shown)),
+        )
+        return item._replace(pull=pull)
+
+    return Matches(list(map(completed, _newest(authored))), list(map(completed, _newest(waiting))))
+
+
+def matches(
+    access: AccessState, query: PullQuery, pulls: Iterable[tuple[RepoId, OpenPull]]
+) -> Matches:
+    """Selects among the pull requests of replies."""
+    authors = Names.of(access, query.author).own
+    reviewer = Names.of(access, query.reviewer)
+    authored = []
+    waiting = []
+    for repository, pull in pulls:
+        if pull.author in authors:
+            authored.append(Item(repository, pull))
+        if notice := _notice_in(pull, reviewer):
+            waiting.append(Item(repository, pull, notice))
+    return Matches(_newest(authored), _newest(waiting))
+
+
+def awaited(
+    access: AccessState,
+    reader: str,
+    repository: RepoId,
+    unanswered: Unanswered,
+    count: int = AWAITED_MAX + 1,
+) -> list[Notice]:
+    """Returns the first of those who are waited for. Nothing can be done in an archived repository.
+    A guest is not shown mentions, which would reveal whether an account exists."""
+    if not unanswered.notices or access.repository(repository).archived:
+        return []
+    notices = unanswered.awaited(access, repository)
+    if is_guest(access, reader, repository):
+        notices = (each for each in notices if each.reason is not Reason.MENTIONED)
+    return list(islice(notices, count))
+
+
+def is_shown(access: AccessState, who: Who, repository: RepoId) -> bool:
+    return access.lists.is_live(repository) and right_of(access, who, repository) >= Right.FETCH
+
+
+def listed(access: AccessState, pull: Pull) -> OpenPull:
+    """``pull`` must have its branch's present tip."""
+    verdicts = (
+        StandingVerdict(each.author, each.verdict == "approved", each.head)
+        for each in standing_verdicts(access, pull)
+    )
+    return OpenPull(
+        number=pull.number,
+        title=pull.title,
+        author=pull.author,
+        head=pull.head,
+        base=pull.base,
+        head_oid=pull.head_oid,
+        draft=pull.draft,
+        created_ms=pull.created_ms,
+        updated_ms=pull.updated_ms,
+        comment_count=len(pull.comments),
+        reviewers=pull.reviewers,
+        verdicts=tuple(verdicts),
+    )
+
+
+def decoded(notice: PullNotice) -> Notice:
+    return Notice(notice.name, Reason(notice.reason), notice.by, notice.id, notice.kind)
+
+
+def _encoded(notice: Notice) -> PullNotice:
+    return PullNotice(notice.name, notice.reason.value, notice.by, notice.id, notice.kind)
+
+
+def _notice_in(pull: OpenPull, reviewer: Names) -> Notice | None:
+    """Below level 9, a reply has only the requests and the verdicts."""
+    if pull.notice is not UNSET:
+        return decoded(pull.notice) if pull.notice else None
+    for name in reviewer.own.intersection(pull.reviewers):
+        return Notice(name, Reason.REQUESTED)
+    for verdict in pull.verdicts:
+        if verdict.author in reviewer.own and verdict.head != pull.head_oid:
+            reason = Reason.APPROVAL_OUTDATED if verdict.approves else Reason.PUSHED_AFTER_VETO
+            return Notice(verdict.author, reason)
+    return None
+
+
+def _newest(items: Iterable[Item]) -> list[Item]:
+    """If there are too many, the requests for a review are kept, because a search needs those."""
+
+    def recency(item: Item) -> tuple[int, RepoId, int]:
+        return item.pull.updated_ms, item.repository, item.pull.number
+
+    def importance(item: Item) -> tuple[bool, tuple[int, RepoId, int]]:
+        return item.notice is not None and item.notice.reason in REQUESTS, recency(item)
+
+    kept = heapq.nlargest(PULLS_MAX + 1, items, key=importance)
+    return [*sorted(kept[:PULLS_MAX], key=recency, reverse=True), *kept[PULLS_MAX:]]
