@@ -169,7 +169,10 @@ class Issuer(BaseModel):
     )
     scopes: str = Field(
         default="openid profile",
-        description="The scopes that a sign-in requests, separated by spaces.",
+        description=(
+            "The scopes that a sign-in requests, separated by spaces. "
+            "With smtp_url, the default also has email."
+        ),
     )
     create_accounts: bool = Field(
         default=False, description="Whether a person's first sign-in creates an account."
