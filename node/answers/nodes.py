@@ -62,6 +62,15 @@ class IgnoredSetting(TypedDict):
     fix: str
 
 
+@example({"repo_id": "acme/web", "number": 7, "waiting_s": 900})
+class UnbuiltCandidate(TypedDict):
+    """The first entry of a merge queue, on whose candidate CI has reported nothing."""
+
+    repo_id: str
+    number: int
+    waiting_s: int
+
+
 class Pulse(TypedDict, total=False):
     """The part of a node's health that every caller sees."""
 
@@ -254,6 +263,9 @@ class Health(Pulse, total=False):
         str | None, Default(None), "Why the bucket does not work; empty if it does."
     ]
     lfs_store: Annotated[str, Default(""), "The bucket for new large files; empty without one."]
+    unbuilt_candidates: Annotated[
+        list[UnbuiltCandidate], Default([]), "At most 50 merge queues that CI seems to ignore."
+    ]
 
 
 @example(

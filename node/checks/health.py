@@ -5,6 +5,7 @@ from collections import defaultdict
 
 from node.checks.check import Check, Reports, by_answer
 from node.checks.clocks import clocks_agree
+from node.checks.merge_queues import candidates_built
 from node.checks.nodes import history
 from node.checks.versions import cluster_level
 
@@ -15,6 +16,7 @@ def of_health(statuses: Reports) -> list[Check]:
         open_to_network,
         cluster_level,
         settings_apply,
+        candidates_built,
         ssh_open,
         disks_encrypted,
         data_on_disks,

@@ -40,6 +40,7 @@ SKIPPED = {
     ("webhooks.md", "build acme/web"): "It shows the receiver's output",
     ("ci.md", ""): "tests/cluster/clients/test_ci.py runs the page",
     ("review.md", ""): "It needs two people, and tools that may run only in a network namespace",
+    ("merge-queue.md", ""): "tests/cluster/clients/test_ci.py and test_gh_pr.py run its commands",
     ("mirrors.md", "gitquorum push-mirror"): "It needs a mirror on GitHub",
     ("mirrors.md", "git pull"): "It needs a mirror on GitHub",
     ("migrate.md", "export GITQUORUM_SOURCE_TOKEN"): "It needs an organization on GitHub",

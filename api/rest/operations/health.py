@@ -18,7 +18,16 @@ from api.problems import KINDS, problem, shown_code
 from api.rest.answers import answer, at, time_text
 from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
-from node.answers.nodes import Alive, Broker, Health, Peer, Pulse, Ready, TimeBounds
+from node.answers.nodes import (
+    Alive,
+    Broker,
+    Health,
+    Peer,
+    Pulse,
+    Ready,
+    TimeBounds,
+    UnbuiltCandidate,
+)
 from node.answers.problems import ProblemKind
 from node.common.platform.machine import Sample, Sampler
 from node.common.platform.system import VERSION
@@ -29,6 +38,7 @@ from node.service.cluster.status import NodeState
 from node.service.degradation import Cause
 
 ACCESS_UNKNOWN = "this node cannot confirm access rights with its peers"
+UNBUILT_MAX = 50
 
 Role = Annotated[
     Literal["read", "write"],
@@ -200,7 +210,20 @@ def health_of(service: Service, state: NodeState, sample: Sample) -> Health:
         lfs_store_problem=state.lfs_store_problem,
         lfs_store=state.lfs_store,
         ignored_settings=list(state.ignored_settings),
+        unbuilt_candidates=_unbuilt_candidates(service),
     )
+
+
+def _unbuilt_candidates(service: Service) -> list[UnbuiltCandidate]:
+    now_s = service.access.now.timestamp()
+    return [
+        UnbuiltCandidate(
+            repo_id=service.access.state.lists.name_of(each.repository),
+            number=each.number,
+            waiting_s=int(now_s - each.since_ms / 1000),
+        )
+        for each in service.pulls.queue.unreported()[:UNBUILT_MAX]
+    ]
 
 
 def _pulse(state: NodeState) -> Pulse:
