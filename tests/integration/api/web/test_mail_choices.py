@@ -9,6 +9,7 @@ import pytest
 
 from node.access import mail_edits
 from node.access.mail import UNSUBSCRIBE_S, unsubscribe_url
+from node.config import Issuer
 from node.ports.mail import ACCEPTED, REJECTED, MailReception
 from node.protocol.model.names import RepositoryName
 from node.pulls.muting import has_muted, key_of
@@ -274,3 +275,14 @@ async def test_without_mail_a_sign_in_neither_asks_for_an_address_nor_stores_one
         assert parse_qs(urlsplit(sent.headers["location"]).query)["scope"] == ["openid profile"]
         await it.browser().sign_in(email=ADDRESS, email_verified=True)
         assert (await user(it.here)).email == ""
+
+
+async def test_with_mail_only_the_default_scopes_are_extended(tmp_path):
+    issuers = tuple(
+        Issuer(name=name, url=f"https://{name}.invalid", audience="git", client_id="web", **scopes)
+        for name, scopes in (("usual", {}), ("strict", {"scopes": "openid"}))
+    )
+    mail = {"smtp_url": "smtp://mail.invalid", "mail_from": "git@example.org"}
+    async with site(tmp_path, issuers=issuers, **mail) as here:
+        offered = here.service.sign_ins.issuers.values()
+        assert [each.scopes for each in offered] == ["openid profile email", "openid"]
