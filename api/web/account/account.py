@@ -59,6 +59,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         user=user,
         manages=manages,
         current=current,
+        sends_mail=req.service.hooks.mailer.is_configured,
         tokens=tokens,
         uses=uses,
         unmatched=await rules.unmatched_among(req, user.protect if user and manages else ()),

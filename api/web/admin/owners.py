@@ -119,6 +119,7 @@ async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         values: dict[str, Any] = {
             "user": record,
             "groups": groups,
+            "sends_mail": req.service.hooks.mailer.is_configured,
             "MAY": account.MAY,
             "DAYS": account.DAYS,
         }

@@ -48,6 +48,8 @@ class Viewed:
     stored: Stored
     size: Size
     viewer: Viewer
+    is_muted: bool | None
+    """``None`` if muting is not offered to the viewer."""
 
     @property
     def pull(self) -> Pull:
@@ -65,7 +67,8 @@ async def viewed(req: PageRequest) -> Viewed:
     size = stored.pull.size
     with suppress(Busy):  # the last known size must do
         size = await reader.size_of(req.register, stored.pull, commits_of(req))
-    return Viewed(stored, size, Viewer(req))
+    is_muted = req.service.mail_choices.has_muted(req.who, stored.pull)
+    return Viewed(stored, size, Viewer(req), is_muted)
 
 
 def pull_page(
