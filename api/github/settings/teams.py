@@ -7,9 +7,8 @@ organization. Only a group's admins can see its members.
 """
 
 import asyncio
-import re
-from collections.abc import Iterator, Mapping
-from typing import Annotated, Literal, NamedTuple, cast
+from collections.abc import Iterator
+from typing import Annotated, Literal, cast
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
@@ -24,7 +23,9 @@ from node.access.records import Team as StoredTeam
 from node.access.roles import granted_groups
 from node.access.rules import CLUSTER, RIGHTS, SELF, Right, right_to_record
 from node.access.state import AccessState
+from node.access.teams import Team, as_team, by_slug, created_in, slug_of, team_of, with_slug
 from node.access.terms import Term
+from node.github.teams import summary_of
 from node.github.values import Json, timestamp
 from node.protocol.model.ids import OwnerId, RepoId, number_of
 
@@ -36,16 +37,6 @@ _FIXED = {
     "permission": "pull",
 }
 _MEMBERSHIPS = {"read": "member", "write": "member", "admin": "maintainer"}
-
-
-class Team(NamedTuple):
-    organization: str
-    group: OwnerId
-    record: Group
-
-    @property
-    def slug(self) -> str:
-        return _slug(self.record.team.name) if self.record.team else self.group
 
 
 class _Settings(Struct):
@@ -72,9 +63,9 @@ async def index(req: ApiRequest) -> list[Json]:
     )
 
     def administered() -> list[Team]:
-        created = _created_in(access, organization)
+        created = created_in(access, organization)
         teams = (
-            _as_team(access, organization, name, created) for name in names if name != organization
+            as_team(access, organization, name, created) for name in names if name != organization
         )
         own = (
             team
@@ -94,7 +85,7 @@ async def create(req: ApiRequest) -> Json:
     asked = fixed.decode(req, _NewTeam, _FIXED)
     await req.service.access.require(req.by, Right.ADMIN, CLUSTER)
     organization = await _organization(req)
-    group = await _unused_name(req, f"{organization}-{_slug(asked.name or '')}"[:56].rstrip("."))
+    group = await _unused_name(req, f"{organization}-{slug_of(asked.name or '')}"[:56].rstrip("."))
     members = {account.lower(): "admin" for account in asked.maintainers or ()}
     return await _save(
         req, Team(organization, group, Group()), asked.name or "", asked.description, members
@@ -209,13 +200,8 @@ async def remove_repository(req: ApiRequest) -> None:
 def granted(req: ApiRequest, names: list[str]) -> list[Team]:
     """Converts the groups among ``names`` to teams.
     If a group has no organization, the repository's owner is used."""
-    teams = []
-    for name in names:
-        record = req.access_state.records.get(name)
-        if isinstance(record, Group):
-            organization = record.team.organization if record.team else req.name.owner_id
-            teams.append(Team(organization, OwnerId(name), record))
-    return teams
+    teams = (team_of(req.access_state, name, req.name.owner_id) for name in names)
+    return [team for team in teams if team]
 
 
 async def groups_of(req: ApiRequest, slugs: list[str]) -> list[str]:
@@ -224,7 +210,7 @@ async def groups_of(req: ApiRequest, slugs: list[str]) -> list[str]:
     access = req.access_state
     organization = req.name.owner_id
     teams = await asyncio.to_thread(
-        lambda: [_by_slug(access, organization, slug.lower()) for slug in slugs]
+        lambda: [by_slug(access, organization, slug.lower()) for slug in slugs]
     )
     if None in teams:
         raise fixed.invalid(
@@ -249,13 +235,8 @@ def shown(req: ApiRequest, team: Team, role: Role | None = None) -> Json:
     return {
         **_FIXED,
         **grant,
-        "id": number_of(team.group),
-        "node_id": f"T_{number_of(team.group)}",
-        "type": "organization",
-        "name": stored.name if stored else team.group,
-        "slug": team.slug,
+        **summary_of(team),
         "description": (stored and req.may(Right.ADMIN, team.group) and stored.about) or None,
-        "parent": None,
         "url": url,
         "html_url": f"{req.site_url}/{team.group}",
         "members_url": f"{url}/members{{/member}}",
@@ -278,10 +259,10 @@ async def _save(
     """Creates or changes a team's record, and returns the response."""
 
     def check_names(access: AccessState) -> None:
-        if (_with_slug(access, team.organization, _slug(name)) or team).group != team.group:
+        if (with_slug(access, team.organization, slug_of(name)) or team).group != team.group:
             raise fixed.invalid(
                 "Name must be unique for this org: "
-                f"a team or group named {_slug(name)} already exists."
+                f"a team or group named {slug_of(name)} already exists."
             )
         if (
             team.record.team
@@ -295,7 +276,7 @@ async def _save(
                 "conflict", f"Another request has just taken the name {team.group}. Try again."
             )
 
-    if not _slug(name) or not name.isprintable():
+    if not slug_of(name) or not name.isprintable():
         raise fixed.invalid(
             "Invalid name: must be printable, and contain a Latin letter or a digit."
         )
@@ -321,12 +302,12 @@ async def _named(req: ApiRequest, *, for_grant: bool = False) -> Team:
 
     def find() -> Team | None:
         if "team" in req.parts:
-            return _by_slug(access, organization, req.parts["team"].lower())
-        return _as_team(
+            return by_slug(access, organization, req.parts["team"].lower())
+        return as_team(
             access,
             organization,
             _by_number(access, req.parts["team_id"]),
-            _created_in(access, organization),
+            created_in(access, organization),
         )
 
     team = await asyncio.to_thread(find)
@@ -359,45 +340,6 @@ def _by_number(access: AccessState, number: str) -> str:
     )
 
 
-def _by_slug(access: AccessState, organization: str, slug: str) -> Team | None:
-    """The slug of an ordinary group is its name, so it may be a former one."""
-    return _with_slug(access, organization, slug) or _with_slug(
-        access, organization, access.present_owner(slug)
-    )
-
-
-def _with_slug(access: AccessState, organization: str, slug: str) -> Team | None:
-    created = _created_in(access, organization)
-    team = created.get(slug) or _as_team(access, organization, slug, created)
-    return team if team and team.slug == slug else None
-
-
-def _created_in(access: AccessState, organization: str) -> dict[str, Team]:
-    """Returns the groups that were created as teams of the organization, by slug."""
-    found = (
-        each for name in access.names_of(organization) for each in access.find(Term.TEAM, name)
-    )
-    teams = (
-        Team(organization, OwnerId(name), record)
-        for name, _, record in found
-        if isinstance(record, Group)
-    )
-    return {team.slug: team for team in teams}
-
-
-def _as_team(
-    access: AccessState, organization: str, name: str, created: Mapping[str, Team]
-) -> Team | None:
-    """Returns a group as a team of the organization.
-    If a plain group's name is the slug of a team, the team hides it."""
-    record = access.record(name)
-    if not isinstance(record, Group):
-        return None
-    team = Team(organization, OwnerId(name), record)
-    holder = created.get(team.slug, None if record.team else team)
-    return team if holder and holder.group == name else None
-
-
 def _created_here(team: Team) -> StoredTeam:
     """Returns the stored team.
     Refuses an ordinary group, because it may be an organization that owns repositories."""
@@ -418,10 +360,6 @@ async def _unused_name(req: ApiRequest, stem: str) -> OwnerId:
     raise fixed.invalid(
         f"The group names up to {stem}-{NUMBER_MAX - 1} are taken. Choose another name."
     )
-
-
-def _slug(name: str) -> str:
-    return re.sub(r"[^a-z0-9_]+", "-", name.lower()).strip("-")
 
 
 def _members(access: AccessState, team: Team, after: str = "") -> Iterator[tuple[str, str, Role]]:
