@@ -50,5 +50,6 @@ def _shown(rule: Rule) -> ProtectionRule:
         reporters=list(protection.reporters),
         approvals=protection.approvals,
         approvers=list(protection.approvers),
+        code_owners=protection.code_owners,
         skip_review=list(protection.skip_review),
     )

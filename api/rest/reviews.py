@@ -13,7 +13,7 @@ from api.rest.answers import TaggedRoute, answer, at, link_next, time_text
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Cursor, Name, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.answers.reviews import MergedStatus, ReviewRow, ReviewRows
+from node.answers.reviews import MergedPaths, MergedStatus, ReviewRow, ReviewRows
 from node.common.period import Period
 from node.facade import Service
 from node.protocol.model.ids import ZERO_OID
@@ -113,6 +113,17 @@ def shown_row(row: report.Row) -> ReviewRow:
             for each in (evidence.statuses if evidence else ())
         ],
         detail=row.detail,
+        owners=[
+            MergedPaths(
+                owners=list(each.owners),
+                paths=list(each.paths),
+                path_count=each.path_count,
+                approvers=list(each.approvers),
+            )
+            for each in (evidence.owners if evidence else ())
+        ],
+        asked_by=(evidence and evidence.asked_by) or None,
+        tested=evidence.tested if evidence else None,
     )
 
 

@@ -130,6 +130,8 @@ def _of_rule(pattern: str, before: Json, after: Json | None) -> Iterator[Removal
     elif adds_approvals(old, new) and not new["strict"]:
         yield Removal(f"let a merge into {refs} land files that the statuses have not tested")
     yield from _of_approvals(refs, old["approvals"], new["approvals"])
+    if old["code_owners"] and not new["code_owners"]:
+        yield Removal(f"stop requiring the approval of code owners for {refs}")
     if after is None:
         return
 

@@ -249,6 +249,7 @@ _RULE = {
     "reporters": ["write"],
     "approvals": 1,
     "approvers": ["write"],
+    "code_owners": False,
     "skip_review": [],
 }
 
@@ -279,7 +280,10 @@ class ProtectionRule(TypedDict):
         "by a merge, and statuses and strict apply to the request's head.",
     ]
     approvers: Annotated[list[str], "Whose approvals count."]
-    skip_review: Annotated[list[str], "Who is exempt from approvals."]
+    code_owners: NotRequired[
+        Annotated[bool, "Whether each changed path needs the approval of one of its owners."]
+    ]
+    skip_review: Annotated[list[str], "Who is exempt from approvals and code_owners."]
 
 
 @example({"repo_id": "alice/project", "rules": [_RULE]})

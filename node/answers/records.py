@@ -45,6 +45,7 @@ class ShownRule(TypedDict, total=False):
     reporters: list[str]
     approvals: int
     approvers: list[str]
+    code_owners: bool
     skip_review: list[str]
     github_flags: list[str]
 

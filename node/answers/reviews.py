@@ -1,10 +1,11 @@
 """The report on how the moves of a branch were reviewed."""
 
-from typing import Annotated, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from node.answers.common import SHA1, TIME, Page, Time, example
 
 _STATUS = {"context": "ci", "state": "success", "reporter": "acme/web/ci"}
+_OWNED = {"owners": ["@ops"], "paths": ["prod/deploy"], "path_count": 1, "approvers": ["carol"]}
 _ROW = {
     "finding": "reviewed",
     "at": TIME,
@@ -21,16 +22,33 @@ _ROW = {
     "approvals_required": 1,
     "statuses": [_STATUS],
     "detail": "",
+    "owners": [_OWNED],
+    "asked_by": "bob",
+    "tested": SHA1,
 }
 
 
 @example(_STATUS)
 class MergedStatus(TypedDict):
-    """A status that the request's head had at the merge."""
+    """A status that the head or the candidate had at the merge."""
 
     context: str
     state: str
     reporter: str
+
+
+@example(_OWNED)
+class MergedPaths(TypedDict):
+    """The changed paths that had the same code owners."""
+
+    owners: Annotated[
+        list[str],
+        "As CODEOWNERS named them. Empty if an unusable line covered the paths, and in the last "
+        "of 100 entries, which stands for all further paths.",
+    ]
+    paths: Annotated[list[str], "The first five."]
+    path_count: int
+    approvers: Annotated[list[str], "Whose approvals counted for these paths."]
 
 
 @example(_ROW)
@@ -54,6 +72,11 @@ class ReviewRow(TypedDict):
     approvals_required: int | None
     statuses: list[MergedStatus]
     detail: str
+    owners: NotRequired[Annotated[list[MergedPaths], "Empty unless a rule required code owners."]]
+    asked_by: NotRequired[Annotated[str | None, "Who asked for the merge, if it was automatic."]]
+    tested: NotRequired[
+        Annotated[str | None, "After an automatic merge, the commit that had the statuses."]
+    ]
 
 
 @example({"repo_id": "acme/web", "branch": "main", "tip": SHA1, "rows": [_ROW], "next": None})

@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
+from node.pulls.owners.ownership import Ownership
 from node.pulls.records import Anchor, Method, Side, Size
 
 REBASED_MAX = 100
@@ -47,6 +48,8 @@ class Assessment(Struct, frozen=True):
     """The given diffs whose commits garbage collection has removed."""
     can_fast_forward: bool = False
     """Whether the method ``rebase`` moves the base to the head itself."""
+    ownership: Ownership = Ownership()
+    """Who owns the paths in which ``tree`` differs from the base, according to the base."""
 
 
 class CommitOptions(Struct, frozen=True):
@@ -114,6 +117,9 @@ class Commits(Protocol):
         diffs: Sequence[Diff],
         options: CommitOptions,
     ) -> Landing: ...
+
+    async def owners(self, register: Register, base: Oid, head: Oid) -> Ownership:
+        """Finds the owners of the paths in the diff, which exists even if the merge conflicts."""
 
     async def anchor(
         self, register: Register, diff: Diff, places: Sequence[Place]

@@ -4,7 +4,7 @@ from typing import Literal
 
 from node.access.state import AccessState
 from node.pulls.records import Pull
-from node.pulls.requirements import Judgment, MergeFacts, Requirement, standing_verdicts
+from node.pulls.requirements import Judgment, MergeFacts, standing_verdicts
 
 Decision = Literal["approved", "changes_requested", "review_required"]
 
@@ -18,9 +18,7 @@ def review_decision(
     if judged is None:
         return "approved" if pull.evidence and pull.evidence.is_approved else None
     facts, judgment = judged
-    if judgment.is_exempt or any(
-        each.requirement is Requirement.APPROVALS for each in judgment.unmet
-    ):
+    if judgment.is_exempt or judgment.lacks_review:
         return "review_required"
     if judgment.approvers:
         return "approved"

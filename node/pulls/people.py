@@ -1,6 +1,7 @@
 """Who may do what in a pull request. People are compared by their accounts' present names."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import NamedTuple
 
 from node.access.actors import Actor
@@ -58,6 +59,20 @@ def may_write(access: AccessState, login: str, repository: RepoId) -> bool:
 
 def may_be_asked(access: AccessState, login: str, repository: RepoId) -> bool:
     return right_now(access, login, repository) >= Right.READ
+
+
+def admins_of(access: AccessState, repository: RepoId) -> Iterator[str]:
+    """Yields the enabled accounts that administer the repository. Some may come twice."""
+    owner = access.present_owner(access.lists.subject(repository).partition("/")[0])
+    granted = map(access.present_owner, access.admins_in(access.repository(repository).grants))
+    names = chain(
+        [owner],
+        access.admins(),
+        access.admins_in(access.members(owner)),
+        (name for each in granted for name in access.members(each) or [each]),
+    )
+    admins = (name for name in names if right_now(access, name, repository) >= Right.ADMIN)
+    return map(access.present_owner, admins)
 
 
 def is_approver(

@@ -54,9 +54,15 @@ def detail(row: ReviewRow) -> str:
 def evidence(row: ReviewRow) -> str:
     # Every branch was pushed by somebody, but a restore forgets by whom.
     pushers = ", ".join(row["pushers"]) or "unknown"
+    more = list(_owners(row))
+    if giver := row.get("asked_by"):
+        more.append(f"automatic merge for {giver}")
+    if tested := row.get("tested"):
+        more.append(f"tested commit: {tested[:12]}")
+    rest = "".join(f"; {each}" for each in more)
     return (
         f"by {row['author']}; pushers: {pushers}; "
-        f"approvers: {_listed(row['approvers'])}; statuses: {_listed(_statuses(row))}"
+        f"approvers: {_listed(row['approvers'])}; statuses: {_listed(_statuses(row))}{rest}"
     )
 
 
@@ -69,8 +75,9 @@ def csv_lines(rows: Iterable[ReviewRow]) -> Iterator[str]:
             "pushers": ", ".join(row["pushers"]),
             "approvers": ", ".join(row["approvers"]),
             "statuses": ", ".join(_statuses(row)),
+            "owners": "; ".join(_owners(row)),
         }
-        yield csv_row(cells[field] for field in fields)
+        yield csv_row(cells.get(field) for field in fields)
 
 
 def time_text(text: str | None) -> str:
@@ -82,6 +89,16 @@ def _statuses(row: ReviewRow) -> list[str]:
     return [
         f"{each['context']!r} {each['state']} by {each['reporter']}" for each in row["statuses"]
     ]
+
+
+def _owners(row: ReviewRow) -> Iterator[str]:
+    """A path is its author's text, so it is quoted too."""
+    for each in row.get("owners", ()):
+        paths = [repr(path) for path in each["paths"][:1]]
+        more = each["path_count"] - len(paths)
+        what = " and ".join([*paths, counted(more, "other path")] if more else paths)
+        whose = f" of {' '.join(each['owners'])}" if each["owners"] else ""
+        yield f"{what}{whose} approved by {', '.join(each['approvers']) or 'nobody'}"
 
 
 def _listed(items: Sequence[str]) -> str:

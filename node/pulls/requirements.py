@@ -20,7 +20,9 @@ from node.access.state import AccessState
 from node.protocol.model.ids import Oid, RepoId
 from node.pulls import people
 from node.pulls.commits import Assessment, Diff
-from node.pulls.records import Method, Pull, Review
+from node.pulls.owners import wording
+from node.pulls.owners.approvals import Approval, Owners
+from node.pulls.records import Method, OwnedPaths, Pull, Review
 
 
 class Requirement(Enum):
@@ -34,6 +36,7 @@ class Requirement(Enum):
     DRAFT = "draft"
     VETO = "veto"
     APPROVALS = "approvals"
+    OWNERS = "owners"
     BEHIND = "behind"
     STATUSES = "statuses"
     LOCK = "lock"
@@ -84,6 +87,19 @@ class Judgment(NamedTuple):
     """As in ``MergeFacts``. A status that no rule requires does not block the merge."""
     must_fast_forward: bool = False
     """Whether a rule wants its statuses on the very commit that lands."""
+    owned: tuple[Approval, ...] = ()
+    """The changed paths that have owners, if a rule requires those. A guest gets none."""
+
+    @property
+    def lacks_review(self) -> bool:
+        """Whether an approval is missing that this client cannot do without."""
+        kinds = (Requirement.APPROVALS, Requirement.OWNERS)
+        return any(each.requirement in kinds for each in self.unmet)
+
+    @property
+    def owners(self) -> tuple[OwnedPaths, ...]:
+        """What the evidence keeps of ``owned``."""
+        return wording.evidence_of(self.owned)
 
 
 def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
@@ -120,6 +136,9 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
         people.present(access, each.author) for each in approvals if each.id not in ignored
     )
 
+    owned = _owned(access, facts, approvers)
+    without_owners = _missing_owners(facts, owned, ignored, for_guest=for_guest)
+
     is_exempt = False
     is_behind = facts.base not in facts.assessment.forks
     for rule in facts.rules:
@@ -128,12 +147,16 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
         missing = _missing_approvals(access, facts, rule, approvers, for_guest=for_guest)
         if rule.protection.approvals and not missing:
             missing = _missing_author(access, who, pull, approvers)
+        lacking = []
         if missing:
-            if lists_client(access, who, has, rule.protection.skip_review):
-                is_exempt = True
-            else:
-                reason = missing if for_guest else "; ".join([missing, *ignored.values()])
-                unmet.append(Unmet(Requirement.APPROVALS, reason, missing))
+            reason = missing if for_guest else "; ".join([missing, *ignored.values()])
+            lacking.append(Unmet(Requirement.APPROVALS, reason, missing))
+        if rule.protection.code_owners and without_owners:
+            lacking.append(without_owners)
+        if lacking and lists_client(access, who, has, rule.protection.skip_review):
+            is_exempt = True
+        else:
+            unmet += lacking
         if rule.protection.strict and is_behind and rule in binding:
             reason = f"The branch {pull.head} must contain the tip of {pull.base}: update it"
             unmet.append(Unmet(Requirement.BEHIND, reason))
@@ -145,7 +168,15 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
     if facts.lock:
         unmet.append(Unmet(Requirement.LOCK, facts.lock))
     unmet = list(dict.fromkeys(unmet))
-    return Judgment(unmet, approvers, ignored, is_exempt, facts.is_passing, must_fast_forward)
+    return Judgment(
+        unmet,
+        approvers,
+        ignored,
+        is_exempt,
+        facts.is_passing,
+        must_fast_forward,
+        owned=() if for_guest else owned,
+    )
 
 
 def allowed_methods(access: AccessState, who: Who, facts: MergeFacts) -> list[Method]:
@@ -158,8 +189,7 @@ def needs_squash(access: AccessState, who: Who, facts: MergeFacts) -> bool:
     """Whether the approvals suffice for a squash, but not for a method that lands the commits."""
 
     def is_approved(method: Method) -> bool:
-        judgment = judge(access, who, replace(facts, method=method))
-        return all(each.requirement is not Requirement.APPROVALS for each in judgment.unmet)
+        return not judge(access, who, replace(facts, method=method)).lacks_review
 
     return is_approved("squash") and not is_approved("merge")
 
@@ -229,7 +259,7 @@ def why_never_counted(access: AccessState, facts: MergeFacts, name: str) -> str:
     pull = facts.pull
     if why := people.disqualification(access, pull, name, facts.repository, facts.makers):
         return f"{name} {why}"
-    if not _is_listed(access, facts, name):
+    if not _is_listed(access, facts, name) and not _may_own(access, facts, name):
         return f"the rule does not list {name} among the approvers"
     return ""
 
@@ -284,6 +314,51 @@ def _is_listed(access: AccessState, facts: MergeFacts, approver: str) -> bool:
     return not lists or any(
         people.is_approver(access, approver, facts.repository, listed) for listed in lists
     )
+
+
+def _needs_owners(facts: MergeFacts) -> bool:
+    return any(
+        rule.protection.code_owners and rule.protection.needs_pull_request for rule in facts.rules
+    )
+
+
+def _owners(access: AccessState, facts: MergeFacts) -> Owners:
+    def may_approve(name: str) -> bool:
+        return not people.disqualification(access, facts.pull, name, facts.repository, facts.makers)
+
+    return Owners(access, facts.repository, facts.pull.author, may_approve)
+
+
+def _may_own(access: AccessState, facts: MergeFacts, name: str) -> bool:
+    """An owner's approval counts for its paths, although a rule lists other approvers. Without an
+    assessment, anybody may be an owner."""
+    if not _needs_owners(facts):
+        return False
+    return not facts.assessment or _owners(access, facts).wants(facts.assessment.ownership, name)
+
+
+def _owned(
+    access: AccessState, facts: MergeFacts, approvers: Sequence[str]
+) -> tuple[Approval, ...]:
+    if not (facts.assessment and _needs_owners(facts)):
+        return ()
+    return tuple(_owners(access, facts).approvals(facts.assessment.ownership, approvers))
+
+
+def _missing_owners(
+    facts: MergeFacts, owned: Sequence[Approval], ignored: Mapping[int, str], *, for_guest: bool
+) -> Unmet | None:
+    assert facts.assessment is not None
+    ownership = facts.assessment.ownership
+    lacking = [each for each in owned if not each.approvers]
+    if not lacking and not ownership.is_too_large:
+        return None
+    if for_guest:
+        return Unmet(Requirement.OWNERS, wording.REQUIRED)
+    if ownership.is_too_large:
+        return Unmet(Requirement.OWNERS, wording.TOO_LARGE)
+    reason = "; ".join([wording.missing(ownership.file, lacking), *ignored.values()])
+    return Unmet(Requirement.OWNERS, reason, wording.REQUIRED)
 
 
 def _missing_approvals(

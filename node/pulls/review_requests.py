@@ -3,12 +3,23 @@
 A request to a group goes to all of its present members, and the review of any of them answers it.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from itertools import islice
+
+from msgspec.structs import replace
 
 from node.access.state import AccessState
+from node.ports.errors import EditRefused
 from node.protocol.model.ids import RepoId
 from node.pulls import people
-from node.pulls.records import Pull
+from node.pulls.edits import custom, joined
+from node.pulls.owners.names import MEMBERS_EXAMINED, OwnerNames
+from node.pulls.owners.ownership import Ownership
+from node.pulls.records import REVIEWERS_MAX, Pull
+
+OWNERS_ASKED_MAX = 50
+"""How many code owners one pull request asks, besides those whom people ask."""
+TOO_MANY = f"a review can be requested from {REVIEWERS_MAX} accounts and groups"
 
 
 def is_asked(access: AccessState, pull: Pull, login: str) -> bool:
@@ -31,6 +42,97 @@ def accounts_behind(access: AccessState, repository: RepoId, name: str) -> Itera
     """Yields the named account or the members of the named group, if they may read."""
     owner = people.present(access, name)
     members = [owner] if access.user(owner) else access.members(owner)
-    for account in dict.fromkeys(people.present(access, each) for each in members):
-        if people.may_be_asked(access, account, repository):
+    seen = set()
+    for account in (people.present(access, each) for each in members):
+        if account not in seen and people.may_be_asked(access, account, repository):
+            seen.add(account)
             yield account
+
+
+def with_asked(access: AccessState, repository: RepoId, pull: Pull, typed: Collection[str]) -> Pull:
+    """Each name is an account, a group, or ``ORGANIZATION/TEAM``. Raises ``EditRefused``."""
+    wanted = _resolved(access, repository, typed)
+    for each, name in zip(typed, wanted, strict=True):
+        if people.is_among(access, name, [pull.author]):
+            raise custom("Review cannot be requested from pull request author")
+        members = islice(access.members(name) or [name], MEMBERS_EXAMINED)
+        if not any(people.may_be_asked(access, member, repository) for member in members):
+            raise custom(f"Reviews may only be requested from collaborators, not {each.lower()}")
+    pull = _with(access, pull, wanted)
+    owners = {people.present(access, each) for each in pull.asked_owners}
+    if len({*pull.reviewers, *pull.reviewer_groups} - owners) > REVIEWERS_MAX:
+        raise EditRefused(TOO_MANY)
+    return pull
+
+
+def without_asked(
+    access: AccessState, repository: RepoId, pull: Pull, typed: Collection[str]
+) -> Pull:
+    names = _resolved(access, repository, typed)
+    return _without(pull, {name for each in names for name in access.all_names(each)})
+
+
+def answered_by(access: AccessState, pull: Pull, login: str) -> Pull:
+    """Ends the requests that this person's review answers. The author answers for no group."""
+    if people.is_among(access, login, [pull.author]):
+        return pull
+    return _without(pull, names_for(access, login))
+
+
+def with_owners(access: AccessState, repository: RepoId, pull: Pull, ownership: Ownership) -> Pull:
+    """Asks each owner once. It skips those who cannot approve, and those who have a verdict on the
+    present head."""
+    names = OwnerNames(access, repository)
+    known = {people.present(access, each) for each in pull.asked_owners}
+    barred = {people.present(access, each) for each in (pull.author, *pull.pushers)}
+    owners = dict.fromkeys(owner for each in ownership.owned for owner in each.owners)
+    new: list[str] = []
+    for owner in owners:
+        if len(known) >= OWNERS_ASKED_MAX:
+            break
+        name = names.resolve(owner)
+        can_approve = any(each not in barred for each in names.writers(owner))
+        if name and name not in known and can_approve:
+            known.add(name)
+            new.append(name)
+    if not new:
+        return pull
+
+    answered = {
+        name
+        for each in pull.reviews
+        if (each.head, each.base) == (pull.head_oid, pull.base)
+        if each.verdict != "commented" and not each.dismissal
+        for name in names_for(access, each.author)
+    }
+    pull = _with(access, pull, [name for name in new if name not in answered])
+    return replace(pull, asked_owners=(*pull.asked_owners, *new))
+
+
+def _resolved(access: AccessState, repository: RepoId, typed: Collection[str]) -> list[str]:
+    names = OwnerNames(access, repository)
+    lowered = (each.lower() for each in typed)
+    return [names.resolve(f"@{each}") or people.present(access, each) for each in lowered]
+
+
+def _with(access: AccessState, pull: Pull, names: Collection[str]) -> Pull:
+    """New names come last, which is how a note finds them."""
+
+    def extended(present: tuple[str, ...], more: Collection[str]) -> tuple[str, ...]:
+        return joined((people.present(access, each) for each in present), more)
+
+    accounts = [name for name in names if access.user(name)]
+    groups = [name for name in names if not access.user(name)]
+    return replace(
+        pull,
+        reviewers=extended(pull.reviewers, accounts),
+        reviewer_groups=extended(pull.reviewer_groups, groups),
+    )
+
+
+def _without(pull: Pull, names: Collection[str]) -> Pull:
+    return replace(
+        pull,
+        reviewers=tuple(each for each in pull.reviewers if each not in names),
+        reviewer_groups=tuple(each for each in pull.reviewer_groups if each not in names),
+    )

@@ -8,6 +8,7 @@ from node.access.state import AccessState
 from node.ports.errors import EditRefused
 from node.pulls import people
 from node.pulls.records import Pull, State
+from node.pulls.review_requests import is_asked
 
 LENGTH_MAX = 1000
 TERMS_MAX = 20
@@ -107,13 +108,13 @@ class PullSearch:
         """Judges all terms but the repository and the branches, which select the candidates."""
         involved = (
             (self.author, [pull.author]),
-            (self.reviewer, pull.reviewers),
             (self.reviewed_by, {each.author for each in pull.reviews}),
         )
         return (
             pull.state in self.states
             and self.draft in (None, pull.draft)
             and all(people.is_among(access, login, among) for login, among in involved if login)
+            and (not self.reviewer or is_asked(access, pull, self.reviewer))
             and self._has_words(pull)
         )
 

@@ -2,6 +2,7 @@
 rule requires.
 
     required_approving_review_count   ``approvals``
+    require_code_owner_reviews        ``code_owners``
     bypass_pull_request_allowances    ``skip_review``
 
 ``dismiss_stale_reviews`` and ``require_last_push_approval`` are always enforced. The rule records
@@ -37,6 +38,7 @@ async def fields_of(req: ApiRequest, asked: Reviews, before: Protection) -> Json
     """Returns the fields of the rule. A setting that is omitted comes from ``before``."""
     _refuse_unsupported(asked)
     count = asked.required_approving_review_count
+    owners = asked.require_code_owner_reviews
     allowed = asked.bypass_pull_request_allowances
     skip_review = before.skip_review
     if allowed is not None:
@@ -48,17 +50,13 @@ async def fields_of(req: ApiRequest, asked: Reviews, before: Protection) -> Json
 
     return {
         "approvals": before.approvals if count is None else count,
+        "code_owners": before.code_owners if owners is None else owners,
         "skip_review": skip_review,
         "github_flags": tuple(filter(is_set, _FLAGS)),
     }
 
 
 def _refuse_unsupported(asked: Reviews) -> None:
-    if asked.require_code_owner_reviews:
-        raise fixed.invalid(
-            "gitquorum has no code owners: set require_code_owner_reviews to false. "
-            "To choose whose approvals count, use gitquorum repo protect --approver."
-        )
     dismissing = asked.dismissal_restrictions
     if dismissing and (dismissing.users or dismissing.teams or dismissing.apps):
         raise fixed.invalid(
@@ -71,7 +69,7 @@ def shown(req: ApiRequest, url: str, rule: Protection) -> Json:
     result: Json = {
         "url": url,
         "required_approving_review_count": rule.approvals,
-        "require_code_owner_reviews": False,
+        "require_code_owner_reviews": rule.code_owners,
         **{flag: flag in rule.github_flags for flag in _FLAGS},
     }
     if exempt := people.present_names(req, rule.skip_review):

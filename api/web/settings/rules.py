@@ -68,7 +68,7 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
         has_statuses = "statuses" in rule or (adds and present and present.statuses)
         was_reviewed = present is not None and present.needs_pull_request
         has_approvals = "approvals" in rule or (was_reviewed and not ends_review)
-        if rule.keys() & {"approvers", "skip_review"} and not has_approvals:
+        if any(map(rule.get, ("approvers", "code_owners", "skip_review"))) and not has_approvals:
             raise NotDone("Not done: choose the required approvals too.", at="approvals")
         for_statuses = {"reporters"} if has_approvals else {"bypass", "reporters", "strict"}
         if any(map(rule.get, for_statuses)) and not has_statuses:
@@ -137,8 +137,9 @@ def _rule_in(fields: Fields) -> dict[str, Any]:
     rule: dict[str, Any] = {how: _names(fields.get(how, "")) for how in NAME_LISTS}
     rule["statuses"] = tuple(filter(None, map(str.strip, fields.get("statuses", "").split(","))))
     filled = {field: value for field, value in rule.items() if value}
-    if fields.get("strict") in ("yes", "no"):
-        filled["strict"] = fields["strict"] == "yes"
+    for flag in ("strict", "code_owners"):
+        if fields.get(flag) in ("yes", "no"):
+            filled[flag] = fields[flag] == "yes"
     approvals = fields.get("approvals", "")
     if approvals in _APPROVALS:
         filled["approvals"] = _APPROVALS[approvals]
@@ -156,6 +157,8 @@ def _described(rule: Json, present: Protection) -> str:
     if rule.get("approvals") is not None:
         needed = counted(rule["approvals"], "approval")
         said.append(f"It then moves only by the merge of a pull request with {needed}.")
+    if rule.get("code_owners"):
+        said.append("Each changed path needs the approval of one of its code owners.")
     statuses = rule.get("statuses", present.statuses)
     if rule.get("strict") and not statuses:
         said.append("A pull request must contain the current commit.")

@@ -362,6 +362,7 @@ class _Rules:
             each.approvals is not None
             and each.approvals >= (rule.approvals or 0)
             and rule.approvers in (EVERY_WRITER, each.approvers)
+            and (each.code_owners or not rule.code_owners)
             and set(each.skip_review) <= set(rule.skip_review)
             for each in rules
         )

@@ -33,6 +33,16 @@ Approvers = Annotated[
         metavar="NAME",
     ),
 ]
+CodeOwners = Annotated[
+    bool | None,
+    typer.Option(
+        "--code-owners/--no-code-owners",
+        help=(
+            "For a rule with approvals: each changed path also needs the approval of one of its "
+            "owners in the base branch's CODEOWNERS."
+        ),
+    ),
+]
 SkipReview = Annotated[
     list[str] | None,
     typer.Option(help="Who may push or merge without approvals. Repeatable.", metavar="NAME"),
@@ -52,15 +62,17 @@ def review_patch(
     approvers: list[str] | None,
     skip_review: list[str] | None,
     *,
+    code_owners: bool | None,
     no_skip_review: bool,
     no_approvals: bool,
 ) -> Patch:
     """Returns the fields of the rule that the options change."""
     if skip_review and no_skip_review:
         raise CommandError("--skip-review cannot be used with --no-skip-review", Exit.USAGE)
-    if no_approvals and (approvals is not None or approvers or skip_review):
+    if no_approvals and (approvals is not None or approvers or skip_review or code_owners):
         raise CommandError(
-            "--no-approvals cannot be used with --approvals, --approver or --skip-review",
+            "--no-approvals cannot be used with --approvals, --approver, --code-owners or "
+            "--skip-review",
             Exit.USAGE,
         )
     if no_approvals:
@@ -71,6 +83,8 @@ def review_patch(
         patch["approvals"] = approvals
     if approvers:
         patch["approvers"] = list(dict.fromkeys(approvers))
+    if code_owners is not None:
+        patch["code_owners"] = code_owners or None
     if skip_review or no_skip_review:
         patch["skip_review"] = list(dict.fromkeys(skip_review or ())) or None
     return patch
@@ -84,6 +98,8 @@ def required_approvals(rule: ShownRule | ProtectionRule) -> str:
     approvers = tuple(rule.get("approvers", EVERY_WRITER))
     if approvers != EVERY_WRITER:
         notes.append(f"from: {', '.join(approvers) or 'nobody'}")
+    if rule.get("code_owners"):
+        notes.append("code owners")
     if exempt := rule.get("skip_review"):
         notes.append(f"skip review: {', '.join(exempt)}")
     return "; ".join(notes)

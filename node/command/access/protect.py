@@ -28,6 +28,7 @@ from node.command.access.approvals import (
     NO_APPROVALS,
     Approvals,
     Approvers,
+    CodeOwners,
     NoApprovals,
     NoSkipReview,
     SkipReview,
@@ -124,6 +125,7 @@ def protect(
     ] = False,
     approvals: Approvals = None,
     approver: Approvers = None,
+    code_owners: CodeOwners = None,
     skip_review: SkipReview = None,
     no_skip_review: NoSkipReview = False,
     no_approvals: NoApprovals = False,
@@ -158,7 +160,12 @@ def protect(
         )
 
     rule = review_patch(
-        approvals, approver, skip_review, no_skip_review=no_skip_review, no_approvals=no_approvals
+        approvals,
+        approver,
+        skip_review,
+        code_owners=code_owners,
+        no_skip_review=no_skip_review,
+        no_approvals=no_approvals,
     )
     if push:
         rule["push"] = list(push)

@@ -16,6 +16,7 @@ from node.pulls.commits import (
     Moved,
     Place,
 )
+from node.pulls.owners.ownership import Ownership
 from node.pulls.records import Anchor
 
 Answer = TypeVar("Answer")
@@ -57,6 +58,9 @@ class RememberedCommits:
     ) -> Landing:
         land = self._commits.land
         return await self._ask(land, register, base, head, tuple(diffs), commit_options)
+
+    async def owners(self, register: Register, base: Oid, head: Oid) -> Ownership:
+        return await self._ask(self._commits.owners, register, base, head)
 
     async def anchor(
         self, register: Register, diff: Diff, places: Sequence[Place]

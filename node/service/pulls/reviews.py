@@ -26,6 +26,7 @@ from node.pulls.records import (
     number_of_id,
 )
 from node.pulls.requirements import standing_verdicts
+from node.pulls.review_requests import answered_by
 from node.pulls.stale import check_text_seen
 from node.service.access.authorizer import Access
 from node.service.pulls.former_bases import FormerBases
@@ -129,12 +130,7 @@ class Reviews:
             for each, anchor in zip(new.comments, anchors, strict=True):
                 comment = _comment(attempt, edited.new_id(), each.body, "line", anchor)
                 edited.put(replace(comment, review=review.id))
-            waiting = (
-                each
-                for each in pull.reviewers
-                if not people.is_among(access, each, [review.author])
-            )
-            edited.change(reviewers=tuple(waiting))
+            edited.pull = answered_by(access, edited.pull, review.author)
             return Reviewed(edited.pull, review, new.body)
 
         right = Right.WRITE if is_verdict else Right.READ

@@ -9,6 +9,7 @@ from node.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.pulls.commits import Assessment, CommitOptions, Comparison, Diff, Landing, Moved, Place
+from node.pulls.owners.ownership import Outline, Ownership
 from node.pulls.records import Anchor
 from node.service.read.contents import RepositoryContents
 from node.service.read.published import PublishedObjects
@@ -59,6 +60,13 @@ class WorkerCommits:
         result = await self._run(register, "merge", base, head, diffs=tuple(diffs), options=options)
         assert result.landing is not None
         return result.landing
+
+    async def owners(self, register: Register, base: Oid, head: Oid) -> Ownership:
+        return (await self._run(register, "owners", base, head)).ownership
+
+    async def outline(self, register: Register, commit: Oid) -> Outline:
+        """Describes the commit's ``CODEOWNERS``. The caller checks that the client may read it."""
+        return (await self._run(register, "outline", "", commit)).outline
 
     async def anchor(
         self, register: Register, diff: Diff, places: Sequence[Place]

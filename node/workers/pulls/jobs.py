@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from node.protocol.model.ids import Oid
 from node.pulls.commits import CommitOptions, Comparison, Diff, Landing, Moved, Place
+from node.pulls.owners.ownership import Outline, Ownership
 from node.pulls.records import Anchor
 from node.workers.jobs import LIMITS, Job, Result
 
@@ -63,6 +64,8 @@ class PullResult(Result):
     forced: tuple[bool | None, ...] = ()
     """Whether each of the job's ``pushes`` has dropped commits, or ``None`` if that is unknown."""
     descendants: tuple[Oid, ...] = ()
+    ownership: Ownership = Ownership()
+    outline: Outline = Outline()
     refusal: str = ""
 
 
@@ -71,7 +74,16 @@ class PullJob(Job[PullResult], frozen=True, kw_only=True):
 
     result_type: ClassVar = PullResult
     operation: Literal[
-        "compare", "fork", "merge", "anchor", "follow", "show", "forced", "descendants"
+        "compare",
+        "fork",
+        "merge",
+        "anchor",
+        "follow",
+        "show",
+        "forced",
+        "descendants",
+        "owners",
+        "outline",
     ]
     base: str
     diffs: tuple[Diff, ...] = ()

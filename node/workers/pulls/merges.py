@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -14,6 +15,7 @@ from node.workers.objects.calls import Refused
 from node.workers.objects.lookup import content_of, valid
 from node.workers.objects.operations import PACK_BYTES_MAX
 from node.workers.objects.scratch import Merged, Scratch, scratch
+from node.workers.pulls import owners
 from node.workers.pulls.coverage import Coverage
 from node.workers.pulls.credits import authors_of, with_co_authors
 from node.workers.pulls.jobs import PullJob
@@ -105,12 +107,14 @@ class _Merge:
         results = {diff: self._applied(diff, merged.tree) for diff in diffs}
         equal = tuple(diff for diff, tree in results.items() if tree == merged.tree)
         gone = tuple(diff for diff, tree in results.items() if tree is None)
+        changes = partial(self._objects.changes, self._base, merged.tree)
         return Assessment(
             self._forks,
             merged.tree,
             equal=equal,
             gone=gone,
             can_fast_forward=self._can_fast_forward,
+            ownership=owners.of_change(self._objects.git, self._base, changes),
         )
 
     def covered(self, assessment: Assessment, tip: str | None) -> Assessment:

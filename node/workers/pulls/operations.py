@@ -5,9 +5,10 @@ from node.pulls.commits import Comparison
 from node.workers.comparison import merge_bases
 from node.workers.git import Absent, Git, Unreadable
 from node.workers.objects.calls import Refused
+from node.workers.objects.checkout import Changes, changes_between
 from node.workers.objects.lookup import types_of, valid
 from node.workers.objects.operations import MESSAGE_LENGTH_MAX
-from node.workers.pulls import changes, lines, merges, pushes
+from node.workers.pulls import changes, lines, merges, owners, pushes
 from node.workers.pulls.descendants import descendants
 from node.workers.pulls.jobs import PullJob, PullResult
 
@@ -36,6 +37,10 @@ def _answer(git: Git, job: PullJob) -> PullResult:
         return pushes.forced(git, job)
     if job.operation == "descendants":
         return descendants(git, job)
+    if job.operation == "outline":
+        return PullResult(outline=owners.outline(git, job.oid))
+    if job.operation == "owners":
+        return PullResult(ownership=owners.of_change(git, job.base, lambda: _diff(git, job)))
 
     forks = tuple(map(Oid, merge_bases(git, job.base, job.oid)))
     fork = forks[0] if forks else ""
@@ -56,3 +61,8 @@ def _answer(git: Git, job: PullJob) -> PullResult:
             if job.options or landing.assessment.gone:
                 result.cache_s = 0
             return result
+
+
+def _diff(git: Git, job: PullJob) -> Changes:
+    forks = merge_bases(git, job.base, job.oid)
+    return changes_between(git, forks[0], job.oid) if forks else []

@@ -151,8 +151,8 @@ async def check_refusals(here, ada):
         (
             "PUT",
             RULE,
-            {"required_pull_request_reviews": {"require_code_owner_reviews": True}},
-            "no code owners",
+            {"required_pull_request_reviews": {"dismissal_restrictions": {"users": ["bob"]}}},
+            "omit dismissal_restrictions",
         ),
         (
             "PUT",

@@ -1,0 +1,39 @@
+"""The errors in a repository's ``CODEOWNERS``."""
+
+from contextlib import suppress
+
+from starlette.responses import Response
+
+from api.github.request import ApiRequest
+from api.problems import problem
+from api.web.code_owners import outline_of
+from api.web.contents import jobs_of
+from node.github.values import Json
+from node.ports.errors import EditRefused
+from node.pulls.owners.ownership import Outline, Problem
+
+
+async def errors(req: ApiRequest) -> Response:
+    rev = await req.revision(req.query("ref"))
+    outline = Outline()
+    if rev.oid:
+        with suppress(EditRefused):
+            outline = await outline_of(req, jobs_of(req), rev.oid)
+    if not outline.file:
+        raise problem("content-absent", f"Not Found: {rev.word} has no CODEOWNERS file")
+    return req.answer({"errors": [_shown(outline.file, each) for each in outline.problems]})
+
+
+def _shown(path: str, found: Problem) -> Json:
+    """A problem of the whole file is shown at its first line."""
+    line = found.line or 1
+    kind = "Invalid line" if found.source else "Unknown owner"
+    return {
+        "line": line,
+        "column": 1,
+        "kind": kind if found.line else "Invalid file",
+        "source": found.source,
+        "suggestion": None,
+        "message": f"{path}:{line}: {found.text}",
+        "path": path,
+    }

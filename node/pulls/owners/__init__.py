@@ -1,0 +1,1 @@
+"""Code owners: reads ``CODEOWNERS``, finds the owners of paths, and judges their approvals."""

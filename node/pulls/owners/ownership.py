@@ -1,0 +1,45 @@
+"""What a worker reports about ``CODEOWNERS``. It depends only on commits, and not on accounts."""
+
+from msgspec import Struct
+
+PROBLEMS_MAX = 100
+"""How many problems of one file are named."""
+
+
+class Owned(Struct, frozen=True):
+    """The changed paths that have the same owners, or that one unusable line may cover."""
+
+    line: int
+    """It is 0 if the whole file is unusable."""
+    owners: tuple[str, ...]
+    """As the file names them, in lower case."""
+    paths: tuple[str, ...]
+    """Only the first few."""
+    path_count: int
+    problem: str = ""
+
+
+class Ownership(Struct, frozen=True):
+    file: str = ""
+    """It is empty if the base has no such file."""
+    owned: tuple[Owned, ...] = ()
+    is_too_large: bool = False
+    """Whether the change has too many paths or owners to find them all."""
+
+
+class Problem(Struct, frozen=True):
+    line: int
+    """It is 0 for the whole file."""
+    text: str
+    source: str = ""
+    """The beginning of the line."""
+
+
+class Outline(Struct, frozen=True):
+    """What the file's page needs to name the lines that cannot be used."""
+
+    file: str = ""
+    problems: tuple[Problem, ...] = ()
+    owners: dict[str, tuple[int, ...]] = {}
+    """The lines that name each owner."""
+    is_cut: bool = False
