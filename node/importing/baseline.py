@@ -29,6 +29,7 @@ class Baseline:
         self.has_settings = caller.get("access") == "tokens"
         self.record: ShownRecord = {}
         """The repository's settings, as last read. They are empty unless the caller is an admin."""
+        self.level = level
         self._url = url
         self._key = repository.key
         self._is_stored = self.has_settings and Feature.IMPORTED_SETTINGS.allowed_at(level)

@@ -19,7 +19,6 @@ from node.importing.protection import rulesets
 from node.importing.protection.globs import BRANCHES, Glob
 from node.importing.protection.rule import UNRESTRICTED, Allowed, Rule
 from node.importing.protection.source_rules import (
-    CODE_OWNERS,
     CONVERSATIONS,
     LINEAR_HISTORY,
     ONE_APP,
@@ -148,11 +147,11 @@ def _translated(branch: str, found: _Protection) -> SourceRule:
         bypass=exempt,
         approvals=reviews.required_approving_review_count if reviews else None,
         skip_review=exempt,
+        code_owners=bool(reviews and reviews.require_code_owner_reviews),
     )
     lacks = {
         PEOPLE: found.restrictions or (reviews and reviews.bypass_pull_request_allowances),
         ONE_APP: any((each.app_id or 0) > 0 for each in checks.checks),
-        CODE_OWNERS: reviews and reviews.require_code_owner_reviews,
         SIGNATURES: found.required_signatures.enabled,
         LINEAR_HISTORY: found.required_linear_history.enabled,
         CONVERSATIONS: found.required_conversation_resolution.enabled,

@@ -14,7 +14,6 @@ from node.importing.hosts.hosted import HostedRepository
 from node.importing.protection.globs import BRANCHES, TAGS, Glob
 from node.importing.protection.rule import Allowed, Rule
 from node.importing.protection.source_rules import (
-    CODE_OWNERS,
     CONVERSATIONS,
     LINEAR_HISTORY,
     PEOPLE,
@@ -26,6 +25,7 @@ from node.importing.protection.source_rules import (
 )
 
 PAGE = "per_page=100"
+_OWNERS_FILE = "its code owners count here only in GitHub's places and syntax, so check CODEOWNERS"
 _ROLES = {0: Allowed.NOBODY, 30: Allowed.WRITERS, 40: Allowed.ADMINS}
 
 
@@ -101,16 +101,17 @@ def _for_branches(
     names_people = any(each.role is None for each in entries)
     writers = max(pushers, mergers, Allowed.ADMINS if names_people else Allowed.NOBODY)
     applying = [each for each in approvals if each.applies_to(found.name)]
-    without_rules = 0 if pushers < writers else None
+    without_rules = 0 if pushers < writers or found.code_owner_approval_required else None
     rule = Rule(
         push=writers,
         force=Allowed.ADMINS if found.allow_force_push else Allowed.NOBODY,
         approvals=max((each.approvals_required for each in applying), default=without_rules),
         skip_review=pushers,
+        code_owners=found.code_owner_approval_required,
     )
     lacks = {
         PEOPLE: names_people or any(each.rule_type != "any_approver" for each in applying),
-        CODE_OWNERS: found.code_owner_approval_required,
+        _OWNERS_FILE: found.code_owner_approval_required,
     }
     refs = [_glob(BRANCHES, found.name)]
     return SourceRule(found.name, refs, rule, [*lacking(lacks), *everywhere])

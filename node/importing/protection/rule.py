@@ -43,14 +43,17 @@ DEFAULTS: Mapping[str, Any] = {
 
 
 def spelled_out(stored: Mapping[str, Any]) -> dict[str, Any]:
-    return {field: stored.get(field, default) for field, default in DEFAULTS.items()}
+    """``code_owners`` is omitted unless it is set, because earlier imports have stored digests of
+    rules without that field."""
+    fields = {field: stored.get(field, default) for field, default in DEFAULTS.items()}
+    return fields | ({"code_owners": True} if stored.get("code_owners") else {})
 
 
 def as_patch(rule: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the merge patch that turns any rule into this one. It names ``strict`` even if that
     is off, because the node may otherwise turn it on."""
-    patch = {field: None if value == DEFAULTS[field] else value for field, value in rule.items()}
-    return patch | {"strict": rule["strict"]}
+    patch = {field: None if rule[field] == DEFAULTS[field] else rule[field] for field in DEFAULTS}
+    return patch | {"strict": rule["strict"], "code_owners": rule.get("code_owners")}
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +67,7 @@ class Rule:
     bypass: Allowed = Allowed.NOBODY
     approvals: int | None = None
     skip_review: Allowed = Allowed.NOBODY
+    code_owners: bool = False
 
     @classmethod
     def of(cls, stored: Mapping[str, Any]) -> "Rule":
@@ -76,11 +80,11 @@ class Rule:
             bypass=Allowed.of(fields["bypass"]),
             approvals=fields["approvals"],
             skip_review=Allowed.of(fields["skip_review"]),
+            code_owners="code_owners" in fields,
         )
 
     def stored(self) -> dict[str, Any]:
-        return {
-            **DEFAULTS,
+        fields = {
             "push": self.push.roles,
             "force": self.force.roles,
             "statuses": sorted(self.statuses) or None,
@@ -88,7 +92,9 @@ class Rule:
             "bypass": self.bypass.roles if self._checks else [],
             "approvals": self.approvals,
             "skip_review": [] if self.approvals is None else self.skip_review.roles,
+            "code_owners": self.code_owners and self.approvals is not None,
         }
+        return spelled_out(fields)
 
     def __and__(self, other: "Rule") -> "Rule":
         """Returns a rule that allows only what both allow."""
@@ -102,6 +108,7 @@ class Rule:
             bypass=min((each.bypass for each in checking), default=Allowed.NOBODY),
             approvals=max((each.approvals or 0 for each in reviewing), default=None),
             skip_review=min((each.skip_review for each in reviewing), default=Allowed.NOBODY),
+            code_owners=any(each.code_owners for each in reviewing),
         )
 
     def covers(self, other: "Rule") -> bool:

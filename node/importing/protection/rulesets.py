@@ -8,7 +8,6 @@ from node.importing.hosts.api import SourceApi
 from node.importing.protection.globs import BRANCHES, TAGS, Glob
 from node.importing.protection.rule import Allowed, Rule
 from node.importing.protection.source_rules import (
-    CODE_OWNERS,
     CONVERSATIONS,
     HEAD,
     ONE_APP,
@@ -111,6 +110,7 @@ def _translated(found: _Ruleset) -> SourceRule:
         bypass=exempt,
         approvals=reviews.required_approving_review_count if reviews else None,
         skip_review=exempt,
+        code_owners=bool(reviews and reviews.require_code_owner_review),
     )
 
     others = sorted(rules.keys() - _TRANSLATED)
@@ -119,7 +119,6 @@ def _translated(found: _Ruleset) -> SourceRule:
         PEOPLE: names_actors or (reviews and reviews.required_reviewers),
         "it restricts only the creation of branches": "creation" in rules and not restricts_pushes,
         ONE_APP: any(each.integration_id for each in checks.required_status_checks),
-        CODE_OWNERS: reviews and reviews.require_code_owner_review,
         CONVERSATIONS: reviews and reviews.required_review_thread_resolution,
         f"it has {', '.join(others)}": others,
     }

@@ -13,7 +13,6 @@ from node.importing.protection.rule import UNRESTRICTED, Allowed, Rule
 HEAD = "HEAD"
 
 PEOPLE = "it names people, teams or keys of the source"
-CODE_OWNERS = "it requires the review of code owners"
 SIGNATURES = "it requires signed commits"
 LINEAR_HISTORY = "it requires a linear history"
 CONVERSATIONS = "it requires resolved conversations"
