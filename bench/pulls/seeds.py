@@ -4,7 +4,7 @@ Sending each request to a node would take half an hour."""
 import os
 import time
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
@@ -21,10 +21,13 @@ REVIEWER = "carol"
 
 
 def seeds(
-    base: str, branches: Mapping[str, str], squashed: Sequence[str]
+    base: str,
+    branches: Mapping[str, str],
+    squashed: Sequence[str],
+    discuss: Callable[[Edited], None] = lambda edited: None,
 ) -> tuple[bytes, Mapping[RefName, MetadataCommit]]:
     """Returns a pack and its refs. The first requests are approved and merged, and keep the
-    ``squashed`` commits. Each of the ``branches`` then has an open one."""
+    ``squashed`` commits. Each of the ``branches`` then has an open one, which ``discuss`` edits."""
     now_ms = time.time_ns() // 10**6
     builder = PackBuilder(ObjectFormat.SHA1, now_ms)
 
@@ -40,6 +43,8 @@ def seeds(
         edited = Edited(_opened(number, branch, Oid(head), Oid(base), at_ms))
         if number <= len(squashed):
             _merge(edited)
+        else:
+            discuss(edited)
         ref = open_ref(number) if edited.pull.is_open else closed_ref(number)
         summaries[ref].append(Summary.of(edited.pull))
         kept = [MetadataCommit(oid, b"", ()) for oid in sorted(named_commits(edited.pull))]
