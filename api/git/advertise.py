@@ -24,6 +24,7 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import KEPT_PREFIXES, below, is_kept_ref, visible
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
+from node.protocol.model.reserved_refs import without_candidates
 
 AGENT = f"agent=gitquorum/{__version__}".encode()
 
@@ -97,9 +98,9 @@ def receive_pack(
     placeholder line.
 
     Kept refs (``unadvertised_refs.py``) appear as ``.have`` lines, so a mirror push neither deletes
-    them nor resends their objects."""
-    refs = register.refs
-    names = visible(register.refs)
+    them nor resends their objects. It leaves candidates alone too, because they are omitted."""
+    refs = without_candidates(register).refs
+    names = visible(refs)
     first = []
     for prefix in KEPT_PREFIXES:
         part = below(names, prefix)

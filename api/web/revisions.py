@@ -11,6 +11,7 @@ from node.access.protection.shown_refs import ShownRefs
 from node.protocol.model.ids import Position, RefName, RepoId
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.register import Register
+from node.protocol.model.reserved_refs import without_candidates
 from node.workers.revisions import FULL_ID, link_name, resolve
 
 MENU_MAX = 30
@@ -126,7 +127,7 @@ def branches(register: Register) -> list[str]:
     if key not in _menus:
         others = (
             name
-            for name in register.refs.resident
+            for name in without_candidates(register).refs.resident
             if name.startswith("refs/heads/") and name != register.head
         )
         names = [

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from node.client.errors import CommandError
 from node.common.text.wording import counted
+from node.protocol.model.candidate_refs import CANDIDATE_PREFIX, CandidateName
 from node.protocol.model.names import (
     INCOMPLETE_PREFIXES,
     STANDARD_NAMESPACES,
@@ -14,6 +15,7 @@ from node.protocol.model.names import (
 )
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import recovered_ref
+from node.protocol.model.reserved_refs import RESERVED, is_reserved
 from node.storage.git.refs import COMPONENT_BYTES_MAX, storable
 
 INTERNAL = frozenset({"pull-requests", "keep-around", "pipelines", "environments", "tmp"})
@@ -66,6 +68,8 @@ def select(listing: str, *, skip_invalid: bool) -> Selection:
                 )
         elif not reason:
             selection.refs[ref] = value
+        elif CandidateName.parse(ref):
+            skipped[f"{CANDIDATE_PREFIX}*", reason] += 1
         elif ref.startswith(STANDARD_NAMESPACES):
             selection.exclusions.append(f"^{ref}")
             invalid.append(f"{_readable(ref)}: {reason}")
@@ -88,6 +92,8 @@ def select(listing: str, *, skip_invalid: bool) -> Selection:
 def _refusal(ref: str) -> str:
     if ref.split("/")[1] in INTERNAL or ref.startswith(TEMPORARY_PREFIXES):
         return "internal to the source"
+    if is_reserved(ref):
+        return RESERVED
     try:
         name = check_writable_ref(recovered_ref(ref))
     except NameRefused as error:

@@ -3,6 +3,7 @@
 from itertools import islice
 
 from node.protocol.model.register import Register
+from node.protocol.model.reserved_refs import without_candidates
 
 BRANCHES_MAX = 500
 _PREFIX = "refs/heads/"
@@ -11,7 +12,8 @@ _PREFIX = "refs/heads/"
 def branch_names(register: Register) -> list[str]:
     """Returns all branches, the default one first.
     Returns none if there are too many for a menu, and the viewer then types a name."""
-    refs = (name for name in register.refs.resident if name.startswith(_PREFIX))
+    stored = without_candidates(register).refs.resident
+    refs = (name for name in stored if name.startswith(_PREFIX))
     found = list(islice(refs, BRANCHES_MAX + 1))
     if len(found) > BRANCHES_MAX:
         return []

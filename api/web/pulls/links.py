@@ -15,6 +15,7 @@ from api.web.page_request import Page, PageRequest
 from api.web.revisions import Rev, ref_of
 from node.access.rules import Right
 from node.ports.errors import NodeError
+from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.ids import RefName
 from node.pulls.records import Summary
 from node.service.pulls.reads import tip_of
@@ -107,6 +108,8 @@ def _may_open(req: PageRequest) -> bool:
 
 
 def _branch_of(req: PageRequest, rev: Rev) -> str:
-    """Returns an empty string for a tag or a commit."""
+    """Returns an empty string for a tag, a commit or a candidate."""
     ref = ref_of(req.refs, rev.word) or ""
+    if is_candidate(ref, rev.oid):
+        return ""
     return ref.removeprefix(_HEADS) if ref.startswith(_HEADS) else ""

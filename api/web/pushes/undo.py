@@ -16,6 +16,7 @@ from api.web.page_request import NotFound, Page, PageRequest
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Right
 from node.common.tasks import offloaded
+from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.metadata_refs import is_metadata
@@ -51,7 +52,7 @@ def _may_restore(req: PageRequest, version: int) -> bool:
 
 
 def _is_restorable(req: PageRequest, update: RefUpdate) -> bool:
-    if update.old in (ZERO_OID, update.new):
+    if update.old in (ZERO_OID, update.new) or is_candidate(update.ref, update.old):
         return False
     if is_metadata(update.ref) or update.ref.startswith(HIDDEN_PREFIX):
         return False

@@ -30,6 +30,7 @@ from node.protocol.model.ids import Position, RepoId
 from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import HIDDEN_PREFIX, RESTORE_KEY_PREFIX, TEMPORARY_PREFIXES
 from node.protocol.model.register import Register
+from node.protocol.model.reserved_refs import without_candidates
 
 Relation = Literal["same", "ahead", "behind", "diverged", "other"]
 """How the cluster's repository relates to the saved one. "other" is a different repository."""
@@ -291,7 +292,7 @@ class Identity:
 @dataclass(frozen=True, slots=True)
 class _Content:
     """What users have stored in a repository.
-    The refs that commands and outposts keep for themselves are left out."""
+    The refs that commands, outposts and merge queues keep for themselves are left out."""
 
     refs: dict[str, str]
     packs: set[str]
@@ -299,9 +300,8 @@ class _Content:
 
     @staticmethod
     def of(register: Register) -> "_Content":
-        refs = {
-            str(ref): str(value.oid) for ref, value in register.refs.items() if _is_content(ref)
-        }
+        stored = without_candidates(register).refs
+        refs = {str(ref): str(value.oid) for ref, value in stored.items() if _is_content(ref)}
         return _Content(refs, set(register.packs), set(register.files))
 
     def includes(self, other: Register) -> bool:

@@ -12,6 +12,7 @@ from node.access.protection.ref_patterns import lookup
 from node.catalog.repositories import Event
 from node.hooks.events import EventHistory
 from node.protocol.messages import MirrorProgress
+from node.protocol.model.candidate_refs import CandidateName
 from node.protocol.model.change import Change
 from node.protocol.model.ids import ZERO_OID, Digest, Oid
 from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX
@@ -24,7 +25,13 @@ Selection = Callable[[str], bool]
 def selection_of(mirror: Hook) -> Selection:
     """Returns a function that tells whether the mirror sends a ref."""
     matches = lookup(dict.fromkeys(mirror.refs, "sent"))
-    return lambda ref: ref.startswith(SENT_PREFIXES) and (not mirror.refs or bool(matches(ref)))
+
+    def is_sent(ref: str) -> bool:
+        if not ref.startswith(SENT_PREFIXES) or CandidateName.parse(ref):
+            return False
+        return not mirror.refs or bool(matches(ref))
+
+    return is_sent
 
 
 NO_PROGRESS = MirrorProgress()

@@ -1,8 +1,8 @@
 """Forks a repository in four steps. The fork is filled by ordinary changes.
 
 A fork gets only the objects that the copied refs reach, and so none of its parent's pull requests,
-releases or removed commits. It shares each pack that holds nothing else. The rest of its objects go
-into one new pack.
+candidates, releases or removed commits. It shares each pack that holds nothing else. The rest of
+its objects go into one new pack.
 
 1. Create the fork. Its first change records the parent, so that a retry can recognize the fork.
 2. Add the large files, by name only.
@@ -48,6 +48,7 @@ from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
 from node.protocol.model.names import NODE_PREFIXES, RepositoryName
 from node.protocol.model.register import ListedPack, Register
+from node.protocol.model.reserved_refs import without_candidates
 from node.protocol.repack import is_empty, size_of
 from node.replica.parts import Environment, Storage
 from node.replica.replicas import Replicas
@@ -213,7 +214,7 @@ class Forks:
         """Returns the parent, and the parent with only the packs and large files that a fork gets.
         Raises ``ReadRefused``."""
         for _ in range(TRIES):
-            parent = await self.reads.read(source, Consistency.LINEARIZABLE)
+            parent = without_candidates(await self.reads.read(source, Consistency.LINEARIZABLE))
             incomplete = why_incomplete(parent)
             if incomplete:
                 raise RepositoryIncomplete(f"{source} cannot be forked: {incomplete}")

@@ -13,6 +13,7 @@ from node.ports.errors import AccessRefused, HistorySkipped
 from node.ports.journal import Journal
 from node.ports.objects import Quarantine
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.candidate_refs import CandidateName, is_candidate
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, RefName, TxnId
 from node.protocol.model.metadata_refs import (
@@ -23,6 +24,7 @@ from node.protocol.model.metadata_refs import (
 )
 from node.protocol.model.names import RESTORED_REFS_OPTION, RepositoryName
 from node.protocol.model.reasons import Reason
+from node.protocol.model.reserved_refs import RESERVED
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Command, PushRequest, Refusals
@@ -77,6 +79,7 @@ class ClientPushes:
 
         if RESTORED_REFS_OPTION in request.options:
             await self._access.require(by, Right.ADMIN)
+            client.is_restore = True
             if await self._is_part_of_restore(request):
                 client.obeys_quotas = False
                 client.obeys_locks = False
@@ -127,6 +130,8 @@ class ClientPushes:
         lacks the statuses that the rules for ``HEAD`` require, or the review.
         ``head`` must be a valid name."""
         who = await self._protector.admit_head(name, by)
+        if CandidateName.parse(head):
+            return _rejected(f"{RESERVED}: choose another branch")
         contexts = self._protector.required_of_head(name, who)
         needs_review = self._protector.head_needs_review(name, who)
         seen = None
@@ -174,7 +179,7 @@ class ReleasePusher(ClientPusher):
 
     obeys_quotas = False
     shows_options = False
-    select = Pusher.select  # the node has built the commands, so they may name hidden refs
+    may_name_hidden_refs = True  # the node has built the commands
 
     async def protect(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
@@ -187,6 +192,7 @@ class PullPusher(ReleasePusher):
     respect."""
 
     obeys_quotas = True
+    select = Pusher.select  # a merge also deletes its candidate
     head: RefName
     """The default branch with which the request was judged. It decides which rules apply."""
     recheck: Callable[[Who], None]
@@ -195,8 +201,13 @@ class PullPusher(ReleasePusher):
     async def protect(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
-        """The branch that is only compared is not pushed to, so its rules do not apply."""
-        moving = [update for update in updates if update.old != update.new]
+        """The branch that is only compared is not pushed to, so its rules do not apply.
+        No rule, and no limit of a token, applies to the removal of a candidate."""
+        moving = [
+            update
+            for update in updates
+            if update.old != update.new and not is_candidate(update.ref, update.old)
+        ]
         verdict = await super().protect(moving, quarantine, revalidation)
         if verdict.head in (None, self.head):
             return verdict

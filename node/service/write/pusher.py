@@ -10,6 +10,7 @@ from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import INCOMPLETE_PREFIXES
+from node.protocol.model.reserved_refs import refusal_of
 from node.protocol.unset import UNSET, Unset
 from node.service.access.authorizer import Access
 from node.service.write.command import Command, PushRequest, Refusals, select
@@ -69,6 +70,9 @@ class ClientPusher(Pusher):
     obeys_pre_receive = True
     shows_options = True
     """Whether the request's options are the client's, so that ``pre_receive`` gets them."""
+    may_name_hidden_refs = False
+    is_restore = False
+    """Whether the push may bring back an older branch with a name that is now reserved."""
 
     def __init__(
         self, access: Access, protector: Protector, request: PushRequest, by: Credential, who: Who
@@ -99,7 +103,13 @@ class ClientPusher(Pusher):
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
 
     def select(self, commands: Sequence[Command]) -> tuple[Sequence[RefUpdate], Refusals]:
-        return select(commands, client=True)
+        reserved = Refusals()
+        for each in commands:
+            if reason := refusal_of(each.ref, each.old, each.new, is_restore=self.is_restore):
+                reserved[RefName(each.ref)] = reason
+        others = [each for each in commands if each.ref not in reserved]
+        updates, refusals = select(others, client=not self.may_name_hidden_refs)
+        return updates, reserved | refusals
 
     async def protect(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation

@@ -1,5 +1,6 @@
 """Finds the branches and tags that contain a commit."""
 
+from node.protocol.model.candidate_refs import CandidateName
 from node.workers.charsets import text_of
 from node.workers.git import Git, TooMuch
 from node.workers.html.refs import link_names
@@ -27,7 +28,9 @@ def refs_containing(git: Git, oid: str, for_s: float) -> list[str]:
     if head in listed("for-each-ref", head):
         branches = [head]
     else:
-        branches = listed("for-each-ref", "refs/heads")
+        branches = [
+            ref for ref in listed("for-each-ref", "refs/heads") if not CandidateName.parse(ref)
+        ]
     # Unlike for-each-ref, this command needs one walk for all tags.
     tags = listed("tag", "--list")
     return list(link_names(git, branches[:BRANCHES_MAX] + tags[:1]).values())

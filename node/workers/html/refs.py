@@ -1,8 +1,11 @@
 """The page that lists branches and tags, newest first."""
 
 import re
+from itertools import islice
 from typing import NamedTuple
 
+from node.protocol.model.candidate_refs import is_candidate
+from node.pulls.records import INTENTS_MAX
 from node.workers.charsets import decode_field, text_of
 from node.workers.git import Git, TooMuch, seconds
 from node.workers.html.formatting import render
@@ -81,7 +84,9 @@ def _named(prefix: str, part: str) -> tuple[str, ...]:
 
 
 def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
-    words = ("for-each-ref", f"--count={page * SHOWN + 1}", _FORMAT)
+    """Leaves out the candidates of merge queues, of which each intent has at most one."""
+    end = page * SHOWN + 1
+    words = ("for-each-ref", f"--count={end + INTENTS_MAX}", _FORMAT)
     try:
         output = git.output(*words, "--sort=-creatordate", *named)
     except TooMuch:  # sort by name if a ref has a date that git cannot sort
@@ -89,10 +94,9 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
 
     fields = output.split(b"\0")
     width = len(_FIELDS)
-    rows = (
-        map(decode_field, fields[at : at + width])
-        for at in range((page - 1) * SHOWN * width, len(fields) - width, width)
-    )
+    listed = (fields[at : at + width] for at in range(0, len(fields) - width, width))
+    others = (row for row in listed if not is_candidate(text_of(row[0]).lstrip(), text_of(row[-1])))
+    rows = (map(decode_field, row) for row in islice(others, (page - 1) * SHOWN, end))
     refs = [
         Ref(name.lstrip("\n"), seconds(at), author[:200], subject[:400], kind, oid)
         for name, at, author, subject, kind, oid in rows

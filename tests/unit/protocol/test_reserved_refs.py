@@ -1,0 +1,52 @@
+"""Which names belong to the merge queue."""
+
+import pytest
+
+from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.reserved_refs import refusal_of
+
+OWN = "a" * 40
+OTHER = "b" * 40
+SHORT = f"gh-readonly-queue/main/pr-1-{OWN}"
+CANDIDATE = f"refs/heads/{SHORT}"
+
+
+@pytest.mark.parametrize(
+    "ref",
+    [
+        CANDIDATE,
+        "refs/heads/gh-readonly-queue",
+        "refs/heads/gh-readonly-queue/main",
+        "refs/heads/GH-Readonly-Queue",
+        "refs/heads/GH-Readonly-Queue/main/x",
+        f"refs/tags/{SHORT}",
+        f"refs/{SHORT}",
+        f"refs/tags/origin/{SHORT}",
+        f"refs/tags/{CANDIDATE}",
+    ],
+)
+def test_only_a_restore_creates_a_reserved_name(ref):
+    assert refusal_of(ref, ZERO_OID, OTHER)
+    assert not refusal_of(ref, ZERO_OID, OTHER, is_restore=True)
+
+
+@pytest.mark.parametrize(
+    "ref",
+    ["refs/heads/gh-readonly-queues", f"refs/heads/x/{SHORT}", "refs/tags/gh-readonly-queue/1"],
+)
+def test_a_similar_name_is_free(ref):
+    assert not refusal_of(ref, ZERO_OID, OWN)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [(ZERO_OID, OWN), (OWN, OTHER), (OWN, ZERO_OID), (OTHER, OWN), (ZERO_OID, ZERO_OID)],
+)
+def test_not_even_a_restore_writes_a_candidate(old, new):
+    assert refusal_of(CANDIDATE, old, new, is_restore=True)
+
+
+@pytest.mark.parametrize("ref", [CANDIDATE, "refs/heads/gh-readonly-queue"])
+@pytest.mark.parametrize("new", [ZERO_OID, "c" * 40])
+def test_an_older_branch_can_be_moved_and_deleted(ref, new):
+    assert not refusal_of(ref, OTHER, new)
