@@ -2,16 +2,19 @@
 
 A write of a request leaves a note there (``pulls/notes.py``). A push leaves none, and knows nothing
 of requests: it gives a ``synchronize`` event for each request that was open on its branch at that
-version. A restore, a recovery and an import write no notes, so they announce nothing.
+version. The move of a candidate's branch gives a ``merge_group`` event. A restore, a recovery and
+an import write no notes, so they announce nothing.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence, Set
 from typing import NamedTuple
 
+from node.access.hooks.hook_events import MERGE_GROUP
 from node.access.hooks.hooks import Hook
 from node.access.protection.ref_patterns import lookup
 from node.access.rules import client_of
 from node.hooks.events import EventHistory
+from node.protocol.model.candidate_refs import CandidateName
 from node.protocol.model.change import Change, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX
@@ -20,13 +23,18 @@ from node.pulls.notes import Act, Note
 from node.pulls.records import Summary, branch_ref
 
 _SYNCHRONIZE = Act("pull_request", "synchronize")
+_BUILT = Act(MERGE_GROUP, "created")
+_REMOVED = Act(MERGE_GROUP, "deleted")
+_REMOVED_INDEX = -1
+_BUILT_INDEX = -2
+"""An event's ID has its index, and the acts of a note count from 1."""
 
 OpenOn = Callable[[Set[str]], Awaitable[Sequence[Summary]]]
 """Returns the open pull requests of these branches."""
 
 
 class Pushed(NamedTuple):
-    """A push to the branch of an open request."""
+    """A push to the branch of an open request, or the move of its candidate's branch."""
 
     base: str
     old: Oid
@@ -111,8 +119,10 @@ class RequestHistory:
             for index, act in enumerate(note.acts, start=1):
                 yield note.number, index, act, note
 
-        if _is_copy(request) or not self._bases:
+        if _is_copy(request):
             return
+        if MERGE_GROUP in self._wanted:
+            yield from _of_candidates(request)
         for update in request.updates:
             if update.ref in self._bases and update.new not in (update.old, ZERO_OID):
                 for number, base in sorted(self._bases[update.ref].items()):
@@ -125,6 +135,19 @@ class RequestHistory:
             del bases[number]
         if not bases:
             del self._bases[branch_ref(head)]
+
+
+def _of_candidates(request: Request) -> Iterator[tuple[int, int, Act, Pushed]]:
+    """A write may replace a candidate, so its removals come first."""
+    for update in sorted(request.updates, key=lambda update: not update.deletes):
+        name = CandidateName.parse(update.ref)
+        if name is None:
+            continue
+        move = Pushed(name.base, update.old, update.new)
+        if (update.old, update.new) == (name.commit, ZERO_OID):
+            yield name.number, _REMOVED_INDEX, _REMOVED, move
+        elif (update.old, update.new) == (ZERO_OID, name.commit):
+            yield name.number, _BUILT_INDEX, _BUILT, move
 
 
 def _is_copy(request: Request) -> bool:

@@ -27,7 +27,6 @@ _NEVER_OCCURRING = frozenset(
         "issue_dependencies",
         "issues",
         "label",
-        "merge_group",
         "milestone",
         "package",
         "page_build",

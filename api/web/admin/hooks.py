@@ -20,6 +20,7 @@ EVENT_LABELS = {
     "pull_request_review": "Reviews",
     "pull_request_review_comment": "Comments on lines",
     "issue_comment": "Comments in conversations",
+    "merge_group": "Candidates of the merge queue",
 }
 
 

@@ -3,14 +3,17 @@
 from collections.abc import Collection
 from typing import Final, Literal, get_args
 
-RequestEventName = Literal[
+_WriteEventName = Literal[
     "pull_request", "pull_request_review", "pull_request_review_comment", "issue_comment"
 ]
+RequestEventName = Literal[_WriteEventName, "merge_group"]
 SentEventName = Literal["push", RequestEventName]
 
 PUSH: Final = "push"
-REQUEST_EVENTS: tuple[RequestEventName, ...] = get_args(RequestEventName)
-EVENTS = (PUSH, *REQUEST_EVENTS)
+REQUEST_EVENTS: tuple[RequestEventName, ...] = get_args(_WriteEventName)
+MERGE_GROUP: Final = "merge_group"
+"""It reports the candidates of a merge queue, in order with their pull requests' other events."""
+EVENTS: tuple[SentEventName, ...] = (PUSH, *REQUEST_EVENTS, MERGE_GROUP)
 
 
 def fields_for(events: Collection[str]) -> dict[str, object]:

@@ -17,7 +17,7 @@ from urllib.parse import unquote
 
 import msgspec
 
-from node.access.hooks.hook_events import EVENTS, PUSH, REQUEST_EVENTS
+from node.access.hooks.hook_events import EVENTS, MERGE_GROUP, PUSH, REQUEST_EVENTS
 from node.access.protection.ref_patterns import check_limit
 from node.protocol.model.names import NameRefused, check_owner, check_repo_id
 
@@ -163,7 +163,7 @@ class Hook(
 
     @property
     def request_events(self) -> frozenset[str]:
-        return frozenset(self.unused_events).intersection(REQUEST_EVENTS)
+        return frozenset(self.unused_events).intersection((*REQUEST_EVENTS, MERGE_GROUP))
 
     @property
     def noun(self) -> str:
