@@ -335,7 +335,9 @@ class Runtime:
         placement.hooks.delivery.subscribe_to_pulls(AnnouncedPulls(self.service.pulls.reader))
         keeper = self.service.pulls.keeper
         self.git.pushes.subscribe(keeper.before_push)
-        self.activity.commit_subscribers.append(self.service.pulls.queue.on_commit)
+        queue = self.service.pulls.queue
+        self.activity.commit_subscribers.append(lambda effect: queue.on_commit(effect.register))
+        self.activity.commit_subscribers.append(self.service.pulls.owners.on_commit)
         self.housekeeping.packing.collector.subscribe(keeper.before_collection)
         admin.edits.subscribe_to_removals(admin.cleanup.on_removal)
         placement.hooks.mirrors.read_files_with(self.git.lfs.download)

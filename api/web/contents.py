@@ -9,7 +9,7 @@ from starlette.responses import RedirectResponse, Response
 
 from api.disconnects import while_connected
 from api.site import base_url
-from api.web import autolinks
+from api.web import autolinks, code_owners
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.pulls import links as pull_links
 from api.web.revisions import (
@@ -251,6 +251,8 @@ async def _with_bar(
         missing = await req.service.missing_files.of(req.register, MISSING_WAIT_S, lost)
         missing_count = len(missing.files)
 
+    notice = await code_owners.notice(req, jobs_of(req), rev.oid, path) if kind == "files" else b""
+
     def add_bar(page: Page, result: PageResult) -> None:
         bar = req.render(
             "bar.html",
@@ -265,7 +267,7 @@ async def _with_bar(
             missing=missing_count,
             branches=branches(req.register),
         )
-        page.html = bar + page.html
+        page.html = bar + (notice if result.is_file else b"") + page.html
         page.title = "" if front else result.title
         is_found = result.commit or (result.status == 200 and not result.html)
         page.rev = rev.word if is_found and rev != rev_of(req.refs, "HEAD") else ""

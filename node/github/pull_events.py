@@ -81,7 +81,9 @@ def _of_request(shapes: PullShapes, subject: Subject) -> Json:
     shown: Json = {"number": pull.number, "pull_request": shapes.full(pull, pull.size)}
     if subject.before:
         shown |= {"before": subject.before, "after": pull.head_oid}
-    if subject.act.login:
+    if subject.act.is_group:
+        shown["requested_team"] = next(iter(shapes.teams([subject.act.login])), None)
+    elif subject.act.login:
         shown["requested_reviewer"] = shapes.user(subject.act.login)
     if subject.former_base:
         name, oid = subject.former_base

@@ -1,12 +1,15 @@
 """Pull requests, reviews and comments."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from node.access.actors import Actor
 from node.access.rules import Right, client_of
 from node.access.state import AccessState
+from node.access.teams import team_of
 from node.config import Config
 from node.github import repositories
+from node.github.teams import as_reviewer
 from node.github.values import Json, timestamp
 from node.protocol.model.ids import RepoId, number_of
 from node.pulls import people
@@ -80,8 +83,9 @@ class PullShapes:
             "closed_at": None if pull.is_open else _time(pull.closed_ms),
             "merged_at": _time(pull.closed_ms) if pull.evidence else None,
             "merge_commit_sha": pull.evidence.commit if pull.evidence else None,
+            "requested_teams": self.teams(pull.reviewer_groups),
             "requested_reviewers": [self.user(each) for each in pull.reviewers],
-            **{name: [] for name in ("labels", "assignees", "requested_teams")},
+            **{name: [] for name in ("labels", "assignees")},
             **dict.fromkeys(("milestone", "assignee", "active_lock_reason")),
             "auto_merge": self._auto_merge(pull.intent) if pull.intent else None,
             "head": _branch(self.repository, pull.head, pull.head_oid),
@@ -116,6 +120,12 @@ class PullShapes:
             "deletions": size.deletions,
             "changed_files": size.changed_files,
         }
+
+    def teams(self, groups: Sequence[str]) -> list[Json]:
+        """A group that was removed is left out."""
+        owner = self.repository["full_name"].partition("/")[0].lower()
+        teams = (team_of(self.access, self.access.present_owner(each), owner) for each in groups)
+        return [as_reviewer(self.config, team) for team in teams if team]
 
     def issue(self, pull: Pull) -> Json:
         """On GitHub, a pull request's conversation belongs to an issue with the same number."""

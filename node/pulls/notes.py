@@ -121,7 +121,7 @@ def encode(before: Pull | None, edited: Edited, removed: Sequence[Comment]) -> s
     """Returns the note for a write, or an empty string if it has nothing to announce.
     ``removed`` has the comments and the texts of reviews that the write removes."""
     pull = edited.pull
-    acts = [Act("pull_request", "opened")]
+    acts = [Act("pull_request", "opened"), *_of_requests(pull.reviewers, pull.reviewer_groups)]
     former_base = None
     departure = None
     if before:
@@ -194,12 +194,24 @@ def _giver(pull: Pull, acts: Sequence[Act]) -> str:
 def _of_reviewers(before: Pull, pull: Pull) -> Iterator[Act]:
     """New reviewers are found by their place, as that write also updates the names of renamed
     accounts. A reviewer who answers leaves the list without an event."""
-    for login in pull.reviewers[len(before.reviewers) :]:
-        yield Act("pull_request", "review_requested", login=login)
-    if len(pull.reviewers) < len(before.reviewers) and len(pull.reviews) == len(before.reviews):
-        for login in before.reviewers:
-            if login not in pull.reviewers:
-                yield Act("pull_request", "review_request_removed", login=login)
+    yield from _of_requests(
+        pull.reviewers[len(before.reviewers) :], pull.reviewer_groups[len(before.reviewer_groups) :]
+    )
+    if len(pull.reviews) == len(before.reviews):
+        accounts = _removed(before.reviewers, pull.reviewers)
+        groups = _removed(before.reviewer_groups, pull.reviewer_groups)
+        yield from _of_requests(accounts, groups, "review_request_removed")
+
+
+def _removed(before: Sequence[str], after: Sequence[str]) -> list[str]:
+    return [name for name in before if name not in after] if len(after) < len(before) else []
+
+
+def _of_requests(
+    accounts: Sequence[str], groups: Sequence[str], action: Action = "review_requested"
+) -> Iterator[Act]:
+    yield from (Act("pull_request", action, login=name) for name in accounts)
+    yield from (Act("pull_request", action, login=name, is_group=True) for name in groups)
 
 
 def _of_reviews(before: Pull, pull: Pull) -> Iterator[Act]:

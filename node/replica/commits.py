@@ -91,7 +91,7 @@ class Commits:
         else:
             self._applier.add(change, effect.register)
         for subscriber in self._activity.commit_subscribers:
-            subscriber(effect.register)
+            subscriber(effect)
 
         for request in change.requests:
             if request.node == me and request.txn not in self._answers:

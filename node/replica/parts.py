@@ -21,8 +21,8 @@ from node.peers.peers import Peers
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
 from node.ports.system import Entropy, Signer
+from node.protocol.effects import Apply
 from node.protocol.model.ids import RepoId
-from node.protocol.model.register import Register
 from node.replica.alarms import Alarms
 from node.replica.damage_signs import DamageSigns
 from node.replica.dirty_set import DirtySet
@@ -79,5 +79,5 @@ class NodeActivity:
     files: FileCopies
     report: Report
     alarms: Alarms
-    commit_subscribers: list[Callable[[Register], None]] = field(default_factory=list)
-    """Each gets the result of every commit and snapshot, perhaps before reads see it."""
+    commit_subscribers: list[Callable[[Apply], None]] = field(default_factory=list)
+    """Each gets every commit and snapshot, perhaps before reads see it."""

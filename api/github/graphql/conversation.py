@@ -65,8 +65,11 @@ def _page_of_reviews(work: Work, pull: Json, reviews: list[Json], page: Json) ->
     return found | {"nodes": [review(work, pull["path"], each) for each in found["nodes"]]}
 
 
-def _requests(_: Work, pull: Json, **page: Any) -> Json:
-    requests = [{"requestedReviewer": owners.actor(each)} for each in pull["reviewers"]]
+def _requests(work: Work, pull: Json, **page: Any) -> Json:
+    organization = pull["repository"]["nameWithOwner"].partition("/")[0].lower()
+    accounts = map(owners.actor, pull["reviewers"])
+    teams = (owners.team(work, organization, each) for each in pull["teams"])
+    requests = [{"requestedReviewer": each} for each in (*accounts, *teams)]
     return page_of(requests, **page)
 
 

@@ -58,14 +58,16 @@ async def _patch(changes: Json, work: Work, given: Json) -> Json:
 
 
 async def _request_reviews(work: Work, given: Json) -> Json:
-    """Without ``union``, the accounts replace those that were asked before."""
-    if given.get("teamIds") or given.get("botIds"):
-        raise problem("invalid-request", owners.ONLY_ACCOUNTS)
+    """Without ``union``, the accounts and teams replace those that were asked before."""
+    if given.get("botIds"):
+        raise problem("invalid-request", "A review can be requested only from accounts and teams.")
     found = await _pull_in(work, given)
     path = f"{_path(found)}/requested_reviewers"
     logins = await owners.logins_of(work, found.repository, given.get("userIds") or ())
+    logins += owners.groups_of(work, given.get("teamIds") or ())
     shown = await work.write("POST", path, {"reviewers": logins})
-    others = {each["login"] for each in shown["requested_reviewers"]} - set(logins)
+    groups = owners.groups_of(work, [each["node_id"] for each in shown["requested_teams"]])
+    others = {*(each["login"] for each in shown["requested_reviewers"]), *groups} - set(logins)
     if others and not given.get("union"):
         shown = await work.write("DELETE", path, {"reviewers": sorted(others)})
     return {"pullRequest": pulls.pull(shown)}

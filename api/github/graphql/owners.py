@@ -2,22 +2,25 @@
 
 import asyncio
 from collections.abc import Collection, Iterator
-from functools import partial
 from itertools import islice
 
-from api.github.graphql.objects import PAGE_MAX, Resolvers, connection, renamed, window
+from api.github.graphql.objects import PAGE_MAX, Resolvers, connection, page_of, renamed, window
 from api.github.graphql.work import SCAN_CALLS, RestFailed, Work, unresolved
 from api.github.repositories import owner_of
-from api.problems import problem
 from node.access.roles import Holder, accounts_of
 from node.access.rules import Right
+from node.access.teams import Team, as_team, by_slug, created_in
+from node.access.terms import Term
+from node.github.teams import summary_of
 from node.github.values import Json
 from node.protocol.model.ids import number_of
 from node.protocol.model.names import RepositoryName, check_owner
 
 ACCOUNTS_MAX = 50_000
 """Among how many accounts of a repository a reviewer's ID is looked for."""
-ONLY_ACCOUNTS = "A review can be requested only from accounts, and not from teams."
+GROUPS_MAX = 10_000
+GRANTS_MAX = 1000
+"""Among how many groups, and how many grants of each, the visible teams are looked for."""
 
 _OWNER = "__typename:type id:node_id databaseId:id login name url:html_url"
 
@@ -48,22 +51,75 @@ def _user(work: Work, root: Json, login: str) -> Json:
 
 
 async def _team(work: Work, organization: Json, slug: str) -> Json | None:
-    if "/" in slug:
-        return None
-    path = f"/orgs/{organization['login']}/teams/{slug}"
-    members = await work.find(f"{path}/members", per_page=PAGE_MAX)
-    if members is None:
-        return None
-    return {
-        "path": path,
-        "slug": slug,
-        "organization": organization,
-        "members": {"nodes": [owner(work, each["login"]) for each in members]},
-    }
+    work.spend(calls=1)
+
+    def find() -> Team | None:
+        found = by_slug(work.req.access_state, organization["login"], slug.lower())
+        return found if found and _is_visible(work, found) else None
+
+    found = await asyncio.to_thread(find)
+    return team(work, found.organization, summary_of(found)) if found else None
 
 
-async def _of_team(name: str, work: Work, team: Json) -> str:
-    return str((await work.read(team["path"]))[name])
+async def _teams(
+    work: Work, organization: Json, first: int | None = None, after: str | None = None, **_: object
+) -> Json:
+    """gh finds the ID of a team in this list."""
+    work.spend(calls=SCAN_CALLS)
+    access = work.req.access_state
+    login = organization["login"]
+
+    def find() -> list[Team]:
+        created = created_in(access, login)
+        names = islice(access.names(Term.KIND, "group"), GROUPS_MAX)
+        teams = (as_team(access, login, name, created) for name in names)
+        return [each for each in teams if each and _is_visible(work, each)]
+
+    found = sorted(await asyncio.to_thread(find), key=lambda each: each.slug)
+    return page_of(
+        [team(work, login, summary_of(each)) for each in found], first=first, after=after
+    )
+
+
+def _is_visible(work: Work, found: Team) -> bool:
+    """Besides its members, those may see a team who could ask it for a review: the writers of a
+    repository of the organization in which it has a role."""
+    req = work.req
+    access = req.access_state
+    if req.may(Right.READ, found.group):
+        return True
+    prefix = f"{found.organization}/"
+    granting = (
+        each
+        for name in access.names_of(found.group)
+        for each in access.names(Term.GRANTEE, name, start=prefix)
+    )
+    ids = map(access.lists.id_of, islice(granting, GRANTS_MAX))
+    return any(req.may(Right.WRITE, each) for each in ids)
+
+
+def team(work: Work, organization: str, shown: Json) -> Json:
+    """Converts REST's description of a team."""
+    fields = renamed(shown, "id:node_id name slug")
+    return fields | {"__typename": "Team", "organization": owner(work, organization)}
+
+
+async def _members(work: Work, shown: Json) -> Json:
+    path = f"/orgs/{shown['organization']['login']}/teams/{shown['slug']}/members"
+    members = await work.read(path, per_page=PAGE_MAX)
+    return {"nodes": [owner(work, each["login"]) for each in members]}
+
+
+def groups_of(work: Work, ids: Collection[str]) -> list[str]:
+    """Returns the names of the groups that are these teams."""
+    access = work.req.access_state
+
+    def name_of(identifier: str) -> str:
+        for name in access.names(Term.GROUP_NUMBER, identifier.removeprefix("T_")):
+            return access.present_owner(name)
+        raise unresolved("Team", f"ID '{identifier}'")
+
+    return [name_of(each) for each in islice(ids, PAGE_MAX)]
 
 
 async def _possible_reviewers(
@@ -104,10 +160,6 @@ def _accounts(work: Work, name: str, after: str) -> Iterator[tuple[str, Holder]]
     return accounts_of(access, repository, after)
 
 
-def _teams(_work: Work, _organization: Json, **_: object) -> None:
-    raise problem("invalid-request", f"Teams cannot be listed here. {ONLY_ACCOUNTS}")
-
-
 RESOLVERS: Resolvers = {
     "Query.viewer": _viewer,
     "Query.user": _user,
@@ -115,7 +167,6 @@ RESOLVERS: Resolvers = {
     "Query.organization": _named,
     "Organization.team": _team,
     "Organization.teams": _teams,
-    "Team.id": partial(_of_team, "node_id"),
-    "Team.name": partial(_of_team, "name"),
+    "Team.members": _members,
     "Repository.assignableUsers": _possible_reviewers,
 }

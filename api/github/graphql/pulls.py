@@ -45,6 +45,7 @@ def pull(shown: Json) -> Json:
         "mergeCommit": landed and commits.commit(path, landed),
         "autoMerge": shown["auto_merge"],
         "reviewers": shown["requested_reviewers"],
+        "teams": shown["requested_teams"],
         "path": path,
         "pullPath": f"{path}/pulls/{shown['number']}",
     }

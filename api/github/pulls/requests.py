@@ -215,32 +215,31 @@ async def update_branch(req: ApiRequest) -> Response:
 async def reviewers(req: ApiRequest) -> Response:
     pull = (await stored_pull(req)).pull
     shape = shapes.of(req)
-    return req.answer({"users": [shape.user(each) for each in pull.reviewers], "teams": []})
+    users = [shape.user(each) for each in pull.reviewers]
+    return req.answer({"users": users, "teams": shape.teams(pull.reviewer_groups)})
 
 
 async def add_reviewers(req: ApiRequest) -> Response:
-    logins = _reviewers_in(req)
+    logins = await _reviewers_in(req)
     requests = req.service.pulls.requests
     pull = (await written(req, lambda by: requests.ask(by, number_in(req), logins))).pull
     return req.answer(shapes.of(req).summary(pull), 201)
 
 
 async def remove_reviewers(req: ApiRequest) -> Response:
-    logins = _reviewers_in(req)
+    logins = await _reviewers_in(req)
     requests = req.service.pulls.requests
     pull = (await written(req, lambda by: requests.stop_asking(by, number_in(req), logins))).pull
     return req.answer(shapes.of(req).summary(pull))
 
 
-def _reviewers_in(req: ApiRequest) -> tuple[str, ...]:
+async def _reviewers_in(req: ApiRequest) -> tuple[str, ...]:
     if len(req.body) > REVIEWERS_BYTES_MAX:
         raise too_large(REVIEWERS_BYTES_MAX)
     asked = req.decode_body(_Reviewers)
-    if asked.team_reviewers:
-        raise problem(
-            "invalid-request", "Validation Failed: a review can be requested only from accounts."
-        )
-    return asked.reviewers
+    owner = (await req.target()).owner_id
+    teams = (each if "/" in each else f"{owner}/{each}" for each in asked.team_reviewers)
+    return (*asked.reviewers, *teams)
 
 
 async def issue(req: ApiRequest) -> Response:

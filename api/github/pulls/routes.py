@@ -6,7 +6,16 @@ from functools import partial
 from starlette.responses import Response
 
 from api.authorization import Needs, On
-from api.github.pulls import auto_merges, checks, comments, numbers, requests, reviews, search
+from api.github.pulls import (
+    auto_merges,
+    checks,
+    code_owners,
+    comments,
+    numbers,
+    requests,
+    reviews,
+    search,
+)
 from api.github.request import ApiRequest
 from api.web.addresses import ADMIN, FETCH, WRITE
 from node.access.rules import Right
@@ -19,6 +28,7 @@ _ON_LINE = "/pulls/comments/{comment:int}"
 _IN_CONVERSATION = "/issues/comments/{comment:int}"
 
 ROUTES: tuple[tuple[str, str, Needs, Callable[[ApiRequest], Awaitable[Response]]], ...] = (
+    ("GET", "/codeowners/errors", FETCH, code_owners.errors),
     ("GET", "/pulls", FETCH, requests.index),
     ("POST", "/pulls", WRITE, requests.create),
     ("GET", "/pulls/search", FETCH, search.index),

@@ -27,6 +27,7 @@ from node.access.rules import client_of
 from node.ports.errors import Busy, HistorySkipped
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
+from node.pulls.owners import wording
 from node.pulls.people import may_be_asked
 from node.pulls.records import Method, Pull, Review
 from node.pulls.requirements import Requirement, Unmet, needs_squash, standing_verdicts
@@ -63,6 +64,7 @@ class Box:
     """Whether the base has new commits that merge cleanly."""
     has_several_forks: bool = False
     """If so, the diff may not be the result, and an approval then counts only after an update."""
+    owners: Sequence[wording.Row] = ()
     has_moved_files: bool = False
     """Whether the merge changes a path that an approved diff does not list."""
     must_fast_forward: bool = False
@@ -134,6 +136,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         is_passing=judgment.is_passing,
         can_update=is_behind and not is_queued,
         has_several_forks=len(forks) > 1,
+        owners=wording.rows(facts.assessment, judgment.owned),
         has_moved_files=bool(facts.assessment and facts.assessment.displaced),
         must_fast_forward=judgment.must_fast_forward,
         must_squash=needs_squash(req.service.access.state, req.who, facts),
@@ -146,7 +149,8 @@ async def _reviewers(req: PageRequest, view: Viewed, judged: Judged | None) -> l
     access = req.service.access.state
     pull = view.pull
     present = view.viewer.present
-    asked = [present(each) for each in pull.reviewers]
+    groups = [present(each) for each in pull.reviewer_groups]
+    asked = [*map(present, pull.reviewers), *groups]
     verdicts = {present(each.author): each for each in standing_verdicts(access, pull)}
     names = list(dict.fromkeys([*verdicts, *asked]))
     counted = [present(each) for each in pull.evidence.approvers] if pull.evidence else []
@@ -166,10 +170,10 @@ async def _reviewers(req: PageRequest, view: Viewed, judged: Judged | None) -> l
             name,
             review,
             is_asked=name in asked,
-            has_access=may_be_asked(access, name, req.register.repository),
+            has_access=name in groups or may_be_asked(access, name, req.register.repository),
             counts=name in counted,
             why_not=ignored.get(review.id, "") if review else "",
-            why_never=barred.get(name, ""),
+            why_never="" if name in groups else barred.get(name, ""),
         )
         reviewers.append(reviewer)
     return reviewers

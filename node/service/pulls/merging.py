@@ -237,6 +237,7 @@ class Merges:
             statuses=statuses,
             approvals_required=max((each for each in numbers if each is not None), default=None),
             exempt=judgment.is_exempt,
+            owners=judgment.owners,
             asked_by=attempt.login if intent else "",
             asked_ms=intent.asked_ms if intent else 0,
             tested=tested if intent and statuses else None,

@@ -27,9 +27,11 @@ from node.pulls.edits import (
     with_base,
 )
 from node.pulls.records import NUMBER_MAX, OPEN_MAX, REVIEWERS_MAX, Pull
+from node.pulls.review_requests import OWNERS_ASKED_MAX, TOO_MANY, with_asked, without_asked
 from node.pulls.stale import check_seen
 from node.service.access.authorizer import Access
 from node.service.pulls.former_bases import adds_commits
+from node.service.pulls.owner_requests import OwnerRequests
 from node.service.pulls.pushers import Pushers
 from node.service.pulls.reads import PullReader, Selection, tip_of
 from node.service.pulls.store import Stored
@@ -73,12 +75,14 @@ class Requests:
         writer: PullWriter,
         pushers: Pushers,
         access: Access,
+        owners: OwnerRequests,
     ) -> None:
         self._levels = levels
         self._reader = reader
         self._writer = writer
         self._pushers = pushers
         self._access = access
+        self._owners = owners
 
     async def open(self, caller: Caller, proposal: Proposal) -> Written[Edited]:
         """The new record has its size, although that is kept current only once it is closed."""
@@ -111,6 +115,7 @@ class Requests:
             edited = Edited(pull)
             forks = await self._take_branches(attempt, edited)
             await self._adopt(attempt, edited, forks)
+            edited.pull = await self._owners.added_to(register, edited.pull, attempt.commits)
             return await self._writer.submit(
                 caller, Right.WRITE, attempt, edited, None, edited, counter
             )
@@ -152,6 +157,8 @@ class Requests:
                     await self._adopt(attempt, edited, forks)
                 if edited.pull.base != pull.base:
                     await self._note_new_base(attempt, edited, pull.base, forks)
+            if counter or edited.pull.draft != pull.draft:
+                edited.pull = await self._owners.added_to(register, edited.pull, attempt.commits)
             if pull.is_open and not edited.pull.is_open:
                 size = await self._reader.size_of(register, pull, attempt.commits)
                 edited.change(closed_ms=attempt.now_ms, size=size)
@@ -236,39 +243,31 @@ class Requests:
             edited.change(is_base_unconfirmed=False)
 
     async def ask(self, caller: Caller, number: int, logins: Collection[str]) -> Written[Edited]:
-        """Requests reviews from these accounts."""
+        """Requests reviews from these accounts, groups or ``ORGANIZATION/TEAM``."""
 
         async def change(attempt: Attempt, _: Stored, edited: Edited) -> Edited:
-            access = self._access.state
-            pull = edited.pull
-            check_open(pull, "it needs no review")
-            wanted = [people.present(access, login.lower()) for login in logins]
-            for login in wanted:
-                if people.is_among(access, login, [pull.author]):
-                    raise custom("Review cannot be requested from pull request author")
-                if not people.may_be_asked(access, login, attempt.register.repository):
-                    raise custom(f"Reviews may only be requested from collaborators, not {login}")
-            reviewers = joined((people.present(access, each) for each in pull.reviewers), wanted)
-            if len(reviewers) > REVIEWERS_MAX:
-                raise EditRefused(f"a review can be requested from {REVIEWERS_MAX} accounts")
-            edited.change(reviewers=reviewers)
+            check_open(edited.pull, "it needs no review")
+            repository = attempt.register.repository
+            edited.pull = with_asked(self._access.state, repository, edited.pull, logins)
+            level = self._levels.current.active
+            refusal = Feature.GROUP_REVIEWS.refusal("asking a group for a review", level)
+            if refusal and edited.pull.reviewer_groups:
+                raise EditRefused(refusal)
             self._confirm_base(attempt, edited)
             return edited
 
         if len(logins) > REVIEWERS_MAX:
-            raise EditRefused(f"a review can be requested from {REVIEWERS_MAX} accounts")
+            raise EditRefused(TOO_MANY)
         return await self._writer.edit(caller, Right.WRITE, number, change)
 
     async def stop_asking(
         self, caller: Caller, number: int, logins: Collection[str]
     ) -> Written[Edited]:
-        async def change(_attempt: Attempt, _stored: Stored, edited: Edited) -> Edited:
-            access = self._access.state
-            named = [login.lower() for login in logins][:REVIEWERS_MAX]
-            kept = (
-                each for each in edited.pull.reviewers if not people.is_among(access, each, named)
-            )
-            edited.change(reviewers=tuple(kept))
+        named = list(logins)[: REVIEWERS_MAX + OWNERS_ASKED_MAX]
+
+        async def change(attempt: Attempt, _stored: Stored, edited: Edited) -> Edited:
+            repository = attempt.register.repository
+            edited.pull = without_asked(self._access.state, repository, edited.pull, named)
             return edited
 
         return await self._writer.edit(caller, Right.WRITE, number, change)

@@ -28,6 +28,7 @@ from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.makers import CredentialMakers
 from node.service.pulls.merging import Merges
 from node.service.pulls.open_pulls import OpenPulls
+from node.service.pulls.owner_requests import OwnerRequests
 from node.service.pulls.pushers import Pushers
 from node.service.pulls.queue_runner import QueueRunner
 from node.service.pulls.queue_steps import QueueSteps
@@ -61,6 +62,7 @@ class PullService:
     events: PullEvents
     advice: Advice
     requests: Requests
+    owners: OwnerRequests
     reviews: Reviews
     merges: Merges
     auto_merges: AutoMerges
@@ -104,11 +106,14 @@ def pull_service(
     candidates = Candidates(store, writer, own_pushes, statuses, access)
     checks = IntentChecks(history, access)
     steps = QueueSteps(env, reader, writer, merges, candidates, checks, access)
+    levels = storage.journal.levels
+    owners = OwnerRequests(env.config.me, levels, reads, reader, writer, access, tasks, commits_for)
     return PullService(
         reader=reader,
         events=PullEvents(history),
         advice=Advice(reader, access),
-        requests=Requests(storage.journal.levels, reader, writer, pushers, access),
+        requests=Requests(levels, reader, writer, pushers, access, owners),
+        owners=owners,
         reviews=Reviews(storage.journal.levels, reader, writer, FormerBases(history), access),
         merges=merges,
         auto_merges=AutoMerges(

@@ -280,9 +280,10 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     assert kind == "application/json"
     assert json.loads(body)["ref"] == "refs/heads/topic"
 
-    reviewed = rule_of(apply(changed=True, reviews=True))
+    reviewed = rule_of(apply(changed=True, reviews=True, code_owners=True))
     assert reviewed == rule_of(second) | {
         "approvals": 2,
+        "code_owners": True,
         "skip_review": [team, "ada"],
         "github_flags": ["dismiss_stale_reviews"],
     }
@@ -297,13 +298,10 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
 
     # A refused rule changes nothing, and the next plan still shows the rule as missing.
     (folder / "graphql.tf").write_text(GRAPHQL_RULE)
-    said = tofu("apply", "-auto-approve", code=1, changed=True, reviews=True, code_owners=True)
-    assert "has no code owners" in said
+    said = tofu("apply", "-auto-approve", code=1, changed=True)
     assert "github_branch_protection.release" in said.partition("Error:")[2]
     assert records() == second
-    assert "1 to add, 1 to change" in tofu(
-        "plan", "-detailed-exitcode", code=2, changed=True, reviews=True
-    )
+    assert "1 to add, 0 to change" in tofu("plan", "-detailed-exitcode", code=2, changed=True)
     (folder / "graphql.tf").unlink()
 
     tofu("destroy", "-auto-approve", changed=True)

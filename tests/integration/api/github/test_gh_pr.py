@@ -94,7 +94,7 @@ async def create(bob):
     assert "not found" in await bob("pr create --fill --milestone v1", fails=True)
     assert "not found" in await bob("pr create --fill --project Plan", fails=True)
     assert "not found" in await bob("pr create --fill -r nobody", fails=True)
-    assert "not from teams" in await bob("pr create --fill -r acme/leads", fails=True)
+    assert "not found" in await bob("pr create --fill -r acme/leads", fails=True)
     created = await bob("pr create -t 'Add a search' -b 'With a blue box' --draft -r carol")
     assert f"{URL}/pull/1" in created
     assert "already exists" in await bob("pr create --fill", fails=True)

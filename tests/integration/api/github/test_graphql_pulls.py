@@ -264,7 +264,7 @@ async def check_refused_writes(t):
         ("updatePullRequest", 'assigneeIds:["a"]'): EXCLUDED,
         ("addLabelsToLabelable", ""): EXCLUDED,
         ("enablePullRequestAutoMerge", 'authorEmail:"a@example.org"'): "cannot be chosen",
-        ("requestReviews", 'teamIds:["a"]'): "only from accounts",
+        ("requestReviews", 'teamIds:["a"]'): "NOT_FOUND",
         ("requestReviews", 'userIds:["U_1"]'): "NOT_FOUND",
         ("addPullRequestReview", 'body:"Later"'): "cannot be pending",
         ("mergePullRequest", 'authorEmail:"a@example.org"'): "cannot be chosen",
