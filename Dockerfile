@@ -17,7 +17,7 @@ RUN set -e; need=''; \
 
 # The locked dependencies, every one checked by its hash: a layer that changes with the lock file only.
 # Of botocore's 24 MB of descriptions of Amazon's services, only those of S3 and of the token service stay.
-# dulwich only encodes objects, so its commands stay out too. Of docutils' writers, only that for HTML is used.
+# dulwich only encodes objects, packs and refs, so only the modules for that stay. Of docutils' writers, only that for HTML is used.
 # Messages are in English, so the translations of docutils and humanize go.
 # Several wheels ship their libraries with symbols for debugging. binutils removes them, and stays in this stage.
 FROM base AS dependencies
@@ -30,7 +30,9 @@ RUN python3 -m venv --without-pip /opt/gitquorum \
  && cd /opt/gitquorum/lib/python3*/site-packages \
  && find botocore/data -mindepth 1 -maxdepth 1 -type d ! -name s3 ! -name sts -exec rm -r {} + \
  && gzip -n botocore/data/endpoints.json \
- && rm -r dulwich/porcelain dulwich/tests dulwich/cli.py dulwich/__pycache__/cli.* /opt/gitquorum/bin/dul* \
+ && rm -r dulwich/aiohttp dulwich/cloud dulwich/porcelain dulwich/tests /opt/gitquorum/bin/dul* \
+ && find dulwich -type f -regextype posix-extended \
+        ! -regex '.*/(__init__|_objects|_pack|_typing|errors|file|lru_cache|object_format|objects|pack|protocol|refs)[.][^/]*' -delete \
  && rm -r docutils/writers/latex2e docutils/writers/odf_odt docutils/writers/s5_html docutils/writers/xetex \
  && rm -r docutils/writers/pep_html docutils/writers/manpage.py docutils/writers/__pycache__/manpage.* humanize/locale \
  && find docutils/languages docutils/parsers/rst/languages -type f ! -name 'en.*' ! -name '__init__.*' -delete \
