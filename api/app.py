@@ -37,6 +37,7 @@ from api.rest import openapi
 from api.rest.access import AccessRoutes
 from api.rest.hooks import HookRoutes
 from api.rest.last_use import LastUseRoutes
+from api.rest.mail import MailRoutes
 from api.rest.mirrors import MirrorRoutes
 from api.rest.missing_files import MissingFileRoutes
 from api.rest.names import NameRoutes
@@ -171,6 +172,7 @@ def create_app(
         PreviewRoutes(service).router,
         SearchRoutes(service, web.workers if web else None).router,
         HookRoutes(service, config).router,
+        MailRoutes(service, config).router,
         MirrorRoutes(service, config).router,
         SnapshotRoutes(service).router,
         BackupRoutes(service, config).router,

@@ -132,6 +132,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("DELETE", "/hooks/{hook}"): ANYBODY,  # rights depend on the hook's repositories
     ("POST", "/hooks/{hook}/adopt"): ANYBODY,
     ("POST", "/hooks/{hook}/test"): ANYBODY,
+    ("POST", "/-/mail/test"): ADMIN,
     # The rights on a push mirror are those on a hook.
     ("GET", "/-/push-mirrors"): ANYBODY,
     ("POST", "/-/push-mirrors"): ANYBODY,

@@ -50,7 +50,6 @@ from node.common.platform.interpreter import watch_python
 from node.common.platform.system import VERSION, SystemClock, SystemEntropy
 from node.common.tasks import cancel_all
 from node.common.text.files import InvalidFile, read_toml
-from node.common.text.mail_settings import parse_sender, parse_smtp_url
 from node.config import Config, plain
 from node.crypto.broker_tls import broker_context
 from node.crypto.hook_keys import HookKeys
@@ -59,6 +58,7 @@ from node.crypto.keys import KeyRefused, Keyring, public_text, read_private
 from node.crypto.peer_tls import PeerTls
 from node.crypto.renewal import repair_pair
 from node.crypto.tls import CertificateRefused, ServerCertificate
+from node.hooks.mail.mailer import mail_server
 from node.hooks.mirrors.targets import HttpTargets
 from node.hooks.receivers import HttpReceivers
 from node.membership.recall import recall
@@ -75,7 +75,6 @@ from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges
 from node.ports.large_files import Bucket
-from node.ports.mail import MailServer
 from node.ports.mirrors import MirrorEdges
 from node.ports.transport import Direct, DirectEndpoint, Respondent, Transport
 from node.protocol.messages import Ping, Pong
@@ -236,7 +235,7 @@ async def _live(
         fallback=network.fallback,
         direct=network.direct,
         epochs=epochs,
-        hooks=HookEdges(keys.hook_keys, HttpReceivers(), cursors, mirrors, _mail_server(config)),
+        hooks=HookEdges(keys.hook_keys, HttpReceivers(), cursors, mirrors, mail_server(config)),
         budget=budget,
         access_stamp=AccessStampFile(config.data_dir),
         uses=SqliteUses(config.data_dir),
@@ -512,14 +511,6 @@ def _bucket(config: Config) -> Bucket | None:
     from node.storage.lfs.bucket import S3Bucket  # importing botocore costs time and memory
 
     return S3Bucket(config)
-
-
-def _mail_server(config: Config) -> MailServer | None:
-    if not (config.smtp_url and config.mail_from):
-        return None
-    from node.hooks.mail.smtp import SmtpServer  # a node without mail need not load aiosmtplib
-
-    return SmtpServer(parse_smtp_url(config.smtp_url), parse_sender(config.mail_from).addr_spec)
 
 
 def _connection_limits(config: Config, ignored: IgnoredSettings) -> Limits:

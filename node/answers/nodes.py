@@ -218,6 +218,13 @@ class Health(Pulse, total=False):
         list[IgnoredSetting], Default([]), "The settings that have no effect, and why."
     ]
     has_mirrors: Annotated[bool, Default(False), "Whether the cluster has any push mirror."]
+    mail_settings: Annotated[
+        str, Default(""), "The mail server without its login, and mail_from. Empty without them."
+    ]
+    mail_waited_s: Annotated[
+        float, Default(0), "How long this node has known of the oldest unsent mail."
+    ]
+    mail_problem: Annotated[str, Default(""), "Why mail waits. Empty if no attempt has failed."]
     open_to_network: Annotated[
         bool, Default(False), "Warning: other machines can read and write without a token."
     ]

@@ -17,6 +17,7 @@ Compared = Literal[
     "lfs_missing",
     "lfs_store",
     "lfs_store_problem",
+    "mail_settings",
     "mirror_targets",
     "open_to_network",
     "pre_receive",

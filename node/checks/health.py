@@ -5,6 +5,7 @@ from collections import defaultdict
 
 from node.checks.check import Check, Reports, by_answer
 from node.checks.clocks import clocks_agree
+from node.checks.mail import mail_flows
 from node.checks.merge_queues import candidates_built
 from node.checks.nodes import history
 from node.checks.versions import cluster_level
@@ -24,6 +25,7 @@ def of_health(statuses: Reports) -> list[Check]:
         clocks_agree,
         large_files,
         bucket_works,
+        mail_flows,
     )
     return [finding for check in checks for finding in check(statuses)]
 

@@ -20,7 +20,9 @@ def of_restoration(state: RestorationState | None) -> list[Check]:
 def restrictions(state: RestorationState) -> str:
     """Says what the cluster does not do until it takes over."""
     settings = (
-        "hands out only its own addresses, sends no webhooks, " if state["with_settings"] else ""
+        "hands out only its own addresses, sends no webhooks or mail, "
+        if state["with_settings"]
+        else ""
     )
     return (
         f"{settings}deletes no large files from a bucket, and leaves the original's backups alone"

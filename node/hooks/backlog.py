@@ -15,8 +15,10 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from itertools import islice
 from math import inf
+from typing import Literal
 
 from node.access.hooks.hooks import Hook
+from node.hooks.mail.hook import MAIL
 from node.ports.mirrors import MirrorFailed
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
@@ -30,6 +32,8 @@ LASTING_PAUSE_S = 10.0
 Hosts lock out an address that keeps sending a wrong token."""
 PAUSE_S_MAX = 600.0
 PAUSE_SHARE = 1 / 30
+
+Kind = Literal["webhook", "mirror", "mail"]
 
 
 def id_of(name: str, hook: Hook) -> str:
@@ -104,6 +108,12 @@ class Backlog:
         self._failing: Failing | None = None
         self._away = False
         self._cursor = 0
+
+    @property
+    def kind(self) -> Kind:
+        if self.name == MAIL:
+            return "mail"
+        return "mirror" if self.hook.is_mirror else "webhook"
 
     @property
     def fails(self) -> bool:

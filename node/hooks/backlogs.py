@@ -14,7 +14,8 @@ from weakref import WeakValueDictionary
 
 from node.access.hooks.hooks import Hook
 from node.access.state import AccessState
-from node.hooks.backlog import Backlog, Copy, id_of
+from node.hooks.backlog import Backlog, Copy, Kind, id_of
+from node.hooks.mail.hook import MAIL, mail_hook
 from node.protocol.messages import HookCursor
 from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import VoterSet
@@ -118,10 +119,9 @@ class Backlogs:
             default=default,
         )
 
-    def oldest_s(self, now: float, *, mirrors: bool = False) -> float:
-        """Returns the seconds since this node learned of the oldest undelivered event, among the
-        webhooks or among the mirrors."""
-        backlogs = (each for each in self if each.waiting and each.hook.is_mirror == mirrors)
+    def oldest_s(self, now: float, kind: Kind = "webhook") -> float:
+        """Returns the seconds since this node learned of the oldest undelivered event."""
+        backlogs = (each for each in self if each.waiting and each.kind == kind)
         firsts = (next(iter(backlog.waiting.values())) for backlog in backlogs)
         return max((now - waiting.since_at for waiting in firsts), default=0.0)
 
@@ -147,7 +147,7 @@ def oldest_events(backlogs: list[Backlog], now: float) -> tuple[tuple[str, RepoI
 def hook_of(access: AccessState, hook_id: str) -> Hook | None:
     """The reverse of ``id_of``. Returns ``None`` if the hook has been removed or replaced."""
     name = hook_id.rpartition("@")[0]
-    hook = access.hook(name)
+    hook = mail_hook(access.lists) if name == MAIL else access.hook(name)
     return hook if hook and id_of(name, hook) == hook_id else None
 
 

@@ -5,13 +5,12 @@ Only ``_post`` contacts a receiver, and it checks ``hook_targets`` each time.
 """
 
 import secrets
-from bisect import insort
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from typing import NamedTuple, Protocol
+from typing import Protocol
 from urllib.parse import urlencode
 
 import msgspec
@@ -31,8 +30,8 @@ from node.github.values import Json
 from node.hooks import commits, github, outboxes, request_bodies, signatures, slack
 from node.hooks.backlog import Waiting, id_of
 from node.hooks.events import EventHistory, Movement, event_id_of
-from node.hooks.outbox import Outbox, RefEvent, order
-from node.hooks.outboxes import Outboxes
+from node.hooks.outbox import Entry, Outbox, RefEvent
+from node.hooks.outboxes import NOTHING, DeliveryResult, Outboxes, Unfinished, send_due
 from node.hooks.request_bodies import PullRecords
 from node.hooks.request_events import RequestEvent
 from node.ports.errors import ReadUnavailable
@@ -47,8 +46,6 @@ from node.replica.reads import Reader
 from node.replica.replicas import Replicas
 
 WRITE_OUT_S = 10.0
-
-_NOTHING = Reception(204, "there was nothing to send")
 
 
 class AccessRecords(Protocol):
@@ -67,21 +64,6 @@ class AccessRecords(Protocol):
     def now(self) -> datetime: ...
 
     async def try_refresh(self) -> bool: ...
-
-
-class DeliveryResult(NamedTuple):
-    """The receiver's response to the changes up to ``version``."""
-
-    reception: Reception
-    version: int
-
-
-class Unfinished(NamedTuple):
-    """A delivery that has left events in the outbox."""
-
-    outbox: Outbox
-    receptions: Mapping[RefName, Reception]
-    """The responses to the events that were sent, in order."""
 
 
 class Superseded(Exception):
@@ -220,7 +202,7 @@ class Delivery:
         if not self._may_read(hook, repository, 0 if register.exists else deleted_at):
             return None
         if hook.format == "github" and not register.exists:  # it cannot report a deletion
-            return DeliveryResult(_NOTHING, version)
+            return DeliveryResult(NOTHING, version)
 
         outbox = outbox or Outbox(start, hook)
         if hook.format == "github":
@@ -245,7 +227,7 @@ class Delivery:
             moved.restored = 0  # only gitquorum's own format can tell a receiver to fetch
         if not replace(moved, changes_left_out=0).is_event and moved.exists:
             # The cursor advances, so that statuses and other refs are not read again.
-            return DeliveryResult(_NOTHING, last_read)
+            return DeliveryResult(NOTHING, last_read)
 
         shown = self._cluster.catalog.lists.shown(register)
         url = self._config.client_url
@@ -320,40 +302,19 @@ class Delivery:
     async def _send_due(
         self, name: str, hook: Hook, register: Register, outbox: Outbox
     ) -> DeliveryResult | Unfinished:
-        due = outbox.due(register.head, self._clock.now(), outboxes.TURN_EVENTS_MAX)
         branch_at = {}
+        due = outbox.due(register.head, self._clock.now(), outboxes.TURN_EVENTS_MAX)
         if any(event.ref.startswith("refs/tags/") for event in due):
             branch_at = await offloaded(register.refs, partial(github.branches_by_tip, register))
 
-        receptions = {}
-        for _ in range(outboxes.TURN_EVENTS_MAX):
-            if not due:
-                break
-            event = due.pop(0)
-            if not outbox.is_due(event, self._clock.now()):
-                continue
+        async def send(event: Entry) -> Reception | None:
             if isinstance(event, RefEvent):
-                start = outbox.start
-                reception = await self._send_ref(name, hook, register, start, event, branch_at)
-            else:
-                reception = await self._send_request(name, hook, register, event.events[0])
-            if reception is None:
-                continue
-            receptions[event.ref] = reception
-            if not reception.ok:
-                outbox.refused(event, reception, self._clock.now())
-                if reception.is_unavailable:
-                    break
-                continue
-            if reception is _NOTHING:
-                outbox.remove(event)
-            else:
-                outbox.accepted(event)
-            if event.ref in outbox.events:
-                insort(due, outbox.events[event.ref], key=partial(order, register.head))
-        if not outbox.is_finished:
-            return Unfinished(outbox, receptions)
-        return DeliveryResult(next(reversed(receptions.values()), _NOTHING), outbox.end)
+                return await self._send_ref(name, hook, register, outbox.start, event, branch_at)
+            first = event.events[0]
+            assert isinstance(first, RequestEvent)
+            return await self._send_request(name, hook, register, first)
+
+        return await send_due(outbox, due, register.head, self._clock.now, send)
 
     async def _send_ref(
         self,
@@ -393,7 +354,7 @@ class Delivery:
         shapes = PullShapes(self._config, self._access.state, key, repository)
         body = request_bodies.body(hook.format, self._id_of(key), shapes, event, present)
         if body is None:
-            return _NOTHING
+            return NOTHING
         return await self._send(name, hook, event.id, body, event.act.event)
 
     def _check_current(self, name: str, hook: Hook, register: Register, newest: Register) -> None:

@@ -23,16 +23,19 @@ from node.access.hooks import hook_rights
 from node.access.hooks.hooks import PREFIX, Hook
 from node.access.hooks.mirrors import has_mirrors
 from node.access.records import tag_of
+from node.catalog.mail import mail_since_ms
 from node.hooks.backlog import id_of
 from node.hooks.backlogs import EXAMINED_MAX, Backlogs, hook_of
 from node.hooks.cursors import Cursors
 from node.hooks.delivery import AccessRecords
+from node.hooks.mail.hook import MAIL, has_pulls, mail_hook
 from node.ports.hooks import Checkpoint, CursorKey
 from node.ports.journal import Held, Journal
 from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import RefTable
 from node.replica.parts import ClusterView, Environment
+from node.replica.replicas import Replicas
 
 PAGE = 256
 SCANNED_PAGES_MAX = 8
@@ -50,6 +53,7 @@ class Follower:
         env: Environment,
         journal: Journal,
         cluster: ClusterView,
+        replicas: Replicas,
         access: AccessRecords,
         cursors: Cursors,
         backlogs: Backlogs,
@@ -57,6 +61,7 @@ class Follower:
         self._env = env
         self._journal = journal
         self._catalog = cluster.catalog
+        self._replicas = replicas
         self._access = access
         self._cursors = cursors
         self._backlogs = backlogs
@@ -68,6 +73,7 @@ class Follower:
         then."""
         self._saved: Checkpoint | None = None
         self._tags: RefTable | None = None
+        self._mail_since_ms = 0
         self._unreadable = False
         """Whether some changes were read while a record, which may be a hook, was unreadable."""
         self._asked = FIFOCache[CursorKey, int](EXAMINED_MAX)
@@ -154,6 +160,7 @@ class Follower:
         access = self._access.state
         old = self._tags
         new = self._access.refs
+        mail_since = mail_since_ms(access.lists)
         readable_again = self._unreadable and not access.unreadable
         incomparable = old is not None and type(old) is not type(new)
         if readable_again or incomparable:
@@ -164,20 +171,34 @@ class Follower:
             changed = {tag: hook for tag in tags if isinstance(hook := access.value(tag), Hook)}
             self._needs_scan |= any(hook.is_mirror for hook in changed.values())
             times = [hook.since for tag, hook in changed.items() if tag not in old]
+            if mail_since not in (0, self._mail_since_ms):
+                times.append(mail_since)
             if times:
                 since = min(times)
                 while self._reads and self._reads[-1][0] >= since:
                     self._reads.pop()
                 self._sequence = min(self._sequence, self._reads[-1][1] if self._reads else 0)
         self._tags = new
+        self._mail_since_ms = mail_since
 
     def _hooks_of(self, row: Held) -> Mapping[str, Hook]:
         access = self._access.state
         if access.lists.home_id(row.repository) != row.repository:
             return {}  # pushes to an outpost are reported once they reach the home repository
-        return hook_rights.covering(
+        hooks = hook_rights.covering(
             access, row.repository, 0 if row.exists else row.position.version
         )
+        mail = mail_hook(access.lists)
+        if mail and self._may_have_pulls(row):
+            hooks[MAIL] = mail
+        return hooks
+
+    def _may_have_pulls(self, row: Held) -> bool:
+        """Spares the other repositories the exchange of cursors for mail."""
+        replica = self._replicas.peek(row.repository)
+        if replica is None or replica.register.position.version < row.position.version:
+            return row.exists
+        return has_pulls(replica.register)
 
     async def _queue_asked(self) -> None:
         """Queues what peers are waiting for, even if the hook no longer covers it.

@@ -23,6 +23,7 @@ from math import inf
 from node.access.hooks.hooks import Hook
 from node.hooks.backlog import Failing
 from node.hooks.events import Movement, RefPush
+from node.hooks.mail.news import WaitingMail
 from node.hooks.request_events import RequestEvent, RequestHistory
 from node.ports.hooks import Reception
 from node.protocol.model.ids import Oid, RefName
@@ -67,10 +68,11 @@ class RefEvent(_Tried):
 
 @dataclass(slots=True)
 class RequestQueue(_Tried):
-    """The events of one pull request. Only the first is being sent."""
+    """The events of one pull request, or one person's mails about it.
+    Only the first is being sent."""
 
     ref: RefName
-    events: deque[RequestEvent]
+    events: deque[RequestEvent | WaitingMail]
 
     @property
     def rank(self) -> int:
@@ -126,13 +128,15 @@ class Outbox:
 
     def enqueue(self, events: Iterable[RequestEvent]) -> None:
         for event in events:
-            ref = RefName(f"refs/pull/{event.number}/head")
-            queue = self.events.get(ref)
-            if isinstance(queue, RequestQueue):
-                queue.events.append(event)
-                self._queued += 1
-            else:
-                self.events[ref] = RequestQueue(ref, deque([event]))
+            self.append(RefName(f"refs/pull/{event.number}/head"), event)
+
+    def append(self, ref: RefName, event: RequestEvent | WaitingMail) -> None:
+        queue = self.events.get(ref)
+        if isinstance(queue, RequestQueue):
+            queue.events.append(event)
+            self._queued += 1
+        else:
+            self.events[ref] = RequestQueue(ref, deque([event]))
 
     def remove(self, event: Entry) -> None:
         """Removes a ref's event, or the first event of a queue."""

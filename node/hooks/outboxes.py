@@ -1,21 +1,48 @@
-"""Keeps a node's outboxes, and fills them from the history within one limit for all."""
+"""Keeps a node's outboxes, fills them from the history within one limit for all, and sends their
+events."""
 
+from bisect import insort
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
+from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from node.hooks.backlog import Waiting
 from node.hooks.events import EventHistory, Movement
-from node.hooks.outbox import Outbox
+from node.hooks.outbox import Entry, Outbox, order
 from node.hooks.request_bodies import PullRecords
-from node.hooks.request_events import RequestHistory
+from node.hooks.request_events import RequestEvent, RequestHistory
 from node.ports.errors import ReadUnavailable
+from node.ports.hooks import Reception
+from node.protocol.messages import MirrorProgress
+from node.protocol.model.change import Change
+from node.protocol.model.ids import RefName
 from node.protocol.model.register import Register
 
 TURN_EVENTS_MAX = 100
 """The number of an outbox's events after which a delivery gives up its slot."""
 WAITING_EVENTS_MAX = 250_000
 """While a node's outboxes hold this many events, none grows beyond ``TURN_EVENTS_MAX``."""
+
+NOTHING = Reception(204, "there was nothing to send")
+
+
+class DeliveryResult(NamedTuple):
+    """The receiver's response to the changes up to ``version``."""
+
+    reception: Reception
+    version: int
+
+
+class Unfinished(NamedTuple):
+    """A delivery that has left events in the outbox."""
+
+    outbox: Outbox
+    receptions: Mapping[RefName, Reception]
+    """The responses to the events that were sent, in order."""
+    progress: MirrorProgress | None = None
+    """Which mails need not be repeated (``mail/progress.py``)."""
 
 
 class Outboxes:
@@ -46,9 +73,15 @@ class Outboxes:
             )
 
     async def add_requests(
-        self, outbox: Outbox, past: EventHistory, register: Register, pulls: PullRecords
+        self,
+        outbox: Outbox,
+        past: EventHistory,
+        register: Register,
+        pulls: PullRecords,
+        add: Callable[[Change, Sequence[RequestEvent]], Awaitable[None]] | None = None,
     ) -> None:
-        """Adds the events of pull requests up to the outbox's end, as far as there is room."""
+        """Adds the events of pull requests up to the outbox's end, as far as there is room.
+        ``add`` puts something else into the outbox in place of a change's events."""
         if outbox.requests is None:
             start = max(outbox.start, register.deleted_at_version)
             outbox.requests = RequestHistory(outbox.hook, start)
@@ -64,7 +97,11 @@ class Outboxes:
                     return
                 for base in outbox.requests.bases_deleted_by(change):
                     outbox.requests.replace_base(base, await pulls.base_of(register, base))
-                outbox.enqueue(outbox.requests.read(change))
+                events = outbox.requests.read(change)
+                if add:
+                    await add(change, events)
+                else:
+                    outbox.enqueue(events)
 
     def _has_room(self, outbox: Outbox, moved: Movement) -> bool:
         added = sum(ref not in outbox.events for ref in moved.refs)
@@ -73,3 +110,39 @@ class Outboxes:
     def _room(self, outbox: Outbox) -> int:
         waiting = sum(each.size for each in self._outboxes.values())
         return max(TURN_EVENTS_MAX - outbox.size, WAITING_EVENTS_MAX - waiting)
+
+
+async def send_due(
+    outbox: Outbox,
+    due: list[Entry],
+    head: RefName,
+    now: Callable[[], float],
+    send: Callable[[Entry], Awaitable[Reception | None]],
+) -> DeliveryResult | Unfinished:
+    """Sends the events of one turn, beginning with ``due``. ``send`` returns ``None`` to postpone
+    an event, and ``NOTHING`` to remove it."""
+    receptions = {}
+    for _ in range(TURN_EVENTS_MAX):
+        if not due:
+            break
+        event = due.pop(0)
+        if not outbox.is_due(event, now()):
+            continue
+        reception = await send(event)
+        if reception is None:
+            continue
+        receptions[event.ref] = reception
+        if not reception.ok:
+            outbox.refused(event, reception, now())
+            if reception.is_unavailable:
+                break
+            continue
+        if reception is NOTHING:
+            outbox.remove(event)
+        else:
+            outbox.accepted(event)
+        if event.ref in outbox.events:
+            insort(due, outbox.events[event.ref], key=partial(order, head))
+    if not outbox.is_finished:
+        return Unfinished(outbox, receptions)
+    return DeliveryResult(next(reversed(receptions.values()), NOTHING), outbox.end)

@@ -7,7 +7,7 @@ majority of the voters has reported its cursors. If two nodes both consider them
 event is sent twice. Cursors are keyed by id, whereas hook patterns apply to the current name.
 
 Push mirrors are scheduled in the same way. They have slots of their own, because an update can take
-hours.
+hours. Mail is scheduled as one more webhook (``mail/hook.py``).
 """
 
 import asyncio
@@ -28,15 +28,18 @@ from node.access.terms import Term
 from node.catalog.restoration import held_back, holds_webhooks
 from node.common.fair_shares import FairShares
 from node.common.tasks import Tasks
-from node.hooks.backlog import Backlog, id_of
+from node.hooks.backlog import Backlog, Kind, id_of
 from node.hooks.backlogs import Backlogs, hook_of, oldest_events
 from node.hooks.cursors import Cursors
-from node.hooks.delivery import AccessRecords, Delivery, Superseded, Unfinished
+from node.hooks.delivery import AccessRecords, Delivery, Superseded
 from node.hooks.exchange import Exchange
 from node.hooks.follower import Follower
+from node.hooks.mail.delivery import MailDelivery
+from node.hooks.mail.hook import MAIL, is_mail, mail_hook
 from node.hooks.mail.mailer import Mailer
 from node.hooks.mirrors.delivery import MirrorDelivery
 from node.hooks.mirrors.reports import reports_of
+from node.hooks.outboxes import Unfinished
 from node.hooks.pauses import Pauses
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges, Reception
@@ -82,6 +85,7 @@ class Sender:
         self.delivery = Delivery(env, storage, cluster, replicas, access, edges)
         self.mirrors = MirrorDelivery(env, storage, cluster, replicas, access, edges)
         self.mailer = Mailer(env, cluster, edges.mail)
+        self.mail = MailDelivery(env, storage, cluster, replicas, access, self.mailer)
         self.has_mirrors = False
         """Whether the last round has found any mirror."""
         self.backlogs = Backlogs()
@@ -89,7 +93,7 @@ class Sender:
         self._pauses = Pauses()
         self.exchange = Exchange(env, cluster.peers, self._cursors, self.backlogs, self._pauses)
         self._follower = Follower(
-            env, storage.journal, cluster, access, self._cursors, self.backlogs
+            env, storage.journal, cluster, replicas, access, self._cursors, self.backlogs
         )
         self._records_changed = records_changed
         self._env = env
@@ -142,14 +146,19 @@ class Sender:
             with suppress(NodeError):
                 await self._follower.save()
 
-    def oldest_s(self, *, mirrors: bool = False) -> float | None:
+    def oldest_s(self, kind: Kind = "webhook") -> float | None:
         """Returns the seconds since this node learned of the oldest undelivered event, or ``None``
         if it knows of none, but cannot look for new ones."""
-        oldest_s = self.backlogs.oldest_s(self._env.clock.now(), mirrors=mirrors)
+        oldest_s = self.backlogs.oldest_s(self._env.clock.now(), kind)
         is_informed = self._follows if self._has_hooks else self._access.known
-        if mirrors and self.has_mirrors and self._follower.is_scanning:
+        if kind == "mirror" and self.has_mirrors and self._follower.is_scanning:
             is_informed = False
         return oldest_s if oldest_s or is_informed else None
+
+    def mail_trouble(self) -> str:
+        """Returns why mail waits, as this node or a peer has last found, or an empty string."""
+        waiting = (each for each in self.backlogs.waiting(None) if each.kind == "mail")
+        return next((each.trouble or each.peer_trouble for each in waiting), "")
 
     def failing_mirrors(self) -> Counter[Cause]:
         """Counts the mirrors that are behind, by why this node does not update them."""
@@ -208,10 +217,10 @@ class Sender:
         """Fetches the cursors of a repository that is moving to this node.
         Returns whether any of the ``voters`` answered."""
         deleted_at = (await self._replicas.get(repository)).register.deleted_at_version
-        hook_ids = tuple(
-            id_of(*each)
-            for each in hook_rights.covering(self._access.state, repository, deleted_at).items()
-        )
+        hooks = hook_rights.covering(self._access.state, repository, deleted_at)
+        if mail := mail_hook(self._access.state.lists):
+            hooks[MAIL] = mail
+        hook_ids = tuple(id_of(*each) for each in hooks.items())
         if not hook_ids:
             return True
         question = HookCursors(
@@ -236,6 +245,8 @@ class Sender:
 
     def _obstacle(self, backlog: Backlog) -> str:
         """Returns why this node cannot send to a hook, or an empty string."""
+        if backlog.kind == "mail":
+            return self.mailer.obstacle()
         if not backlog.hook.is_mirror:
             return self.delivery.obstacle(backlog.hook)
         if self.mirrors.suspects_rollback:
@@ -253,6 +264,7 @@ class Sender:
             page,
             troubles=tuple(each for each in troubles if each[1]),
             pauses=self._pauses.of(asked.hook_ids),
+            sends_mail=self.mailer.is_configured if any(map(is_mail, asked.hook_ids)) else UNSET,
         )
         if asked.with_waiting:
             return structs.replace(page, waiting=oldest_events(backlogs, self._env.clock.now()))
@@ -274,6 +286,7 @@ class Sender:
         It opens the file for the first hook, and empties it after the last."""
         has_hooks = any(self._access.state.find(Term.KIND, "hook"))
         self.has_mirrors = has_hooks and has_mirrors(self._access.state)
+        has_hooks = has_hooks or mail_hook(self._access.state.lists) is not None
         if has_hooks and not self._has_hooks:
             await self._follower.resume()
         if self._has_hooks and not has_hooks:
@@ -313,7 +326,7 @@ class Sender:
                 filter(None, (each.get(backlog.id) for each in troubles)), ""
             )
 
-        due = self._due(examined, alive, pages.keys())
+        due = self._due(examined, alive, pages)
         # Refresh after reading the journal (``Delivery.deliver``).
         if due and await self._access.try_refresh():
             for backlog, turns in due.items():
@@ -349,15 +362,16 @@ class Sender:
         self,
         examined: Mapping[Backlog, list[RepoId]],
         alive: frozenset[NodeId],
-        answered: Collection[NodeId],
+        pages: Mapping[NodeId, HookCursorPage],
     ) -> dict[Backlog, list[tuple[RepoId, int]]]:
-        mine = partial(self._is_mine, alive, answered)
+        without_mail = {node for node, page in pages.items() if page.sends_mail is False}
         now = self._env.clock.now()
         due = {}
         for backlog, page in examined.items():
             if self.paused(backlog.id) or self._obstacle(backlog):
                 continue
-            turns = backlog.due(page, mine, now)
+            senders = alive - without_mail if backlog.kind == "mail" else alive
+            turns = backlog.due(page, partial(self._is_mine, senders, pages.keys()), now)
             if turns:
                 due[backlog] = turns
         return due
@@ -444,13 +458,18 @@ class Sender:
         waiting = backlog.waiting.get(repository)
         if waiting is None:  # the repository has moved to other nodes
             return
-        result = await self.delivery.deliver(
-            backlog.name, backlog.hook, repository, cursor.taken, version, waiting
-        )
+        if backlog.kind == "mail":
+            result = await self.mail.deliver(backlog.hook, cursor, version, waiting)
+        else:
+            result = await self.delivery.deliver(
+                backlog.name, backlog.hook, repository, cursor.taken, version, waiting
+            )
         if result is None:
             await self.exchange.merge([HookCursor(backlog.id, repository, cursor.taken, version)])
         elif isinstance(result, Unfinished):
             self._unfinished(backlog, repository, version, result)
+            if result.progress:
+                await self.exchange.merge([replace(cursor, progress=result.progress)])
         elif result.reception.ok:
             backlog.accepted()
             await self.exchange.merge(

@@ -1004,7 +1004,7 @@ class HookCursor:
     seen: int
     """No event remains to be delivered for this version or any earlier one."""
     progress: MirrorProgress | Unset = UNSET
-    """A mirror's progress beyond ``taken``."""
+    """The progress beyond ``taken``, of a mirror or of mail."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -1062,6 +1062,8 @@ class HookCursorPage(Struct, frozen=True):
     For display only."""
     mirrors: tuple[MirrorReport, ...] | Unset = UNSET
     """Unset unless it was asked for, and the answering node knows what its mirrors lack."""
+    sends_mail: bool | Unset = UNSET
+    """Whether the answering node has a mail server. Unset unless the question is about mail."""
 
     # Release 0.9.0 requires these four fields, but does not use them.
     run: str = ""

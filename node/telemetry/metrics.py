@@ -369,6 +369,14 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
                 "Age of the oldest event that waits for its receiver. Absent if unknown.",
             )
         ),
+        gauge("mail_configured", "1 if this node has the settings for mail."),
+        counter(
+            "mails_total",
+            "Mails about pull requests: accepted, to be retried, given up, or beyond the limit on "
+            "mentions.",
+            result=("ok", "failed", "dropped", "limited"),
+        ),
+        optional(gauge("mail_oldest_seconds", "Age of the oldest unsent mail. Absent if unknown.")),
         counter(
             "mirror_updates_total",
             "Attempts to update the target of a push mirror, summed over all mirrors.",

@@ -157,11 +157,15 @@ def of_hooks(hooks: Sender) -> Iterator[Reading]:
     yield from each("hook_events_total", hooks.delivery.results)
     if (oldest_s := hooks.oldest_s()) is not None:
         yield Reading("hook_oldest_seconds", oldest_s)
+    yield Reading("mail_configured", hooks.mailer.is_configured)
+    yield from each("mails_total", hooks.mail.results)
+    if (waited_s := hooks.oldest_s("mail")) is not None:
+        yield Reading("mail_oldest_seconds", waited_s)
 
 
 def of_mirrors(hooks: Sender) -> Iterator[Reading]:
     yield from each("mirror_updates_total", hooks.mirrors.results)
-    if (lag_s := hooks.oldest_s(mirrors=True)) is not None:
+    if (lag_s := hooks.oldest_s("mirror")) is not None:
         yield Reading("mirror_lag_seconds", lag_s)
     failing = hooks.failing_mirrors()
     yield from each("mirrors_failing", {cause.value: failing[cause] for cause in mirrors.Cause})

@@ -157,6 +157,7 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
         "history_whole": 1,
         "under_replicated": 0,
         "hook_oldest_seconds": 0,
+        "mail_oldest_seconds": 0,
         "mirror_lag_seconds": 0,
         "outpost_unsent_seconds": 0,
         "outpost_conflicts": 0,

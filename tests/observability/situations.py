@@ -332,6 +332,11 @@ def a_receiver_has_been_away_for_an_hour(main: Scraped) -> None:
     main.set("hook_oldest_seconds", lambda time: HOUR + time)
 
 
+@situation(7, "MailLate")
+def the_mail_server_has_refused_the_login_for_an_hour(main: Scraped) -> None:
+    main.set("mail_oldest_seconds", lambda time: HOUR + time)
+
+
 @situation(7, "MirrorLate")
 def a_first_copy_has_taken_an_hour(main: Scraped) -> None:
     main.set("mirror_lag_seconds", lambda time: HOUR + time)

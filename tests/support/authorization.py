@@ -141,6 +141,7 @@ TABLE = {
     ("DELETE", "/hooks/{hook}"): ANYBODY,
     ("POST", "/hooks/{hook}/adopt"): ANYBODY,
     ("POST", "/hooks/{hook}/test"): ANYBODY,
+    ("POST", "/-/mail/test"): ROOTS,
     ("GET", "/-/push-mirrors"): ANYBODY,
     ("POST", "/-/push-mirrors"): ANYBODY,
     ("GET", "/-/push-mirrors/{mirror}"): ANYBODY,

@@ -18,7 +18,6 @@ _URL = re.compile(
 )
 _ADDRESS = r"[\w!#$%&'*+/=?^`{|}~-]+(?:\.[\w!#$%&'*+/=?^`{|}~-]+)*@[\w-]+(?:\.[\w-]+)*"
 _SENDER = re.compile(rf"(?:(?P<name>[^<>]*)<)?(?P<address>{_ADDRESS})(?(name)>)", re.ASCII)
-ADDRESS_LENGTH_MAX = 254
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,8 +70,3 @@ def parse_sender(text: str) -> Address:
         )
     name = (found["name"] or "").strip().strip('"')
     return Address(name, addr_spec=found["address"])
-
-
-def is_address(text: str) -> bool:
-    """Whether the text is one address in ASCII, without a name."""
-    return len(text) <= ADDRESS_LENGTH_MAX and bool(re.fullmatch(_ADDRESS, text, re.ASCII))

@@ -302,6 +302,15 @@ groups:
           runbook: docs/run/monitoring.md#hookslate
           help: gitquorum manual run/monitoring#hookslate
 
+      - alert: MailLate
+        expr: max by (cluster) (gitquorum_mail_oldest_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: a mail has waited {{ $value | humanizeDuration }}"
+          runbook: docs/run/monitoring.md#maillate
+          help: gitquorum manual run/monitoring#maillate
+
       - alert: MirrorLate
         expr: max by (cluster) (gitquorum_mirror_lag_seconds) > 900
         for: 5m

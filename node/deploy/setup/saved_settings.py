@@ -43,8 +43,8 @@ SETTINGS_OF: Mapping[Service, tuple[str, ...]] = {
 ORIGINAL_URLS = ("public_url", "bundle_url", "otlp_url")
 """These lead to the original cluster, or take its data. They are unused until the takeover."""
 
-HELD_TARGETS = ("hook_targets", "mirror_targets", "smtp_url")
-"""Nothing is sent to these until the takeover (``catalog/restoration.py``)."""
+HELD_TARGETS = ("hook_targets", "mirror_targets", "smtp_url", "mail_from")
+"""Nothing is sent with these until the takeover (``catalog/restoration.py``)."""
 
 
 def for_restore(saved: Mapping[str, Any], without: Iterable[Service]) -> dict[str, Any]:

@@ -5,7 +5,8 @@ from dataclasses import replace
 from email.errors import MessageError
 
 from node.catalog.restoration import held_back, holds_webhooks
-from node.common.text.mail_settings import parse_sender
+from node.common.text.mail_settings import parse_sender, parse_smtp_url
+from node.config import Config
 from node.hooks.mail.message import Mail, written
 from node.ports.mail import REJECTED, UNAVAILABLE, MailReception, MailServer
 from node.replica.parts import ClusterView, Environment
@@ -24,6 +25,14 @@ class Mailer:
     def is_configured(self) -> bool:
         """Whether this node has ``smtp_url`` and ``mail_from``."""
         return self._server is not None
+
+    @property
+    def settings(self) -> str:
+        """Describes the settings without the login, or is empty."""
+        config = self._config
+        if not (self.is_configured and config.smtp_url):
+            return ""
+        return f"{parse_smtp_url(config.smtp_url).shown} as {config.mail_from}"
 
     def obstacle(self) -> str:
         """Returns why this node sends no mail, or an empty string."""
@@ -49,6 +58,23 @@ class Mailer:
             return MailReception(REJECTED, "the address is not valid")
         return await self._server.send(message, mail.to)
 
+    async def test(self, address: str) -> MailReception:
+        config = self._config
+        text = (
+            f"This is a test mail from {config.me}. Its settings for mail work.\n\n"
+            f"The links in its mails begin with {config.client_url}/\n"
+            "If that is not the address that people use, set public_url.\n"
+        )
+        return await self.send(Mail(to=address, subject="A test mail from gitquorum", text=text))
+
     async def close(self) -> None:
         if self._server is not None:
             await self._server.close()
+
+
+def mail_server(config: Config) -> MailServer | None:
+    if not (config.smtp_url and config.mail_from):
+        return None
+    from node.hooks.mail.smtp import SmtpServer  # a node without mail need not load aiosmtplib
+
+    return SmtpServer(parse_smtp_url(config.smtp_url), parse_sender(config.mail_from).addr_spec)

@@ -38,9 +38,9 @@ def written(mail: Mail, sender: Address) -> EmailMessage:
     name = sender.display_name
     if mail.by:
         name = f"{mail.by} ({name})" if name else mail.by
-    message["From"] = Address(_line(name), sender.username, sender.domain)
+    message["From"] = Address(_in_header(name), sender.username, sender.domain)
     message["To"] = Address(addr_spec=mail.to)
-    message["Subject"] = _line(mail.subject)[:SUBJECT_LENGTH_MAX]
+    message["Subject"] = _in_header(mail.subject)[:SUBJECT_LENGTH_MAX]
     message["Date"] = datetime.fromtimestamp(mail.at_ms // 1000, UTC)
     message["Auto-Submitted"] = "auto-generated"
     message["X-Auto-Response-Suppress"] = "All"
@@ -63,8 +63,12 @@ def _identifier(key: str, sender: Address) -> str:
     return f"<{hashlib.sha256(key.encode()).hexdigest()[:32]}@{sender.domain}>"
 
 
-def _line(text: str) -> str:
-    """Removes line breaks and invisible characters. ``email`` would decode ``=?…?=`` in a value,
-    and so bring them back."""
+def one_line(text: str) -> str:
+    """Removes line breaks and invisible characters."""
     visible = "".join(each if each.isprintable() else " " for each in text)
-    return " ".join(visible.split()).replace("=?", "= ?")
+    return " ".join(visible.split())
+
+
+def _in_header(text: str) -> str:
+    """``email`` would decode ``=?…?=`` in a value, and so bring line breaks back."""
+    return one_line(text).replace("=?", "= ?")

@@ -60,22 +60,22 @@ class SmtpServer:
     async def close(self) -> None:
         await self._tasks.end()
         for client in self._idle:
-            client.close()
+            _disconnect(client)
         self._idle = {}
 
     async def _send(self, content: bytes, recipient: str) -> None:
-        client = await self._reused() or await self._connected()
+        client = self._reused() or await self._connected()
         try:
             await client.sendmail(self._sender, [recipient], content)
         except aiosmtplib.SMTPRecipientsRefused:
             self._release(client)
             raise
         except BaseException:
-            client.close()
+            _disconnect(client)
             raise
         self._release(client)
 
-    async def _reused(self) -> aiosmtplib.SMTP | None:
+    def _reused(self) -> aiosmtplib.SMTP | None:
         while self._idle:
             client, closing = self._idle.popitem()
             closing.cancel()
@@ -109,7 +109,7 @@ class SmtpServer:
             with suppress(aiosmtplib.SMTPException, OSError):
                 await client.quit(timeout=IDLE_S)
         finally:
-            client.close()
+            _disconnect(client)
 
     def _failure(self, error: Exception) -> MailReception:
         is_about_login = isinstance(error, aiosmtplib.SMTPAuthenticationError)
@@ -145,6 +145,13 @@ class SmtpServer:
                 return f"the connection to {server} failed"
         # The remaining errors are aiosmtplib's own sentences, such as one about a missing STARTTLS.
         return f"{server} cannot be used: {error}"
+
+
+def _disconnect(client: aiosmtplib.SMTP) -> None:
+    """``close`` alone would wait for the server to end TLS."""
+    if isinstance(client.transport, asyncio.WriteTransport):
+        client.transport.abort()
+    client.close()
 
 
 def _refusal(error: aiosmtplib.SMTPResponseException, what: str) -> MailReception:

@@ -61,6 +61,9 @@ class NodeState:
     hook_targets: tuple[str, ...] = ()
     mirror_targets: tuple[str, ...] = ()
     has_mirrors: bool = False
+    mail_settings: str = ""
+    mail_waited_s: float = 0.0
+    mail_problem: str = ""
     open_to_network: bool = False
     ssh: Literal["off", "open", "closed"] = "off"
     host_keys: tuple[str, ...] = ()
@@ -177,6 +180,9 @@ class NodeStatus:
             hook_targets=config.hook_targets,
             mirror_targets=config.mirror_targets,
             has_mirrors=self.hooks.has_mirrors,
+            mail_settings=self.hooks.mailer.settings,
+            mail_waited_s=self.hooks.oldest_s("mail") or 0.0,
+            mail_problem=self.hooks.mail_trouble(),
             open_to_network=config.access == "open" and not config.is_local,
             ssh=self.readiness.ssh.word,
             host_keys=self.host_keys.public if self.host_keys else (),

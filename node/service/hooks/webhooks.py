@@ -11,6 +11,7 @@ from itertools import islice
 
 import msgspec
 
+from node.access.addresses import is_address
 from node.access.edit import Changed, HookAbsent, new_hook
 from node.access.hooks import hook_listing
 from node.access.hooks.hook_events import EVENTS, PUSH, fields_for
@@ -35,6 +36,7 @@ from node.hooks.sender import Sender
 from node.peers.clocks import ClusterClock
 from node.ports.errors import Busy, ReadUnavailable, RepositoryAbsent
 from node.ports.hooks import Reception
+from node.ports.mail import MailReception
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
@@ -319,6 +321,14 @@ class HookService:
         who, record, hook = await self.find_whole(by, name)
         with self.testing(who):
             return await self._sender.test(record, hook)
+
+    async def test_mail(self, by: Credential, address: str) -> MailReception:
+        """Sends one mail from this node. Raises ``RecordRefused`` and ``Busy``."""
+        who = await self._access.require(by, Right.ADMIN)
+        if not is_address(address):
+            raise RecordRefused("invalid address: write it like ada@example.org")
+        with self.testing(who):
+            return await self.mailer.test(address)
 
     @contextmanager
     def testing(self, who: Who) -> Iterator[None]:

@@ -29,6 +29,7 @@ from node.catalog.nodes import NodeRecord
 from node.config import Config, Member
 from node.crypto.keys import Keyring, public_text
 from node.crypto.tls import ServerCertificate
+from node.hooks.mail.mailer import mail_server
 from node.hooks.mirrors.targets import HttpTargets
 from node.membership.recall import recall
 from node.peers.epochs import SeenEpochs
@@ -295,6 +296,7 @@ class Box:
                 FakeReceivers(cluster.receiver, self.node),
                 self.cursors,
                 self._mirror_edges(config),
+                mail_server(config),
             ),
             access_stamp=self.stamp,
             uses=self.uses,
@@ -382,12 +384,14 @@ class InProcessCluster:
         # A voter's thread may stall, and a test of a refusal should not wait out an outage.
         on_real_time = {"prepare_timeout_s": 10.0, "outage_wait_s": 0}
         self._settings = {**on_real_time, **settings} if disks else settings
+        self.own_settings: dict[NodeId, dict[str, Any]] = {}
+        """The settings in which a node differs from the others, from its next start on."""
         self.added: dict[NodeId, Member] = {}
         self.boxes = {node: Box(self, node) for node in nodes}
 
     def config(self, node: NodeId) -> Config:
         nowhere = Path("/nowhere")
-        settings = {"access": "open", **self._settings}
+        settings = {"access": "open", **self._settings, **self.own_settings.get(node, {})}
         members = self.members
         if node in self.added:
             members = (*members, *self.added.values())

@@ -99,6 +99,7 @@ def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
         ("DELETE", "/hooks/{hook}"),
         ("POST", "/hooks/{hook}/adopt"),
         ("POST", "/hooks/{hook}/test"),
+        ("POST", "/-/mail/test"),
         ("GET", "/-/push-mirrors"),
         ("POST", "/-/push-mirrors"),
         ("GET", "/-/push-mirrors/{mirror}"),

@@ -22,14 +22,16 @@ SETTINGS = {
     "names nothing outside": {"cluster", "quorum", "consistency", "drill_token"},
 }
 RECORD_FIELDS = {
-    "unused until the takeover": "url plan destination secrets fallbacks",
-    "never restored": "node running backup verification",
+    "unused until the takeover": "url plan destination secrets fallbacks email",
+    "never restored": "node running backup verification unconfirmed_email muted_count",
     "only compared with what a client presents": "links jobs origin",
-    "a user's text, shown unchanged": "about team description target_url name body label",
+    "a user's text, shown unchanged": (
+        "about team description target_url name body label autolinks"
+    ),
     "names nothing outside": """
         protect tokens keys members renamed_to topics grants lost_files unfinished repos by format
         secret content_type refs deleted overwrite commit context creator rights sha256 uploader tag
-        unused_events events imported
+        unused_events events imported muted email_issuer
         target author assets at_minute zone verify_days keep
     """,
 }

@@ -1,0 +1,99 @@
+"""Keeps the record of ``catalog/mail.py`` in line with the nodes' settings.
+
+Any node with the settings turns mail on. A node without them turns it off, once most nodes have
+answered and none has them. While the record and this node's settings agree, nothing runs.
+"""
+
+import asyncio
+from functools import partial
+
+import structlog
+
+from node.access.records import SYSTEM
+from node.catalog.mail import mail_since_ms, turned_off, turned_on
+from node.hooks.mail.hook import MAIL
+from node.hooks.sender import Sender
+from node.ports.errors import NodeError
+from node.ports.journal import LevelStore
+from node.protocol.features import Feature
+from node.protocol.messages import HookCursors
+from node.replica.parts import ClusterView
+from node.service.access.authorizer import Access
+from node.service.records.writer import RecordWriter
+
+RETRY_S = 0.5
+DISAGREEMENT_S = 60.0
+"""How often a node without the settings asks whether another still has them."""
+DELAY_MS_MAX = 30_000
+"""Mail begins when this node was ready to turn it on, but no longer ago than this."""
+
+log = structlog.get_logger()
+
+
+class MailSwitch:
+    def __init__(
+        self,
+        levels: LevelStore,
+        cluster: ClusterView,
+        access: Access,
+        writer: RecordWriter,
+        sender: Sender,
+    ) -> None:
+        self._levels = levels
+        self._peers = cluster.peers
+        self._access = access
+        self._writer = writer
+        self._sender = sender
+        self._ready_at: float | None = None
+        self._changed = asyncio.Event()
+
+    def on_lists_changed(self) -> None:
+        self._changed.set()
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while not self._access.open:
+            self._changed.clear()
+            try:
+                pause_s = await self._settle()
+            except NodeError as error:
+                log.debug("mail is turned on or off in the next round", error=str(error))
+                pause_s = RETRY_S
+            if pause_s is None:
+                await self._changed.wait()
+            else:
+                await asyncio.sleep(pause_s)
+
+    async def _settle(self) -> float | None:
+        """Returns when to look again, or ``None`` to wait for a change of the records."""
+        since_ms = mail_since_ms(self._access.state.lists)
+        mailer = self._sender.mailer
+        if since_ms:
+            self._ready_at = None
+            return None if mailer.is_configured else await self._turn_off(since_ms)
+        return None if mailer.obstacle() else await self._turn_on()
+
+    async def _turn_on(self) -> float | None:
+        if not self._levels.current.allows(Feature.MAIL):
+            return RETRY_S
+        clock = self._peers.clock
+        if self._ready_at is None:
+            self._ready_at = clock.now()
+        if not self._access.state.lists.complete:
+            return RETRY_S
+        await self._access.refresh()
+        if self._sender.mailer.obstacle():
+            self._ready_at = None
+            return None
+        waited_ms = min(DELAY_MS_MAX, int(1000 * (clock.now() - self._ready_at)))
+        await self._writer.update(SYSTEM, partial(turned_on, since_ms=clock.wall_ms() - waited_ms))
+        return RETRY_S
+
+    async def _turn_off(self, since_ms: int) -> float | None:
+        question = HookCursors(hook_ids=(f"{MAIL}@{since_ms}",))
+        pages = await self._sender.exchange.ask_all(question)
+        if any(page.sends_mail for page in pages):
+            return DISAGREEMENT_S
+        if 2 * (len(pages) + 1) > len(self._peers.others) + 1:
+            await self._writer.update(SYSTEM, partial(turned_off, since_ms=since_ms))
+        return RETRY_S
