@@ -118,6 +118,7 @@ from node.service.cluster.shared_keys import SharedKeyService
 from node.service.cluster.status import DataStatus, NodeStatus
 from node.service.degradation import Degradation
 from node.service.disk import Disk
+from node.service.hooks.mail_switch import MailSwitch
 from node.service.hooks.mirror_rollbacks import MirrorRollbacks
 from node.service.hooks.mirrors import MirrorService
 from node.service.hooks.upkeep import HookUpkeep
@@ -135,6 +136,7 @@ from node.service.offboarding.cleanup import Cleanup
 from node.service.offboarding.offboarding import Offboarding
 from node.service.pulls.announcements import AnnouncedPulls
 from node.service.pulls.keeper import CommitKeeper
+from node.service.pulls.news import PullNewsReader
 from node.service.pulls.open_pulls import OpenPulls
 from node.service.pulls.published_records import PublishedRecords
 from node.service.pulls.reviewed_merges import ReviewedMerges
@@ -328,11 +330,16 @@ class Runtime:
             lambda tags: admin.node_list.on_lists_changed(),
             lambda tags: self.list_builder.on_lists_changed(),
             lambda tags: admin.mirror_rollbacks.on_lists_changed(),
+            lambda tags: admin.mail_switch.on_lists_changed(),
             admin.outposts.on_lists_changed,
             lambda tags: rebalancer.enter(),
             lambda tags: ignored_settings.log_new(),
         )
-        placement.hooks.delivery.subscribe_to_pulls(AnnouncedPulls(self.service.pulls.reader))
+        pulls = self.service.pulls
+        announced = AnnouncedPulls(pulls.reader)
+        placement.hooks.delivery.subscribe_to_pulls(announced)
+        news = PullNewsReader(pulls.reader, pulls.attention, self.git.metadata)
+        placement.hooks.mail.subscribe_to_pulls(announced, news)
         keeper = self.service.pulls.keeper
         self.git.pushes.subscribe(keeper.before_push)
         queue = self.service.pulls.queue
@@ -424,6 +431,7 @@ class Runtime:
         spawn(supervisor("the automatic merges", self.service.pulls.queue.run))
         spawn(supervisor("the webhooks", self.hooks.run))
         spawn(supervisor("the upkeep of webhooks", self.admin.hook_upkeep.run))
+        spawn(supervisor("the switch for mail", self.admin.mail_switch.run))
         spawn(supervisor("the check for a rollback", self.admin.mirror_rollbacks.run))
         if runner := self.adapters.backups:
             schedules = self.admin.backups
@@ -893,6 +901,8 @@ class Administration:
         self.hook_upkeep = HookUpkeep(
             config.me, env.clock, cluster.peers, access, writer, migrate=migrated
         )
+
+        self.mail_switch = MailSwitch(levels, cluster, access, writer, placement.hooks)
 
         self.mirror_rollbacks = MirrorRollbacks(
             journal=storage.journal,

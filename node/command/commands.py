@@ -144,6 +144,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             resume="hooks.push_mirrors:resume",
             remove="hooks.push_mirrors:remove",
         ),
+        "mail": _group("Test the settings for mail.", test="hooks.mail:test"),
         "quota": _group(
             "Limit the storage of repositories, accounts and groups.",
             set="access.quotas:set_",

@@ -119,7 +119,7 @@ class RequestHistory:
             for index, act in enumerate(note.acts, start=1):
                 yield note.number, index, act, note
 
-        if _is_copy(request):
+        if is_copy(request):
             return
         if MERGE_GROUP in self._wanted:
             yield from _of_candidates(request)
@@ -150,6 +150,6 @@ def _of_candidates(request: Request) -> Iterator[tuple[int, int, Act, Pushed]]:
             yield name.number, _BUILT_INDEX, _BUILT, move
 
 
-def _is_copy(request: Request) -> bool:
+def is_copy(request: Request) -> bool:
     """Whether a recovery or a restore only puts back what was pushed before."""
     return bool(request.parent) or (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX)

@@ -9,7 +9,7 @@ from itertools import groupby
 
 from node.access.rules import client_of
 from node.hooks.mail.news import FailedStatus, News, Told
-from node.hooks.request_events import Pushed, RequestEvent, _is_copy
+from node.hooks.request_events import Pushed, RequestEvent, is_copy
 from node.ports.errors import FetchFailed
 from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID
@@ -48,7 +48,7 @@ class PullNewsReader:
             with suppress(PullAbsent):
                 found.append(await self._of_write(register, list(of_write)))
         for request in change.requests:
-            if not _is_copy(request):
+            if not is_copy(request):
                 found += [each async for each in self._of_statuses(register, request)]
         return [each for each in found if each.notices]
 
