@@ -17,10 +17,10 @@ from functools import partial
 from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.revisions import Rev
-from node.access.records import Group, User
 from node.common.lru_cache import LruCache
 from node.ports.errors import NodeError
 from node.protocol.model.ids import Position, RepoId
+from node.pulls.owners.names import OwnerNames
 from node.service.pulls.store import closed_ref, open_ref
 from node.workers.html.commit_ids import CommitIdsJob
 
@@ -65,17 +65,17 @@ def _of_names(req: PageRequest, words: Collection[str]) -> dict[str, str]:
     if not words:
         return {}
     access = req.service.access.state
-    may_know = not (req.is_open or req.service.access.is_guest(req.by, req.register.repository))
+    repository = req.register.repository
     search = req.links("pulls") + "?state=all&amp;q="
+    if req.is_open or req.service.access.is_guest(req.by, repository):
+        return {word: f"{search}author:{word[1:].lower()}" for word in words}
+    owners = OwnerNames(access, repository)
     targets = {}
     for word in words:
-        name = word[1:].lower()
-        owner, _, team = name.partition("/")
-        record = access.record(access.present_owner(owner)) if may_know else None
-        if may_know and not isinstance(record, User | Group):
-            continue
-        term = "review-requested" if team or isinstance(record, Group) else "author"
-        targets[word] = f"{search}{term}:{name}"
+        name = owners.resolve(word.lower())
+        if name:
+            term = "author" if access.user(name) else "review-requested"
+            targets[word] = f"{search}{term}:{name}"
     return targets
 
 

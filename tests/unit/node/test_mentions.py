@@ -1,8 +1,15 @@
 """Which names a Markdown text mentions."""
 
+import re
+
 import pytest
 
 from node.pulls.mentions import MENTIONS_MAX, STEPS_MAX, mentioned_names
+from node.workers.html.markup.markdown import comment_to_html
+from node.workers.html.markup.sanitize import sanitized
+from node.workers.html.markup.targets import UncheckedTargets
+from node.workers.html.references import marked_html
+from node.workers.links import Links
 
 MENTIONS = {
     "@ada, please ask @Bob.": ("ada", "bob"),
@@ -37,6 +44,13 @@ def test_prose_mentions_names(text, names):
 @pytest.mark.parametrize("text", NO_MENTIONS)
 def test_code_links_and_addresses_mention_nobody(text):
     assert mentioned_names(text) == ()
+
+
+@pytest.mark.parametrize("text", [*MENTIONS, *NO_MENTIONS])
+def test_pages_mark_the_names_that_a_text_mentions(text):
+    html = sanitized(comment_to_html(text), UncheckedTargets(Links("acme/web")))
+    marked = re.findall("<!--ref-->@(.*?)<!--/ref-->", marked_html(html, ()).lower())
+    assert tuple(dict.fromkeys(marked)) == mentioned_names(text)
 
 
 def test_a_quotation_mentions_nobody_again():

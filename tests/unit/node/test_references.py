@@ -7,13 +7,11 @@ import pytest
 from node.access.autolinks import AUTOLINKS_MAX, Autolink, check_autolinks
 from node.access.records import Group, RecordRefused, RepositoryRecord, User, check_level
 from node.protocol.features import Feature
-from node.pulls.mentions import mentioned_names
 from node.workers.html.markup.markdown import comment_to_html
 from node.workers.html.markup.sanitize import sanitized
 from node.workers.html.markup.targets import UncheckedTargets
 from node.workers.html.references import REFERENCES_MAX, marked_html, marked_message
 from node.workers.links import Links
-from tests.unit.node.test_mentions import MENTIONS, NO_MENTIONS
 
 JIRA = Autolink("https://j.example/<num>")
 AUTOLINKS = (("JIRA-", JIRA), ("T", Autolink("http://t.example/?n=<num>", numeric=True)))
@@ -55,12 +53,6 @@ def found_in(html):
 )
 def test_markdown_and_messages_have_the_same_references(render, text, expected):
     assert found_in(render(text)) == expected
-
-
-@pytest.mark.parametrize("text", [*MENTIONS, *NO_MENTIONS])
-def test_pages_mark_the_names_that_a_text_mentions(text):
-    marked = dict.fromkeys(word[1:].lower() for word in found_in(markdown(text)))
-    assert tuple(marked) == mentioned_names(text)
 
 
 @pytest.mark.parametrize("render", [markdown, message])

@@ -43,7 +43,10 @@ async def test_references_lead_only_to_what_exists_and_the_reader_may_see(t):
     await t.bob("DELETE", "git/refs/heads/gone")
     await t.branch("abcdef0")
     tree = (await t.bob.get(f"git/commits/{tip}"))["tree"]["sha"]
-    text = f"@Carol @acme @nobody #1 #2 {tip[:7]} {removed} {removed[:8]} {tree} abcdef0 `@dave`"
+    ops = {"organization": "acme", "name": "Ops"}
+    await t.site.edit({"acme-ops": {"kind": "group", "team": ops}})
+    names = "@Carol @acme @acme/ops @nobody"
+    text = f"{names} #1 #2 {tip[:7]} {removed} {removed[:8]} {tree} abcdef0 `@dave`"
     await t.propose("topic", body=text)
     await t.bob("POST", "issues/1/comments", {"body": "@rita"})
     message = {"message": f"Fix #1\n\n{text} @rita", "tree": tree, "parents": [tip]}
@@ -61,12 +64,14 @@ async def test_references_lead_only_to_what_exists_and_the_reader_may_see(t):
     for path in (PULL, f"/{WEB}/commit/{commit}"):
         assert await links(member, path) == common | {
             "@acme": f"{SEARCH}review-requested:acme",
+            "@acme/ops": f"{SEARCH}review-requested:acme-ops",
             removed: f"/{WEB}/commit/{removed}",
             removed[:8]: f"/{WEB}/commit/{removed}",
         }
         for guest in guests:
             assert await links(guest, path) == common | {
                 "@acme": f"{SEARCH}author:acme",
+                "@acme/ops": f"{SEARCH}author:acme/ops",
                 "@nobody": f"{SEARCH}author:nobody",
             }
     assert "Add topic" in await member.reads(f"{SEARCH}author:bob")
