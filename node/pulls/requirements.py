@@ -191,7 +191,8 @@ def needs_squash(access: AccessState, who: Who, facts: MergeFacts) -> bool:
     def is_approved(method: Method) -> bool:
         return not judge(access, who, replace(facts, method=method)).lacks_review
 
-    return is_approved("squash") and not is_approved("merge")
+    is_outgrown = bool(facts.assessment and facts.assessment.outgrown)
+    return is_outgrown and is_approved("squash") and not is_approved("merge")
 
 
 def _only_fast_forward(pull: Pull) -> str:
