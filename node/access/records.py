@@ -19,6 +19,7 @@ from node.access.credentials.ssh_keys import Key
 from node.access.credentials.tokens import Token
 from node.access.entries import Entries, Field, Part, inline
 from node.access.entries import Role as Role
+from node.access.hooks.hook_events import MERGE_GROUP
 from node.access.hooks.hooks import PREFIX, Hook, HookName, hook_name, short_name
 from node.access.protection.ref_patterns import check_pattern
 from node.access.unfinished import UnfinishedRun
@@ -408,6 +409,10 @@ def check_level(record: Record | None, level: int) -> None:
         raise RecordRefused(refusal)
     refusal = Feature.AUTOMATIC_MERGES.refusal("allow_auto_merge", level)
     if refusal and isinstance(record, RepositoryRecord) and record.terraform_auto_merge:
+        raise RecordRefused(refusal)
+    refusal = Feature.AUTOMATIC_MERGES.refusal(f"a hook for only {MERGE_GROUP}", level)
+    events = record.request_events if isinstance(record, Hook) and not record.pushes else None
+    if refusal and events == frozenset([MERGE_GROUP]):
         raise RecordRefused(refusal)
     refusal = Feature.CODE_OWNERS.refusal("requiring the approval of code owners", level)
     if refusal and any(rule.code_owners for rule in protect_of(record).values()):

@@ -47,7 +47,7 @@ class Subject:
 
 def payload(shapes: PullShapes, subject: Subject) -> Json:
     """``changes`` never has the former text, which its author may have wanted to remove."""
-    shapes = _with_usual_repository(shapes)
+    shapes = with_usual_repository(shapes)
     act = subject.act
     pull = subject.pull
     shown: Json = {"action": act.action}
@@ -69,7 +69,7 @@ def payload(shapes: PullShapes, subject: Subject) -> Json:
     return shown | {"repository": shapes.repository, "sender": shapes.user(subject.by)}
 
 
-def _with_usual_repository(shapes: PullShapes) -> PullShapes:
+def with_usual_repository(shapes: PullShapes) -> PullShapes:
     """Converts the repository of a ``push`` event, which alone has numbers for its times."""
     shown = shapes.repository
     times = {name: timestamp(shown[name]) for name in ("created_at", "pushed_at")}

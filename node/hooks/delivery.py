@@ -17,7 +17,7 @@ import msgspec
 
 from node.access import rules
 from node.access.hooks import hook_rights
-from node.access.hooks.hook_events import PUSH
+from node.access.hooks.hook_events import MERGE_GROUP, PUSH
 from node.access.hooks.hooks import Hook, patterns_of, short_name, split_url
 from node.access.rules import Credential, Right, Ruling
 from node.access.state import AccessState
@@ -27,7 +27,7 @@ from node.github import repositories
 from node.github.hooks import ping
 from node.github.pulls import PullShapes
 from node.github.values import Json
-from node.hooks import commits, github, outboxes, request_bodies, signatures, slack
+from node.hooks import commits, github, merge_groups, outboxes, request_bodies, signatures, slack
 from node.hooks.backlog import Waiting, id_of
 from node.hooks.events import EventHistory, Movement, event_id_of
 from node.hooks.outbox import Entry, Outbox, RefEvent
@@ -41,6 +41,7 @@ from node.protocol.model.metadata_refs import count_without_metadata
 from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
+from node.pulls.records import Pull
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader
 from node.replica.replicas import Replicas
@@ -352,10 +353,33 @@ class Delivery:
 
         repository = self._shown(newest, event.at_ms)
         shapes = PullShapes(self._config, self._access.state, key, repository)
-        body = request_bodies.body(hook.format, self._id_of(key), shapes, event, present)
+        if event.act.event == MERGE_GROUP:
+            body = await self._merge_group_event(hook, newest, shapes, event, present.pull)
+        else:
+            body = request_bodies.body(hook.format, self._id_of(key), shapes, event, present)
         if body is None:
             return NOTHING
         return await self._send(name, hook, event.id, body, event.act.event)
+
+    async def _merge_group_event(
+        self, hook: Hook, register: Register, shapes: PullShapes, event: RequestEvent, pull: Pull
+    ) -> bytes | None:
+        group = merge_groups.MergeGroup.of(event, pull)
+        if group is None:
+            return None
+        await self._write_out(register)
+        reader = self._storage.store.reader
+        added = await commits.added(
+            reader, register.name, ZERO_OID, group.name.commit, group.parent
+        )
+        identifier = self._id_of(register.repository)
+        return merge_groups.body(hook.format, identifier, shapes, event, pull, group, added.head)
+
+    async def _write_out(self, register: Register) -> None:
+        key = register.repository
+        replica = await self._replicas.get(key)
+        if not await replica.write_out(register.position.version, WRITE_OUT_S, patient=True):
+            raise ReadUnavailable(f"this node cannot write the files of {key} now")
 
     def _check_current(self, name: str, hook: Hook, register: Register, newest: Register) -> None:
         """Raises ``Superseded`` if the delivery that began at ``register`` must not go on."""
@@ -374,12 +398,9 @@ class Delivery:
     async def _push_event(
         self, register: Register, event: RefEvent, branch_at: Mapping[str, RefName]
     ) -> bytes:
-        key = register.repository
         head = register.head
         ref = event.ref
-        replica = await self._replicas.get(key)
-        if not await replica.write_out(register.position.version, WRITE_OUT_S, patient=True):
-            raise ReadUnavailable(f"this node cannot write the files of {key} now")
+        await self._write_out(register)
         base = register.refs[head].oid if ref != head and head in register.refs else ZERO_OID
         reader = self._storage.store.reader
         added = await commits.added(reader, register.name, event.before, event.new, base)

@@ -30,6 +30,7 @@ from node.access.visibility import VISIBILITIES, Visibility, patch_for
 from node.catalog.wiki_edits import wiki_of
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.reserved_refs import without_candidates
 
 HEADS = "refs/heads/"
 _READERS = {
@@ -48,7 +49,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     push_mirrors = await req.service.mirrors.states(req.by, forms.record_of(req))
     await access.require(req.by, Right.ADMIN, key)
     state = access.state
-    refs = req.register.refs
+    refs = without_candidates(req.register).refs
     holders = _holders(state, key, access.now, paging.start_of(req, "permissions"))
     permissions = await asyncio.to_thread(paging.listed, req, "permissions", holders)
     branches = sorted(

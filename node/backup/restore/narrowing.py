@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from node.access.credentials.links import issuer_of
 from node.access.former_names import ROLE_FIELDS, with_names
-from node.access.hooks.hook_events import REQUEST_EVENTS
+from node.access.hooks.hook_events import EVENTS
 from node.access.hooks.hooks import PREFIX, patterns_of
 from node.access.records import CREDENTIAL_PREFIX, NAME_LISTS, ROLES, Protection
 from node.answers.records import ShownRecord
@@ -166,7 +166,7 @@ class _Narrowing:
         events = [each for each in hook.pop("unused_events", ()) if each in wanted]
         if events:
             hook["unused_events"] = events
-        has_events = hook.get("pushes", True) or not set(events).isdisjoint(REQUEST_EVENTS)
+        has_events = hook.get("pushes", True) or not set(events).isdisjoint(EVENTS)
         has_repositories = hook["repos"] or not saved["repos"]
         return hook if has_repositories and has_events and hook.get("refs") != [] else {}
 

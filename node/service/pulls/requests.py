@@ -12,8 +12,10 @@ from node.access.rules import Decision, Right, Ruling
 from node.ports.errors import AccessRefused, EditRefused
 from node.ports.journal import LevelStore
 from node.protocol.features import Feature
+from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.register import Register
+from node.protocol.model.reserved_refs import RESERVED
 from node.pulls import people
 from node.pulls.edits import (
     Edited,
@@ -26,7 +28,7 @@ from node.pulls.edits import (
     joined,
     with_base,
 )
-from node.pulls.records import NUMBER_MAX, OPEN_MAX, REVIEWERS_MAX, Pull
+from node.pulls.records import NUMBER_MAX, OPEN_MAX, REVIEWERS_MAX, Pull, branch_ref
 from node.pulls.review_requests import OWNERS_ASKED_MAX, TOO_MANY, with_asked, without_asked
 from node.pulls.stale import check_seen
 from node.service.access.authorizer import Access
@@ -323,4 +325,6 @@ def _required_tip(register: Register, branch: str, role: str) -> Oid:
     tip = tip_of(register, branch)
     if tip is None:
         raise EditRefused(f"there is no branch {branch[:200]!r}: push it first", invalid(role))
+    if is_candidate(branch_ref(branch), tip):
+        raise EditRefused(f"{RESERVED}: choose another branch", invalid(role))
     return tip

@@ -1,0 +1,192 @@
+"""The candidates of a merge queue, wherever else branches are written, copied or listed."""
+
+import asyncio
+from unittest.mock import patch
+
+import pytest
+from githubkit.webhooks import parse
+
+from node.access.hooks.hooks import Hook
+from node.access.records import RecordRefused, check_level
+from node.hooks.mirrors.history import selection_of
+from node.protocol.model.candidate_refs import CANDIDATE_PREFIX
+from tests.integration.hooks.test_requests import _short_pauses, watched  # noqa: F401
+from tests.support.github import WEB, file
+from tests.support.in_process.git_node import git
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import terminal
+from tests.support.merge_queue import STRICT, Queue
+from tests.support.pulls import team
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("unpaced_queries")]
+
+OLDER = "gh-readonly-queue/older"
+FROM_GITHUB = f"gh-readonly-queue/main/pr-1-{'a' * 40}"
+
+
+async def queued(t, head="topic"):
+    """Returns the queue, and the candidate of a new pull request."""
+    queue = Queue(t)
+    await t.protect(**STRICT)
+    number = await queue.ready(head)
+    await queue.ask(number)
+    return queue, await queue.candidate(number)
+
+
+async def branch_as_before(t, *names):
+    """Creates branches as release 0.9.0 did."""
+    with patch("node.service.write.pusher.refusal_of", return_value=""):
+        for name in names:
+            await t.branch(name)
+
+
+async def run_git(*words, **options):
+    return await asyncio.to_thread(git, *map(str, words), **options)
+
+
+async def reserved_in(repository):
+    listed = await run_git("ls-remote", repository, f"{CANDIDATE_PREFIX}*")
+    return sorted(listed.decode().split()[1::2])
+
+
+async def test_only_the_cluster_writes_a_candidate_and_no_rule_stops_it(tmp_path, capsys):
+    async with team(tmp_path) as t, terminal(t.site, capsys) as shell:
+        queue, candidate = await queued(t)
+        branch = candidate.branch
+        head = await t.tip("topic")
+        refused = [
+            ("PATCH", f"git/refs/heads/{branch}", {"sha": head, "force": True}),
+            ("DELETE", f"git/refs/heads/{branch}", None),
+            ("POST", "git/refs", {"ref": "refs/heads/GH-readonly-queue/x", "sha": head}),
+            ("POST", "git/refs", {"ref": f"refs/tags/{branch}", "sha": head}),
+            ("POST", "releases", {"tag_name": branch}),
+            ("PUT", "contents/more", file(branch=branch)),
+            ("PATCH", f"/api/v3/repos/{WEB}", {"default_branch": branch}),
+            ("POST", "pulls", {"title": "From", "head": branch, "base": "main"}),
+            ("POST", "pulls", {"title": "Into", "head": "topic", "base": branch}),
+        ]
+        for method, path, body in refused:
+            answer = await t.ada(method, path, body, 422)
+            assert b"the merge queue" in answer.body, path
+        restoring = {"ref": "refs/heads/gh-readonly-queue", "to": head, "expected": None}
+        answer = await t.ada("POST", f"/repos/{WEB}/restore-ref", restoring, 409)
+        assert b"the merge queue" in answer.body
+
+        clone = tmp_path / "clone"
+        await run_git("clone", "--bare", shell.remote(WEB), clone)
+        await run_git("branch", "-D", branch, cwd=clone)
+        await run_git("push", "--mirror", cwd=clone)
+        assert await queue.branches() == [f"refs/heads/{branch}"]
+
+        admin = await t.site.account("eve", admin=True)
+        for page in ("", "/branches", "/pull/new/main", "/settings", f"/commit/{candidate.commit}"):
+            assert "gh-readonly-queue" not in await admin.reads(f"/{WEB}{page}"), page
+
+        closed = {"push": [], "force": [], "approvals": 1, "strict": True}
+        await t.site.edit({WEB: {"protect": {"refs/heads/gh-*": closed}}})
+        second = await queue.ready("second")
+        await queue.ask(second)
+        for each in (candidate, await queue.candidate(second)):
+            await queue.report(each.commit)
+        await queue.landed(second)
+        assert not await queue.branches()
+
+
+@pytest.mark.long
+async def test_a_copy_has_the_older_branches_and_no_candidate(tmp_path, capsys):
+    older = sorted(f"refs/heads/{each}" for each in (OLDER, FROM_GITHUB))
+    async with team(tmp_path / "here") as t, terminal(t.site, capsys) as shell:
+        await branch_as_before(t, OLDER, FROM_GITHUB)
+        await queued(t)
+        assert len(await reserved_in(shell.remote(WEB))) == 3
+        admin = await t.site.account("eve", admin=True)
+        assert OLDER in await admin.reads(f"/{WEB}/branches")
+
+        await shell.run(f"repo fork {WEB} acme/fork")
+        assert await reserved_in(shell.remote("acme/fork")) == older
+        for name, options in (("new", ""), ("new", ""), ("by-id", "--id")):
+            await shell.run(f"repo export {WEB} {tmp_path / name} {options}")
+            assert await reserved_in(tmp_path / name) == older
+
+        copy = f"repo import {shell.remote(WEB)} acme/imported"
+        assert "rename in the source" in (await shell.run(copy, code=1)).err
+        await shell.run(f"{copy} --skip-invalid-refs")
+        assert not await reserved_in(shell.remote("acme/imported"))
+
+        await shell.run(f"backup {tmp_path / 'saved'}")
+        async with site(tmp_path / "there") as there, terminal(there, capsys) as other:
+            await other.run(f"restore {tmp_path / 'saved'}")
+            assert await reserved_in(other.remote(WEB)) == older
+
+
+async def test_an_older_branch_that_is_in_the_way_is_named_and_can_be_deleted(tmp_path):
+    async with team(tmp_path) as t:
+        await branch_as_before(t, "gh-readonly-queue")
+        await t.write("gh-readonly-queue", "more", "1\n")
+        await t.protect(**STRICT)
+        queue = Queue(t)
+        number = await queue.ready("topic")
+        await queue.ask(number)
+        assert "'refs/heads/gh-readonly-queue' exists" in (await queue.ended(number)).detail
+
+        await t.branch("renamed", "gh-readonly-queue")
+        await t.bob("DELETE", "git/refs/heads/gh-readonly-queue", status=204)
+        await queue.ask(number)
+        await queue.candidate(number)
+
+
+async def test_hooks_get_push_and_merge_group(tmp_path):
+    async with watched(tmp_path) as (t, hooks):
+        await hooks.add("pushes", events=["push"])
+        for format_ in ("github", "slack", None):
+            await hooks.add(format_ or "own", format_, ["merge_group"], refs=["refs/heads/main"])
+        await hooks.add("other", events=["merge_group"], refs=["refs/heads/develop"])
+        queue, first = await queued(t, "first")
+        _, second = await queued(t, "second")
+        await hooks.settle()
+        await queue.cancel(1)
+        third = await queue.candidate(2, on=first.parent)
+        await hooks.settle()
+        await queue.report(third.commit)
+        await queue.landed(2)
+        await hooks.settle()
+
+        events = [parse("merge_group", each.body) for each in hooks.posts("github")]
+        told = [
+            (each.merge_group.head_commit.id, each.action, getattr(each, "reason", None))
+            for each in events
+        ]
+        assert told == [
+            (first.commit, "checks_requested", None),
+            (second.commit, "checks_requested", None),
+            (first.commit, "destroyed", "dequeued"),
+            (second.commit, "destroyed", "invalidated"),
+            (third.commit, "checks_requested", None),
+            (third.commit, "destroyed", "merged"),
+        ]
+        group = events[1].merge_group
+        assert (group.head_ref, group.head_sha) == (f"refs/heads/{second.branch}", second.commit)
+        assert (group.base_ref, group.base_sha) == ("refs/heads/main", first.commit)
+        assert len({each.headers["X-GitHub-Delivery"] for each in hooks.posts("github")}) == 6
+        assert {each.headers["X-GitHub-Event"] for each in hooks.posts("github")} == {"merge_group"}
+
+        assert hooks.bodies("own")[-1]["data"]["candidate"]["reason"] == "merged"
+        assert "of #2 was removed (merged)" in hooks.bodies("slack")[-1]["text"]
+        assert not hooks.posts("other")
+        created = {each["after"] for each in hooks.bodies("pushes") if each["created"]}
+        assert created >= {first.commit, second.commit, third.commit}
+
+
+def test_a_mirror_sends_an_older_branch_and_no_candidate():
+    is_sent = selection_of(
+        Hook("https://example.org/{name}", ("*",), "ada", 0, format="mirror", owned=True)
+    )
+    assert is_sent(f"refs/heads/{OLDER}")
+    assert not is_sent(f"refs/heads/{FROM_GITHUB}")
+
+
+def test_a_hook_that_an_earlier_release_cannot_read_waits_for_the_level():
+    fields = {"url": "https://example.org", "repos": ("*",), "by": "ada", "since": 0}
+    check_level(Hook(**fields, unused_events=("merge_group",)), 8)
+    with pytest.raises(RecordRefused, match="level 9"):
+        check_level(Hook(**fields, unused_events=("merge_group",), pushes=False), 8)
