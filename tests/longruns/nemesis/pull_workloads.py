@@ -9,6 +9,7 @@ from tests.longruns.nemesis.checks.pulls import PullFindings
 from tests.longruns.nemesis.checks.replicas import FinalChecks
 from tests.longruns.nemesis.clients import Recorder
 from tests.longruns.nemesis.faulty_cluster import FaultyCluster
+from tests.longruns.nemesis.merge_queue import MergeQueue
 from tests.longruns.nemesis.pulls import Pulls
 
 
@@ -30,5 +31,8 @@ class PullWorkload(Protocol):
         together, so their names must differ."""
 
 
-WORKLOADS: Sequence[Callable[[FaultyCluster, Recorder, int], PullWorkload]] = (Pulls,)
+WORKLOADS: Sequence[Callable[[FaultyCluster, Recorder, int], PullWorkload]] = (
+    Pulls,
+    MergeQueue,
+)
 """The last argument is the seed."""

@@ -126,8 +126,10 @@ def check_pulls(
     return found
 
 
-def too_few(counts: Mapping[str, int], minutes: float) -> list[str]:
-    due = {what: ceil(rate * minutes) for what, rate in DUE_PER_MINUTE.items()}
+def too_few(
+    counts: Mapping[str, int], minutes: float, rates: Mapping[str, float] = DUE_PER_MINUTE
+) -> list[str]:
+    due = {what: ceil(rate * minutes) for what, rate in rates.items()}
     return [
         f"too few to show anything: {what}: {counts.get(what, 0)} of {number}"
         for what, number in due.items()
