@@ -5,6 +5,7 @@
     run.py       the steps of one seed          commits.py   what stock git makes of the commits
     forms.py     what only the browser writes   bugs.py      the planted bugs
     events.py    what the conversation tells
+    merge_queue.py  automatic merges, and their candidates
 
 The oracle, the model and their git share no code with the product. One node runs in this process,
 with real workers, and the test reaches it through smart HTTP and GitHub's API.

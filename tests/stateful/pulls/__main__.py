@@ -18,8 +18,9 @@ from tests.simulation.planted.planting import replaced
 from tests.stateful.pulls.bugs import BUGS
 from tests.stateful.pulls.oracle import Violation
 from tests.stateful.pulls.run import SITUATIONS, run
-from tests.stateful.pulls.steps import WEIGHTS
+from tests.stateful.pulls.steps import WEIGHTS, teamwork
 
+STEPS = [each.__name__ for each in (*WEIGHTS, *teamwork.WEIGHTS)]
 SEEDS_PER_BUG = 10
 
 
@@ -36,7 +37,7 @@ def main():
     )
     parser.add_argument(
         "--favor",
-        choices=[each.__name__ for each in WEIGHTS],
+        choices=STEPS,
         default="",
         metavar="STEP",
         help="Take this step much more often.",
@@ -65,7 +66,7 @@ def _run(seed, steps, ends_at=math.inf, favored=""):
 
 def _explore(first_seed, steps, minutes, favored):
     ends_at = time.monotonic() + 60 * minutes if minutes else math.inf
-    counts = Counter(dict.fromkeys([*(each.__name__ for each in WEIGHTS), *SITUATIONS], 0))
+    counts = Counter(dict.fromkeys([*STEPS, *SITUATIONS], 0))
     for seed in itertools.count(first_seed):
         counts.update(_run(seed, steps, ends_at, favored))
         _print(f"seed {seed} has passed")

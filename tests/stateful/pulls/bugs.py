@@ -4,9 +4,12 @@ from msgspec.structs import replace
 
 from node.access.protection import protect
 from node.access.protection.shown_refs import ShownRefs
-from node.pulls import people, requirements
+from node.pulls import people, queue, requirements
+from node.pulls.owners.approvals import Owners
 from node.service.pulls import merging, pushers, reads, requests, reviews, writes
+from node.service.pulls.intent_checks import IntentChecks
 from node.service.pulls.makers import CredentialMakers
+from node.service.write import pusher
 from node.workers.pulls.commits import WorkerCommits
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
 
@@ -40,6 +43,10 @@ async def _finds_no_maker(*_):
 
 async def _keeps_the_review(_self, _attempt, _pull, review):
     return review
+
+
+async def _lands_untested(_self, _attempt, _facts, landing, candidate):
+    return replace(landing, commit=candidate.commit, pack=b"")
 
 
 _BUGS = (
@@ -243,6 +250,41 @@ _BUGS = (
         "start_develop_again",
         "A protected branch can start at the result of any reviewed merge.",
         rewritten(protect._Rules, "_may_begin", ("self._merges.get(update.new, ())", "()")),
+    ),
+    _bug(
+        "unbuilt-candidate-lands",
+        "let_the_cluster_step",
+        "A candidate lands only once it has passed.",
+        rewritten(queue, "_as_first", ('build.state == "passed"', 'build.state != "failed"')),
+        replaced(merging.Merges, "_as_tested", _lands_untested),
+    ),
+    _bug(
+        "later-candidate-fails",
+        "build_a_candidate",
+        "A failed candidate leaves only once those before it have landed.",
+        rewritten(
+            queue,
+            "next_step",
+            ("if place.ahead:", 'if place.ahead and standing.build.state != "failed":'),
+        ),
+    ),
+    _bug(
+        "intent-survives-push",
+        "interfere_with_an_entry",
+        "Another person's push ends an intent, unless the result stays the same.",
+        replaced(IntentChecks, "_is_giver", lambda *_: True),
+    ),
+    _bug(
+        "owners-ignored",
+        "avoid_the_owner",
+        "Each changed path needs the approval of one of its owners.",
+        replaced(Owners, "_stands_for", lambda *_: True),
+    ),
+    _bug(
+        "client-writes-candidate",
+        "write_a_candidate",
+        "Only the cluster writes a candidate.",
+        replaced(pusher, "refusal_of", lambda *_, **__: ""),
     ),
     _bug(
         "form-writes-twice",

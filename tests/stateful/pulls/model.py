@@ -6,12 +6,16 @@ refused under the first, and must succeed under the second.
 """
 
 from collections import defaultdict
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 MAIN = "main"
 DEVELOP = "develop"
 GROUP = "leads"
+CODEOWNERS = "CODEOWNERS"
+OWNED = "docs/"
+"""The group owns this folder in each commit that has the file ``CODEOWNERS``."""
+CANDIDATES = "gh-readonly-queue/"
 
 
 @dataclass(eq=False)
@@ -68,6 +72,8 @@ class Rule:
     strict: bool = False
     bypass: tuple = ()
     skip_review: tuple = ()
+    statuses: tuple | None = None
+    code_owners: bool = False
 
 
 class Move(NamedTuple):
@@ -163,6 +169,8 @@ class Model:
         self.requests = []
         self.originals = {}
         """The tip from which each clean rebase, squash or update was made."""
+        self.statuses = {}
+        """The state that CI has last reported on each commit."""
 
     def move(self, branch, new, by, updated=None, *, is_reviewed=False):
         self.moves[branch].append(Move(self.tips.pop(branch, None), new, by, updated, is_reviewed))
@@ -178,9 +186,15 @@ class Model:
             return person.may_write
         if not (new and person.is_among(rule.push) and person.is_among(rule.skip_review)):
             return False
+        if self._lacks_statuses(rule, person, new):
+            return False
         if self.git.contains(new, self.tips[branch]):
             return True
         return person.role == "admin" and not _is_strict(rule, person)
+
+    def _lacks_statuses(self, rule, person, commit):
+        is_bound = rule.statuses and not person.is_among(rule.bypass)
+        return is_bound and self.statuses.get(commit) != "success"
 
     def may_merge_into(self, person, base):
         return person.may_write and person.is_among(self.rules.get(base, Rule()).push)
@@ -266,7 +280,7 @@ class Model:
         tips = {self.tips[request.base], *(move.old for move in later if move.old)}
         return len({self.git.merge_bases(tip, head)[0] for tip in tips}) > 1
 
-    def judge(self, request, merger, method="squash"):
+    def judge(self, request, merger, method="squash", *, is_automatic=False):
         base = self.base_of(request)
         if obstacle := self._obstacle(request, base):
             return Judgment({obstacle}, {obstacle}, (obstacle,))
@@ -280,7 +294,11 @@ class Model:
         rule = self.rules.get(base)
         if rule is None:
             return Judgment(unmet, unmet, tuple(unmet))
+        if is_automatic:
+            rule = replace(rule, bypass=(), skip_review=tuple({GROUP} & set(rule.skip_review)))
         head = self.tips[request.head]
+        if self._lacks_statuses(rule, merger, head):
+            unmet.add("statuses")
         if _is_strict(rule, merger) and not self.git.contains(head, self.tips[base]):
             unmet.add("behind")
 
@@ -297,6 +315,15 @@ class Model:
                 situations.append("base without the author")
         surely = unmet | ({"approvals"} if len(valid) < wanted else set())
         possibly = unmet | ({"approvals"} if len(certain) < wanted else set())
+        if rule.code_owners and not merger.is_among(rule.skip_review) and self._is_owned(request):
+            could_do, would_do = self._owners(request)
+            if could_do.isdisjoint(each.by for each in valid):
+                surely.add("owners")
+                situations.append("no owner")
+            if would_do.isdisjoint(each.by for each in certain):
+                possibly.add("owners")
+            else:
+                situations.append("approval of an owner")
 
         if len(valid) < wanted:
             situations += filter(None, flaws.values())
@@ -307,6 +334,27 @@ class Model:
         elif any(review.head != head for review in certain):
             situations.append("approval of an earlier head")
         return Judgment(surely, possibly, tuple(situations))
+
+    def _is_owned(self, request):
+        """The base's file decides, whatever the request does to it."""
+        base = self.tips[self.base_of(request)]
+        changed = self.git.change([base], self.git.merged(base, self.tips[request.head])).paths
+        return CODEOWNERS in self.git.files(base) and any(
+            each.startswith(OWNED) for each in changed
+        )
+
+    def _owners(self, request):
+        """Returns whose approval possibly satisfies the owned paths, and whose surely does."""
+        writers = {each for each in self.people if each.may_write}
+        leads = {each for each in writers if each.is_lead}
+        admins = {each for each in writers if each.role == "admin"}
+        if leads & set(self.second_people(request)):
+            return leads, leads
+        if leads == {request.author}:
+            return writers, writers
+        if admins == {request.author}:
+            return writers, leads or writers
+        return leads | admins, leads or admins
 
     def rule_for(self, request):
         return self.rules.get(self.base_of(request), Rule())

@@ -1,18 +1,22 @@
-"""Takes a seed's steps on a new node."""
+"""Takes a seed's steps on a new node. Even seeds add automatic merges, CI and code owners."""
 
 import math
 import time
+from contextlib import AsyncExitStack
 
 from tests.stateful.pulls import steps
 from tests.stateful.pulls.commits import Commits
 from tests.stateful.pulls.events import check_events
 from tests.stateful.pulls.forms import Forms
+from tests.stateful.pulls.merge_queue import MergeQueue, stopped_runner
 from tests.stateful.pulls.model import GROUP
 from tests.stateful.pulls.scenario import Scenario
 from tests.support.pulls import team
 
 PROGRESS = 0.55
 """How often a step works toward the merge of a request that lacks something."""
+TEAMWORK = 0.6
+"""How often a step is one of ``steps/teamwork.py``, if the seed takes those."""
 FAVORED = 150
 TRACE_SHOWN = 60
 SITUATIONS = (
@@ -46,6 +50,18 @@ SITUATIONS = (
     "form: sent again",
     "thread: resolved",
     "thread: reopened",
+    "refused: no owner",
+    "refused: statuses",
+    "landed: approval of an owner",
+    "automatic: landed from a queue",
+    "automatic: landed without a queue",
+    "automatic: built on a candidate",
+    "automatic: built again",
+    "automatic: conflicts with an earlier entry",
+    "automatic: survives a push",
+    "automatic: waits",
+    "automatic: waits again",
+    *(f"automatic: ended as {cause}" for cause in ("failed", "conflict", "pushed", "rights")),
 )
 """What a long run must cover."""
 
@@ -53,16 +69,21 @@ SITUATIONS = (
 async def run(folder, seed, count, ends_at=math.inf, favored=""):
     """Returns how often each step and situation has occurred. Raises ``Violation``.
     ``favored`` names a step that is taken much more often."""
-    async with team(folder) as people:
+    is_teamwork = seed % 2 == 0 or favored in (each.__name__ for each in steps.teamwork.WEIGHTS)
+    async with AsyncExitStack() as stack:
+        queue_steps = stack.enter_context(stopped_runner()) if is_teamwork else []
+        people = await stack.enter_async_context(team(folder))
         await people.site.edit({GROUP: {"kind": "group"}, "ada": {"admin": True}})
         git = Commits(folder / "clone")
         root = await people.tip()
         await git.fetch(people.ada, root)
         scenario = Scenario(people, git, root, seed)
+        if is_teamwork:
+            scenario.queue = MergeQueue(scenario, *queue_steps)
         forms = Forms(scenario, seed)
         for number in range(1, count + 1):
             try:
-                await (_take_a_step(scenario, favored) if number > 1 else steps.begin(scenario))
+                await (_take_a_step(scenario, favored) if number > 1 else _begin(scenario))
                 await forms.take_a_step()
                 await scenario.check()
                 await check_events(scenario)
@@ -77,18 +98,31 @@ async def run(folder, seed, count, ends_at=math.inf, favored=""):
         return scenario.counts
 
 
+async def _begin(scenario):
+    await steps.begin(scenario)
+    if scenario.queue:
+        await steps.teamwork.begin(scenario)
+
+
 async def _take_a_step(scenario, favored):
     scenario.choose_request()
-    possible = [steps.requests.propose]
-    if scenario.request:
+    possible = {steps.requests.propose: 1}
+    if scenario.queue and scenario.chance(TEAMWORK):
+        has_branches = scenario.request and all(scenario.tips)
+        possible = steps.teamwork.WEIGHTS if has_branches else steps.teamwork.WITHOUT_BRANCHES
+    elif scenario.request:
         unmet = scenario.model.judge(scenario.request, scenario.admin).possibly
+        if scenario.queue:
+            unmet = unmet - {"behind", "owners", "statuses"}
         if unmet and scenario.chance(PROGRESS):
             scenario.trace.append(f"meet one of {sorted(unmet)}")
             await steps.reviews.meet_a_requirement(scenario, unmet)
             return
-        possible = list(steps.WEIGHTS if all(scenario.tips) else steps.WITHOUT_BRANCHES)
-    weights = [FAVORED if each.__name__ == favored else steps.WEIGHTS[each] for each in possible]
-    (step,) = scenario.random.choices(possible, weights)
+        usual = steps.WEIGHTS if all(scenario.tips) else steps.WITHOUT_BRANCHES
+        left_out = steps.teamwork.LEFT_OUT if scenario.queue else ()
+        possible = {each: steps.WEIGHTS[each] for each in usual if each not in left_out}
+    weights = [FAVORED if each.__name__ == favored else possible[each] for each in possible]
+    (step,) = scenario.random.choices(list(possible), weights)
     scenario.trace.append(step.__name__)
     if await step(scenario) is not False:
         scenario.counts[step.__name__] += 1

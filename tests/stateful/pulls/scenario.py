@@ -4,7 +4,7 @@ import random
 from collections import Counter
 
 from tests.stateful.pulls import oracle
-from tests.stateful.pulls.model import GROUP, Model, Person
+from tests.stateful.pulls.model import CANDIDATES, GROUP, Model, Person
 from tests.stateful.pulls.oracle import Reading, require
 from tests.support.asgi import ask
 from tests.support.github import WEB
@@ -33,6 +33,8 @@ class Scenario:
         """The repository's token, if it has one."""
         self.token_makers = {}
         self.tags = {}
+        self.queue = None
+        """The checks of automatic merges, if this seed has any."""
         self.counts = Counter()
         self.trace = []
 
@@ -131,7 +133,7 @@ class Scenario:
         judgment = model.judge(request, person, method)
         may = model.may_merge_into(person, self.base)
         is_possible = may and not judgment.surely
-        is_possible = is_possible and (method != "rebase" or self._rebases(base, head))
+        is_possible = is_possible and (method != "rebase" or self.rebases(base, head))
         must = is_possible and not judgment.possibly
         path = f"pulls/{request.number}/merge"
         answer = await self.send(person, "PUT", path, {"merge_method": method}, must=must, may=True)
@@ -141,10 +143,18 @@ class Scenario:
             return False
 
         landed = await self.fetch(self.base)
+        require(landed == answer.json["sha"], "a merge answers with the base's new tip")
+        await self.note_landing(person, method, landed, judgment)
+        require(may and not judgment.surely, f"PUT {path} must be refused")
+        return True
+
+    async def note_landing(self, person, method, landed, judgment):
+        """Checks the merge of the present request, and applies it to the model."""
+        model = self.model
+        request = self.request
+        base, head = self.tips
         is_protected = self.base in model.rules
         is_reviewed = is_protected and await self._check_approvers(person, landed)
-        require(may and not judgment.surely, f"PUT {path} must be refused")
-        require(landed == answer.json["sha"], "a merge answers with the base's new tip")
         self.check_landed(method, base, head, landed)
         self.counts[f"landed: {method}" if is_protected else "landed: no rule"] += 1
         self.counts.update(f"landed: {each}" for each in judgment.situations)
@@ -153,7 +163,6 @@ class Scenario:
         model.note_write(request)
         model.move(request.base, landed, person, is_reviewed=is_reviewed)
         request.state = "merged"
-        return True
 
     async def _check_approvers(self, merger, landed):
         """Gives the oracle each approver who has counted. Returns whether they were enough."""
@@ -189,7 +198,7 @@ class Scenario:
             require(page["next"], "the report has a row for each merge")
             path = f"{first}&cursor={page['next']}"
 
-    def _rebases(self, base, head):
+    def rebases(self, base, head):
         tip = self.git.rebased(base, head)
         return tip not in (None, base) and self.git.tree(tip) == self.git.merged(base, head)
 
@@ -220,6 +229,11 @@ class Scenario:
         """No branch has moved in another way, and the request shows what the model expects."""
         refs = await self.git.refs(self.team.ada)
         branches = branches_among(refs)
+        if self.queue:
+            await self.queue.check()
+            branches = {
+                name: tip for name, tip in branches.items() if not name.startswith(CANDIDATES)
+            }
         require(branches == self.model.tips, f"the branches are {self.model.tips}, not {branches}")
         for branch in self.model.rules:
             if branch in branches and any(tag.endswith(branch) for tag in self.tags):

@@ -8,6 +8,7 @@ from tests.stateful.pulls.steps import (
     requests,
     reviews,
     rights,
+    teamwork,
     tokens,
     unread,
 )
@@ -24,6 +25,7 @@ __all__ = [
     "requests",
     "reviews",
     "rights",
+    "teamwork",
     "tokens",
     "unread",
 ]
