@@ -18,7 +18,7 @@ import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from itertools import cycle
+from itertools import count, cycle
 from pathlib import Path
 from unittest.mock import patch
 
@@ -42,6 +42,9 @@ PATIENCE_S = 120.0
 VIEWERS = 4
 RECORDS_AT_ONCE = 100
 QUIET_S = 0.03
+FIRST_MERGED = 10
+MERGES = 3
+OPEN_MIN = 30
 PAGES = {
     "the list of repositories": "/",
     "a repository": "/{name}",
@@ -110,22 +113,37 @@ class Office:
     def pushes(self) -> Iterator[Work]:
         return (branch.next_push() for branch in self._branches)
 
+    def lists_after_merges(self) -> Iterator[Work]:
+        """A merge moves the base of every pull request."""
+        views = self.views(PAGES["the list of pull requests"])
+        for number, view in zip(count(FIRST_MERGED), views):
+            head = self.repository.call("GET", f"pulls/{number}")["head"]["sha"]
+            self.repository.approve(number, head)
+            assert self.repository.merge(number).status == 200
+            yield view
+
     def counts(self) -> Iterator[Work]:
-        def count(viewer: Browser, node: int) -> None:
+        def ask(viewer: Browser, node: int) -> None:
             assert _count(viewer, node)
 
         for push, visit in zip(self.pushes(), self._visits(), strict=False):
             push()
-            yield partial(count, *visit)
+            yield partial(ask, *visit)
 
     def warm_up(self, *, has_count: bool) -> None:
-        """Lets the nodes read the pull requests, and gives every viewer's header its number."""
+        """Lets the nodes read the pull requests and check the list's rows, and gives every viewer's
+        header its number."""
         for node in range(1, len(self.cluster.nodes) + 1):
             for path in PAGES.values():
                 self._viewers[0].get(node, path.format(name=self.repository.name))
+            wait(partial(self._is_checked, node), PATIENCE_S, "the rows are checked")
             for viewer in self._viewers if has_count else ():
                 wait(partial(_count, viewer, node), PATIENCE_S, "the count is known")
         await_idle(self.cluster)
+
+    def _is_checked(self, node: int) -> bool:
+        got = self._viewers[0].get(node, f"/{self.repository.name}/pulls?check=1")
+        return got.status == 200 and "not checked" not in got.words
 
 
 def _count(viewer: Browser, node: int) -> int | None:
@@ -159,10 +177,8 @@ def main() -> int:
     options = parser.parse_args()
     if not (options.before / "node/__main__.py").is_file():
         parser.error(f"{options.before} is not a checkout of gitquorum")
-    if not (VIEWERS < options.accounts <= options.open <= OPEN_MAX and options.rounds > 0):
-        parser.error(
-            f"--accounts must be from {VIEWERS + 1} to --open, which is at most {OPEN_MAX}"
-        )
+    if not OPEN_MIN <= options.accounts <= options.open <= OPEN_MAX or options.rounds < 1:
+        parser.error(f"--accounts must be from {OPEN_MIN} to --open, which is at most {OPEN_MAX}")
 
     # A time limit must also stop the nodes.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -180,10 +196,12 @@ def main() -> int:
             {("a push", each): each.pushes() for each in (now, before)}, options.rounds
         )
         count_ms = _median_ms(measure({"count": now.counts()}, options.rounds)["count"])
+        merged = {("the list after a merge", e): e.lists_after_merges() for e in (now, before)}
+        seconds |= measure(merged, MERGES, warm_up=0)
 
     figures = [
         ratio(what, _median_ms(seconds[what, now]), _median_ms(seconds[what, before]), RATIO_MAX)
-        for what in (*PAGES, "a push")
+        for what in (*PAGES, "the list after a merge", "a push")
     ]
     facts = {"count_ms": round(count_ms, 1), "accounts": options.accounts, "open": options.open}
     facts_and_machine = {**facts, **machine()}
