@@ -64,8 +64,12 @@ def tab(browser: Browser, url: str, cookie: str = "", **options: Any) -> Iterato
     def logged(message: ConsoleMessage) -> None:
         is_own = urldefrag(message.location["url"]).url == urldefrag(page.url).url
         own_status = is_own and message.text.startswith("Failed to load resource")
+        # A test may end a session or stop a node while a page is still fetching its count.
+        is_late_count = "/-/pulls/count" in message.location["url"] and any(
+            cause in message.text for cause in ("401", "503", "net::")
+        )
         # The caller checks the page's HTTP status.
-        if message.type in ("error", "warning") and not own_status:
+        if message.type in ("error", "warning") and not (own_status or is_late_count):
             wrong.append(f"{page.url}: the console says {message.text} ({message.location['url']})")
 
     def asked(request: Request) -> None:
