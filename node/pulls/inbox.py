@@ -70,19 +70,21 @@ def reported(
     authored = []
     waiting = []
     for repository, each in pulls:
-        item = Item(repository, each.pull, each.unanswered.notice_for(reviewer))
-        if item.notice and access.repository(repository).archived:
-            item = item._replace(notice=None)
-        if item.notice:
-            waiting.append(item)
+        unanswered = each.unanswered if may_wait(access, repository) else Unanswered()
+        notice = unanswered.notice_for(reviewer)
+        known[repository, each.pull.number] = unanswered, notice
+        if notice:
+            waiting.append(Item(repository, each.pull, notice))
         if each.pull.author in authors:
-            authored.append(item._replace(notice=None))
-        known[repository, each.pull.number] = each.unanswered, item.notice
+            authored.append(Item(repository, each.pull))
 
     def completed(item: Item) -> Item:
-        unanswered, notice = known[item.repository, item.pull.number]
-        is_own = item.pull.author in authors
-        shown = awaited(access, query.reader, item.repository, unanswered) if is_own else []
+        repository = item.repository
+        unanswered, notice = known[repository, item.pull.number]
+        shown = []
+        if item.pull.author in authors:
+            for_guest = is_guest(access, query.reader, repository)
+            shown = awaited(access, repository, unanswered, AWAITED_MAX + 1, for_guest=for_guest)
         pull = replace(
             item.pull,
             notice=_encoded(notice) if notice else None,
@@ -111,19 +113,23 @@ def matches(
 
 def awaited(
     access: AccessState,
-    reader: str,
     repository: RepoId,
     unanswered: Unanswered,
-    count: int = AWAITED_MAX + 1,
+    count: int,
+    *,
+    for_guest: bool,
 ) -> list[Notice]:
-    """Returns the first of those who are waited for. Nothing can be done in an archived repository.
-    A guest is not shown mentions, which would reveal whether an account exists."""
-    if not unanswered.notices or access.repository(repository).archived:
-        return []
+    """Returns the first of those who are waited for. A guest is not shown mentions, which would
+    reveal whether an account exists."""
     notices = unanswered.awaited(access, repository)
-    if is_guest(access, reader, repository):
+    if for_guest:
         notices = (each for each in notices if each.reason is not Reason.MENTIONED)
     return list(islice(notices, count))
+
+
+def may_wait(access: AccessState, repository: RepoId) -> bool:
+    """Nobody can do anything in an archived repository."""
+    return not access.repository(repository).archived
 
 
 def is_shown(access: AccessState, who: Who, repository: RepoId) -> bool:

@@ -132,7 +132,7 @@ async def _verdict_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
         return "", ""
     if any(rule.protection.approvals for rule in reader.rules(req.register, pull)):
         return "", "Review required"
-    return "", "Review requested" if pull.reviewers else ""
+    return "", "Review requested" if pull.reviewers or pull.reviewer_groups else ""
 
 
 async def approval_state(req: PageRequest, pull: Pull) -> tuple[str, str]:

@@ -10,7 +10,7 @@ from api.web.forms import redirect
 from api.web.page_request import PageRequest
 from api.web.pulls.forms import PullForm, invalid
 from api.web.pulls.viewed import number_of
-from node.access.rules import Right
+from node.access.rules import Right, is_guest
 from node.access.state import AccessState
 from node.ports.errors import NodeError
 from node.protocol.features import Feature
@@ -71,14 +71,16 @@ async def waiting_for(
     repository = req.register.repository
     found: Sequence[Unanswered] = ()
     with suppress(NodeError):
-        if not state.repository(repository).archived:
+        if inbox.may_wait(state, repository):
             found = await req.service.pulls.attention.unanswered(req.register, stored)
     names = Names.of(state, people.login_of(req.who) if req.signed_in else "")
+    for_guest = not req.is_open and is_guest(state, req.who.holder, repository)
     entries = {}
     for each, unanswered in zip(stored, found, strict=False):
-        awaited = inbox.awaited(state, req.who.holder, repository, unanswered, shown_max + 2)
+        # One may be the viewer, and another shows that there are more.
+        awaited = inbox.awaited(state, repository, unanswered, shown_max + 2, for_guest=for_guest)
         own = unanswered.notice_for(names)
-        others = [e for e in awaited if e.name not in names.own and not (own and e == own)]
+        others = [notice for notice in awaited if notice.name not in names.own]
         entries[each.pull.number] = in_words(state, own, others, shown_max)
     return entries
 

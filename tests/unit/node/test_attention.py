@@ -194,12 +194,13 @@ def test_a_renamed_account_keeps_its_notices_and_its_answers():
     assert story.waiting == {"bob": Reason.ANSWERED}
 
 
-@pytest.mark.parametrize(("reader", "names"), [("ada", ["carol", "dave"]), ("", ["carol"])])
-def test_a_guest_does_not_learn_whether_a_mentioned_account_exists(reader, names):
+@pytest.mark.parametrize(("for_guest", "names"), [(False, ["carol", "dave"]), (True, ["carol"])])
+def test_a_guest_does_not_learn_whether_a_mentioned_account_exists(for_guest, names):
     story = Story("@dave @nobody")
     story.edited.change(reviewers=("carol",))
     state = access(RECORDS | {WEB: {"public": True}})
-    assert [each.name for each in inbox.awaited(state, reader, WEB, story.unanswered())] == names
+    awaited = inbox.awaited(state, WEB, story.unanswered(), 5, for_guest=for_guest)
+    assert [each.name for each in awaited] == names
 
 
 def test_a_close_is_told_and_leaves_nobody_waiting():
