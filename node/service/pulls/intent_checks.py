@@ -5,10 +5,12 @@ what the giver has agreed to. The giver's own pushes are agreed to. Any other pu
 approval would survive it. A credential of the giver that may not write the base counts as another
 person's, or it could land anything in this way.
 
+A rewritten base ends an intent, because the merge could bring back what was removed from it.
 A rename keeps an intent. An undeletion does not, because nobody expects a merge then. What the
 history no longer shows counts against the intent.
 """
 
+from collections.abc import Collection
 from contextlib import aclosing, suppress
 
 from node.access.protection.protect import refused
@@ -16,6 +18,7 @@ from node.access.rules import Credential, Right, Ruling, Who, right_of
 from node.catalog.repositories import Event
 from node.ports.errors import AccessRefused, HistorySkipped
 from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.pulls import notes, people
 from node.pulls.commits import Commits, Diff
@@ -86,6 +89,17 @@ class IntentChecks:
         who = ", ".join(actors) or "Somebody"
         detail = f"{who} pushed to {pull.head}, and {intent.giver} has not agreed to the result"
         return Why("pushed", detail)
+
+    async def is_base_rewritten(
+        self, register: Register, pull: Pull, forks: Collection[Oid], commits: Commits
+    ) -> bool:
+        """Whether the base has lost the commit from which the agreed diff begins. ``forks`` are
+        the present merge bases."""
+        assert pull.intent is not None
+        fork = Oid(pull.intent.fork)
+        if not fork or fork in forks:
+            return False
+        return await commits.fork(register, pull.base_oid, fork) != fork
 
     async def _is_only_renamed(self, register: Register, intent: Intent) -> bool:
         versions = _since(register, intent)

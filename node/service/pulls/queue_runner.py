@@ -16,7 +16,7 @@ from math import inf
 import structlog
 
 from node.access.records import ACCESS_REPOSITORY
-from node.ports.errors import NodeError
+from node.ports.errors import NodeError, RepositoryIncomplete
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.metadata_refs import INTENTS_REF
 from node.protocol.model.names import RepositoryName
@@ -113,7 +113,7 @@ class QueueRunner:
         """Returns whether it has succeeded. The journal's failures are reported elsewhere."""
         if self._storage.fence.refusal:
             return False
-        before = dict(self._watched)
+        before = set(self._watched)
         try:
             rows = await self._storage.journal.with_intents(REPOSITORIES_MAX)
         except NodeError:
@@ -123,7 +123,8 @@ class QueueRunner:
             for row in rows
             if row.exists and row.voters and self._me in row.voters.nodes
         }
-        for repository in before.keys() - mine.keys():
+        # A commit may have come after the query.
+        for repository in before - {*mine, *self._due, *self._running}:
             self._forget(repository)
         for repository, voters in mine.items():
             self._watch(repository, voters)
@@ -151,9 +152,13 @@ class QueueRunner:
         self._looks[repository] = Look(unreported=earlier.unreported)
         try:
             look = await self._steps.take(RepositoryName.parse(repository), earlier)
-        except NodeError as error:
-            log.debug("automatic merges are tried again", repository=repository, error=str(error))
+        except RepositoryIncomplete:
+            look = Look()  # the commit that completes it wakes the job
+        except NodeError:
             look = Look(is_undecided=True)
+        except Exception as error:
+            log.warning("automatic merge delayed", repository=repository, exc_info=error)
+            look = Look()
         if repository not in self._watched:
             return
         self._looks[repository] = look

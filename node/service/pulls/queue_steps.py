@@ -180,10 +180,10 @@ class QueueSteps:
         return await self._take(run, stored, End(Why("error", detail)))
 
     async def _advance(self, run: _Pass, stored: Stored, place: Place) -> Written[None] | None:
-        step = await self._decide(run, stored.pull, place)
-        if step is None:
-            return Written(None, run.attempt.register, None)
         try:
+            step = await self._decide(run, stored.pull, place)
+            if step is None:
+                return Written(None, run.attempt.register, None)
             return await self._take(run, stored, step)
         except (NotMergeable, EditRefused) as refusal:
             return await self._take(run, stored, End(Why("refused", str(refusal))))
@@ -202,24 +202,23 @@ class QueueSteps:
         if is_outdated and self._reader.has_branches(register, pull):
             why = await self._checks.objection(register, pull, intent, attempt.commits)
             return End(why) if why else Renew()
+        unmet = await self._unmet(attempt, pull, giver)
+        if isinstance(unmet, Why):
+            return End(unmet)
 
         rules = self._reader.rules(register, pull)
-        build = await self._candidates.build_of(register, intent.candidate, rules)
-        standing = Standing(
-            await self._unmet(attempt, pull, giver), must_be_up_to_date(rules), build
-        )
-        is_first = intent.is_queued and not place.ahead
-        candidate = intent.candidate if is_first else None
-        if candidate and queue.is_unreported(
-            candidate, build, place.first_since_ms, attempt.now_ms
-        ):
+        candidate = intent.candidate
+        build = await self._candidates.build_of(register, candidate, rules)
+        is_unreported = queue.is_unreported(candidate, build, place.first_since_ms, attempt.now_ms)
+        if candidate and is_unreported and not place.ahead:
             since_ms = queue.waits_since_ms(candidate, place.first_since_ms)
             found = Unreported(register.repository, pull.number, candidate.branch, since_ms)
             run.look.unreported.append(found)
+        standing = Standing(unmet, must_be_up_to_date(rules), build)
         return queue.next_step(intent, standing, place, attempt.now_ms)
 
-    async def _unmet(self, attempt: Attempt, pull: Pull, giver: Who) -> Sequence[Unmet]:
-        """The landing does not rely on this: it judges for itself."""
+    async def _unmet(self, attempt: Attempt, pull: Pull, giver: Who) -> Sequence[Unmet] | Why:
+        """Returns what the intent waits for, or why it ends. The landing judges for itself."""
         register = attempt.register
         assert pull.intent is not None
         refs = (pull.head_ref, pull.base_ref, log_of(pull.head_oid))
@@ -231,10 +230,14 @@ class QueueSteps:
         known = self._judgments.get(key)
         if known is not None:
             return known
-        judged = await self._reader.judged(
+
+        facts, judgment = await self._reader.judged(
             register, pull, giver, attempt.commits, pull.intent.method, is_automatic=True
         )
-        return self._judgments.put(key, queue.awaited(judged.judgment))
+        forks = facts.assessment.forks if facts.assessment else ()
+        if forks and await self._checks.is_base_rewritten(register, pull, forks, attempt.commits):
+            return Why("base-changed", f"{pull.base} was rewritten, which has changed the diff")
+        return self._judgments.put(key, queue.awaited(judgment))
 
     async def _take(self, run: _Pass, stored: Stored, step: Step) -> Written[None] | None:
         pull = stored.pull

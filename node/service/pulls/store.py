@@ -119,12 +119,17 @@ def written_refs(
 def obsolete_candidates(register: Register, before: Pull | None, pull: Pull) -> list[RefUpdate]:
     """Returns the deletions of the candidates' branches that a record has stopped naming.
     A void intent has become a departure without any write."""
-    former = {each.candidate for each in (before and before.intent, *pull.departures[-1:]) if each}
-    present = pull.intent and pull.intent.candidate
+    former = [each.candidate for each in pull.departures[-1:]]
+    if before and before.intent:
+        former.append(before.intent.candidate)
     commits = {branch_ref(each.branch): each.commit for each in former if each}
-    if present:
-        commits.pop(branch_ref(present.branch), None)
-    return [RefUpdate(ref, oid, ZERO_OID) for ref, oid in commits.items() if ref in register.refs]
+    if pull.intent and pull.intent.candidate:
+        commits.pop(branch_ref(pull.intent.candidate.branch), None)
+    return [
+        RefUpdate(ref, commit, ZERO_OID)
+        for ref, commit in commits.items()
+        if _tips(register, [ref]) == [commit]
+    ]
 
 
 def tips_of(register: Register, pull: Pull) -> list[Oid]:

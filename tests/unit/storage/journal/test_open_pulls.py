@@ -3,6 +3,7 @@
 from node.protocol.levels import FINAL
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RepoId
+from node.protocol.model.metadata_refs import INTENTS_REF
 from node.service.pulls.store import COUNTER_REF, closed_ref, open_ref
 from node.storage.journal import reads
 from node.storage.journal.journal import SqliteJournal
@@ -39,6 +40,12 @@ async def test_only_a_repository_with_an_open_request_is_read(tmp_path):
         assert await insides.within(journal, steps) < alone + 15
         (row,) = await journal.with_open_pulls(10)
         assert (row.repository, row.position) == ("acme/open", opened.position)
+
+        assert await journal.with_intents(10) == []
+        waiting = await add("waiting", INTENTS_REF)
+        assert [row.repository for row in await journal.with_intents(10)] == ["acme/waiting"]
+        landed = update(waiting, "landed", RefUpdate(INTENTS_REF, OID, ZERO_OID))
+        await journal.write(commit(landed), at_ms=1)
 
         closed = update(opened, "closed", RefUpdate(open_ref(15), OID, ZERO_OID))
         await journal.write(commit(closed), at_ms=1)
