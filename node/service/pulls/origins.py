@@ -10,7 +10,7 @@ from itertools import islice
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.pulls.commits import Commits
-from node.pulls.records import Summary
+from node.pulls.records import Pull, Summary
 from node.service.pulls.reads import PullReader, tip_of
 from node.service.pulls.store import CLOSED_REFS, Entry
 
@@ -35,7 +35,8 @@ async def numbers_for(
     ranks = {oid: rank for rank, oid in enumerate([commit, *descendants])}
 
     firsts = await reader.store.load(register, _first_merges(merged, ranks))
-    brought = [each.pull.number for each in firsts if each.pull.base_oid not in ranks]
+    pulls = [each.pull for each in firsts if each.pull.base_oid not in ranks]
+    brought = await _new_to_base(register, commit, pulls, commits)
 
     others = [each.number for each, _ in closed if commit in (each.head_oid, each.commit)]
     has_landed = default is not None and default.oid in ranks
@@ -45,6 +46,18 @@ async def numbers_for(
         if head == commit or (is_proposed and not has_landed):
             others.append(each.number)
     return list(dict.fromkeys([*brought, *sorted(others, reverse=True)]))
+
+
+async def _new_to_base(
+    register: Register, commit: Oid, pulls: Sequence[Pull], commits: Commits
+) -> list[int]:
+    """Returns the merged pull requests whose bases lacked the commit. This needs a question of its
+    own, because a base may descend from the commit without being among the nearest descendants."""
+    if not pulls:
+        return []
+    bases = sorted({pull.base_oid for pull in pulls})
+    having = set(await commits.descendants(register, commit, bases))
+    return [pull.number for pull in pulls if pull.base_oid not in having]
 
 
 def _tips(register: Register, opened: Sequence[Summary], merged: Sequence[Entry]) -> set[Oid]:

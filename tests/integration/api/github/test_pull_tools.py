@@ -8,6 +8,7 @@ from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.workers.git import OUTPUT_BYTES_MAX
 from node.workers.pulls.credits import with_co_authors
+from node.workers.pulls.descendants import NEAREST_MAX
 from tests.support.github import WEB, Api, file, files, validate
 from tests.support.github_links import SITE, expanded, links_in
 from tests.support.in_process.git_node import git
@@ -240,6 +241,18 @@ async def test_each_commit_that_a_merge_has_brought_leads_to_it(tmp_path, method
         await t.bob("PATCH", "git/refs/heads/old", {"sha": root, "force": True})
         await t.open("main", "old")
         assert await pulls_of(t, brought[0]) == [number, release]
+
+
+async def test_an_old_commit_does_not_lead_to_the_latest_merge(tmp_path):
+    async with team(tmp_path) as t:
+        root = await t.tip()
+        await t.protect(approvals=None)
+        empty = b"commit refs/heads/main\ncommitter Ada <ada@example.org> 1 +0000\ndata 0\n"
+        await t.site.commit(WEB, {}, more=empty * NEAREST_MAX)
+        number = await t.propose("topic")
+        await t.merge(number)
+        assert await pulls_of(t, root) == []
+        assert await pulls_of(t, await t.tip("topic")) == [number]
 
 
 async def test_a_large_file_takes_no_patch_from_the_others(tmp_path):
