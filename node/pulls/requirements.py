@@ -19,10 +19,10 @@ from node.access.rules import Who, is_guest, right_of
 from node.access.state import AccessState
 from node.protocol.model.ids import Oid, RepoId
 from node.pulls import people
-from node.pulls.commits import Assessment, Diff
+from node.pulls.commits import REBASED_MAX, Assessment, Diff
 from node.pulls.owners import wording
 from node.pulls.owners.approvals import Approval, Owners
-from node.pulls.records import Method, OwnedPaths, Pull, Review
+from node.pulls.records import Method, OwnedPaths, Pull, Review, Size
 
 
 class Requirement(Enum):
@@ -179,10 +179,18 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
     )
 
 
-def allowed_methods(access: AccessState, who: Who, facts: MergeFacts) -> list[Method]:
+def allowed_methods(access: AccessState, who: Who, facts: MergeFacts, size: Size) -> list[Method]:
     """Returns the methods for which this client meets every requirement."""
-    methods: Sequence[Method] = get_args(Method)
+    methods: list[Method] = list(get_args(Method))
+    if is_too_long_to_rebase(facts, size):
+        methods.remove("rebase")
     return [each for each in methods if not judge(access, who, replace(facts, method=each)).unmet]
+
+
+def is_too_long_to_rebase(facts: MergeFacts, size: Size) -> bool:
+    """A fast-forward copies no commits, so it has no limit."""
+    can_fast_forward = facts.assessment is not None and facts.assessment.can_fast_forward
+    return size.commits > REBASED_MAX and not can_fast_forward
 
 
 def needs_squash(access: AccessState, who: Who, facts: MergeFacts) -> bool:

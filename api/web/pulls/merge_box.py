@@ -30,7 +30,13 @@ from node.protocol.model.ids import ZERO_OID
 from node.pulls.owners import wording
 from node.pulls.people import may_be_asked
 from node.pulls.records import Method, Pull, Review
-from node.pulls.requirements import Requirement, Unmet, needs_squash, standing_verdicts
+from node.pulls.requirements import (
+    Requirement,
+    Unmet,
+    is_too_long_to_rebase,
+    needs_squash,
+    standing_verdicts,
+)
 from node.pulls.stale import fingerprint
 from node.service.pulls import branches
 from node.service.pulls.merging import MergeOptions
@@ -69,6 +75,7 @@ class Box:
     """Whether the merge changes a path that an approved diff does not list."""
     must_fast_forward: bool = False
     must_squash: bool = False
+    is_too_long_to_rebase: bool = False
     commands: str = ""
     """The commands with which a conflict is resolved."""
     merged_by: str = ""
@@ -140,6 +147,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         has_moved_files=bool(facts.assessment and facts.assessment.displaced),
         must_fast_forward=judgment.must_fast_forward,
         must_squash=needs_squash(req.service.access.state, req.who, facts),
+        is_too_long_to_rebase=is_too_long_to_rebase(facts, view.size),
         commands=_conflict_commands(pull) if has_conflict else "",
         auto=auto,
     )

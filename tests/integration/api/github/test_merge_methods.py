@@ -1,5 +1,8 @@
 """``merge_methods`` and ``mergeable_state`` say what a merge then does."""
 
+from node.pulls.commits import REBASED_MAX
+from tests.support.github import WEB
+from tests.support.page_forms import visit
 from tests.support.pulls import team, text
 
 
@@ -42,3 +45,23 @@ async def test_a_rule_without_approvals_allows_only_a_fast_forward(tmp_path):
         for method in ("merge", "squash"):
             assert "only a fast-forward" in await t.refusal(1, method)
         assert (await t.merge(1, "rebase"))["sha"] == head
+
+
+async def test_too_many_commits_can_be_rebased_only_by_a_fast_forward(tmp_path):
+    async def offers_rebase():
+        return "Rebase and merge" in (await visit(t, "bob", f"/{WEB}/pull/1")).html
+
+    async with team(tmp_path) as t:
+        await t.protect(approvals=None)
+        empty = b"commit refs/heads/topic\ncommitter Ada <ada@example.org> 1 +0000\ndata 0\n"
+        await t.site.commit(
+            WEB, {"topic": "1\n"}, branch="topic", onto=await t.tip(), more=empty * REBASED_MAX
+        )
+        await t.open("topic")
+        assert await judged(t) == ("clean", ["merge", "squash", "rebase"])
+        assert await offers_rebase()
+
+        await t.write("main", "other", "1\n")
+        assert await judged(t) == ("clean", ["merge", "squash"])
+        assert not await offers_rebase()
+        assert f"at most {REBASED_MAX} commits" in await t.refusal(1, "rebase")
