@@ -1,16 +1,21 @@
 """An intent to merge holds only in the repository in which it was given."""
 
 import pytest
+from structlog.testing import capture_logs
 
 from node.protocol.model.metadata_refs import INTENTS_REF
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from tests.support.fakes.journal import MemoryJournal
 from tests.support.github import WEB
+from tests.support.in_process.forwarding import forwarding_site, switch_off
+from tests.support.in_process.moves import node_ids
+from tests.support.in_process.operator_terminal import OperatorTerminal
+from tests.support.in_process.outposts import world
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.merge_queue import STRICT, Queue
-from tests.support.pulls import Team, team
+from tests.support.pulls import ROLES, Team, team, text
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 
@@ -70,3 +75,44 @@ async def test_a_restore_starts_no_merge(tmp_path, capsys, monkeypatch):
         assert INTENTS_REF not in (await q.register()).refs
         await q.ask(number)
         await q.landed(number)
+
+
+async def test_a_recovery_starts_no_merge(tmp_path, capsys):
+    with capture_logs():
+        async with forwarding_site(tmp_path, node_ids(5)) as here:
+            root = (await here.account("root", admin=True)).token
+            t = Team(here, {name: (await here.account(name)).token for name in ROLES})
+            await here.create(WEB, {"text": text()}, grants=ROLES)
+            await t.protect(approvals=1)
+            number = await t.propose("one")
+            outsider, (*dead, survivor) = await here.places(WEB)
+            q = Queue(t, here.cluster[survivor].service)
+            await q.ask(number)
+
+            await switch_off(here, dead)
+            shell = OperatorTerminal(here, outsider, root, capsys)
+            for node in dead:
+                await shell.run(f"node drain {node}")
+            await shell.run(f"repo recover {WEB} --accept-loss")
+            assert (await q.ended(number)).cause == "restored"
+
+
+async def test_an_automatic_merge_runs_at_home_and_reaches_an_outpost(tmp_path):
+    async with world(tmp_path) as w:
+        t = Team(w.site, w.tokens)
+        await t.protect(approvals=0, statuses=["ci"], strict=True)
+        t.dave = t.ada
+        q = Queue(t)
+        number = await t.propose("one")
+        await q.report(await t.tip("one"))
+        await q.ask(number)
+        candidate = await q.candidate(number)
+        await w.add_outpost()
+        await w.equal()
+        assert INTENTS_REF not in w.register("eu").refs
+
+        await q.report(candidate.commit)
+        await q.landed(number)
+        refs = await w.equal()
+        assert refs["refs/heads/main"] == candidate.commit
+        assert f"refs/heads/{candidate.branch}" not in refs
