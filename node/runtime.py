@@ -1024,6 +1024,7 @@ class WriteServices:
             store=git.pulls,
             pushes=self.pushes,
             own_pushes=git.pushes,
+            protector=git.protector,
             locks=git.locked_files,
             access=access,
             quotas=git.quotas,

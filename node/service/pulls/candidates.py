@@ -15,9 +15,12 @@ from msgspec.structs import replace
 
 from node.access.protection.protect import Rule, required_by
 from node.access.records import SYSTEM
+from node.access.rules import Right, Who
 from node.ports.errors import EditRefused
+from node.ports.objects import Quarantine
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.candidate_refs import CandidateName
+from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
@@ -31,20 +34,15 @@ from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.summary import Summarizer
 from node.service.pulls.announcements import note_for
 from node.service.pulls.checks import Check, checks_of
-from node.service.pulls.merging import has_lost_a_race
+from node.service.pulls.merging import HookOutput, has_lost_a_race
 from node.service.pulls.reads import tip_of
 from node.service.pulls.store import PullStore, Stored
-from node.service.pulls.writes import Attempt, PullWriter, Written, as_cluster
+from node.service.pulls.writes import Attempt, Caller, PullWriter, Written, as_cluster
 from node.service.write.command import Command, PushRequest
+from node.service.write.protection import ProtectionVerdict, Protector
 from node.service.write.push import Pushes, as_stream
 from node.service.write.pusher import Pusher
-
-
-class _CandidatePusher(Pusher):
-    """The rules, the locks and ``pre_receive`` judge a candidate when it lands."""
-
-    obeys_quotas = True
-    may_lack_files = True
+from node.service.write.revalidation import Revalidation
 
 
 class Candidates:
@@ -55,17 +53,19 @@ class Candidates:
         store: PullStore,
         writer: PullWriter,
         pushes: Pushes,
+        protector: Protector,
         statuses: RequiredStatuses,
         access: Access,
     ) -> None:
         self._store = store
         self._writer = writer
         self._pushes = pushes
+        self._protector = protector
         self._statuses = statuses
         self._access = access
 
     async def publish(
-        self, name: RepositoryName, attempt: Attempt, stored: Stored, parent: Oid, landing: Landing
+        self, giver: Caller, attempt: Attempt, stored: Stored, parent: Oid, landing: Landing
     ) -> Written[None] | None:
         """Makes the landing's commit the candidate. Returns ``None`` if it has lost a race, and
         raises ``EditRefused`` if the branch cannot be created."""
@@ -73,6 +73,8 @@ class Candidates:
         pull = stored.pull
         assert pull.intent is not None
         candidate = await self._candidate(attempt, pull, parent, landing)
+        who = await self._writer.admit(giver, Right.WRITE)
+        move = RefUpdate(pull.base_ref, parent, candidate.commit)
         edited = Edited(pull)
         edited.change(
             intent=replace(pull.intent, is_queued=True, candidate=candidate, conflicts_with=None)
@@ -85,14 +87,15 @@ class Candidates:
         ]
         pack = joined_packs(register.object_format, landing.pack, prepared.built.content.pack)
         request = PushRequest(
-            name,
+            giver.name,
             commands,
             as_stream(pack),
             atomic=True,
             note=await note_for(self._store, register, stored, edited),
             source_bytes=len(pack),
         )
-        outcome = await self._pushes.run(request, _CandidatePusher(SYSTEM, as_cluster))
+        pusher = _CandidatePusher(self._protector, giver.name, who, move)
+        outcome = await self._pushes.run(request, pusher)
         if outcome.kind is OutcomeKind.COMMITTED:
             prepared.remember()
         if outcome.kind is not OutcomeKind.REJECTED:
@@ -100,7 +103,7 @@ class Candidates:
         if has_lost_a_race(outcome):
             return None
         reason = dict(outcome.rejections).get(ref) or outcome.reason
-        raise EditRefused(f"The branch {candidate.branch} cannot be created: {reason}")
+        raise EditRefused(f"The candidate is refused: {reason}")
 
     async def _candidate(
         self, attempt: Attempt, pull: Pull, parent: Oid, landing: Landing
@@ -143,3 +146,30 @@ class Candidates:
     ) -> list[Check]:
         found = await self._statuses.of(register, candidate.commit, candidate.after_status)
         return checks_of(Summarizer(self._access, register.repository)(found), rules)
+
+
+class _CandidatePusher(Pusher):
+    """The rules and the locks judge a candidate when it lands. ``pre_receive`` gets that move now
+    too, because a hook that examines only new commits would find none then."""
+
+    obeys_quotas = True
+    may_lack_files = True
+
+    def __init__(
+        self, protector: Protector, name: RepositoryName, giver: Who, landing: RefUpdate
+    ) -> None:
+        super().__init__(SYSTEM, as_cluster)
+        self._protector = protector
+        self._name = name
+        self._giver = giver
+        self._landing = landing
+
+    async def protect(
+        self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
+    ) -> ProtectionVerdict:
+        output = HookOutput()
+        reason = await self._protector.program_refusal(
+            self._name, self._giver, output.add, self._landing, quarantine, revalidation
+        )
+        refusals = {each.ref: output.after(reason) for each in updates} if reason else {}
+        return ProtectionVerdict(refusals, None, None)

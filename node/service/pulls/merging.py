@@ -77,6 +77,19 @@ class _Move:
     recheck: Callable[[Who], None] = lambda who: None
 
 
+class HookOutput:
+    """Keeps the beginning of what ``pre_receive`` prints."""
+
+    def __init__(self) -> None:
+        self._text = ""
+
+    def add(self, text: str) -> None:
+        self._text = (self._text + text)[:HOOK_OUTPUT_MAX]
+
+    def after(self, refusal: str) -> str:
+        return f"{refusal}. {' '.join(self._text.split())}".rstrip(". ")
+
+
 class Merges:
     """Methods raise ``NodeError``."""
 
@@ -292,12 +305,7 @@ class Merges:
         ]
         packs = filter(None, (move.landing.pack, prepared.built.content.pack))
         pack = joined_packs(register.object_format, *packs)
-        output = ""
-
-        def keep(text: str) -> None:
-            nonlocal output
-            output = (output + text)[:HOOK_OUTPUT_MAX]
-
+        output = HookOutput()
         # The pushes to both branches have checked their large files.
         request = PushRequest(
             caller.name,
@@ -305,7 +313,7 @@ class Merges:
             as_stream(pack),
             atomic=True,
             options=(MISSING_FILES_OPTION,),
-            say=keep,
+            say=output.add,
             note=await note_for(self._reader.store, register, stored, edited),
             txn=caller.take_txn(),
             source_bytes=len(pack),
@@ -321,8 +329,8 @@ class Merges:
         if has_lost_a_race(outcome):
             return None
         reason = dict(outcome.rejections).get(move.ref) or outcome.reason
-        said = f"The push to {move.ref} is refused: {reason}. {' '.join(output.split())}"
-        raise (NotMergeable if move.is_merge else EditRefused)(said.rstrip(". "))
+        said = output.after(f"The push to {move.ref} is refused: {reason}")
+        raise (NotMergeable if move.is_merge else EditRefused)(said)
 
 
 def has_lost_a_race(outcome: Outcome) -> bool:

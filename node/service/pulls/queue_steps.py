@@ -241,8 +241,6 @@ class QueueSteps:
 
     async def _take(self, run: _Pass, stored: Stored, step: Step) -> Written[None] | None:
         pull = stored.pull
-        intent = pull.intent
-        assert intent is not None
         match step:
             case End(why):
                 return await self._depart(run, stored, why, intents.ended)
@@ -255,8 +253,7 @@ class QueueSteps:
             case BuildOn(parent):
                 return await self._build(run, stored, parent)
             case Land():
-                caller = Caller(run.caller.name, credential_of(intent))
-                written = await self._merges.land(caller, run.attempt, stored)
+                written = await self._merges.land(_giver(run, pull), run.attempt, stored)
                 return Written(None, written.register, written.outcome) if written else None
             case _:
                 assert_never(step)
@@ -275,8 +272,8 @@ class QueueSteps:
         pull = stored.pull
         landing = await self._merges.result_on(run.attempt, pull, parent)
         if landing.commit:
-            name = run.caller.name
-            return await self._candidates.publish(name, run.attempt, stored, parent, landing)
+            giver = _giver(run, pull)
+            return await self._candidates.publish(giver, run.attempt, stored, parent, landing)
         if parent == pull.base_oid:
             raise NotMergeable(landing.obstacle or landing.assessment.obstacle)
         waiting = _with(pull, is_queued=True, candidate=None, conflicts_with=parent)
@@ -285,6 +282,11 @@ class QueueSteps:
     async def _write(self, run: _Pass, stored: Stored, pull: Pull) -> Written[None] | None:
         edited = Edited(pull)
         return await self._writer.submit(run.caller, Right.WRITE, run.attempt, None, stored, edited)
+
+
+def _giver(run: _Pass, pull: Pull) -> Caller:
+    assert pull.intent is not None
+    return Caller(run.caller.name, credential_of(pull.intent))
 
 
 def _behind(place: Place, slot: Slot, intent: Intent, look: Look) -> Place:

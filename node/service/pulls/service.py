@@ -45,6 +45,7 @@ from node.service.read.published import PublishedObjects
 from node.service.read.reads import Reads
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.locked_files import LockedFiles
+from node.service.write.protection import Protector
 from node.service.write.push import Pushes
 from node.service.write.quotas import QuotaService
 
@@ -87,6 +88,7 @@ def pull_service(
     store: PullStore,
     pushes: ClientPushes,
     own_pushes: Pushes,
+    protector: Protector,
     locks: LockedFiles,
     access: Access,
     quotas: QuotaService,
@@ -103,7 +105,7 @@ def pull_service(
     attention = Attention(env.config.me, reader, writer, metadata, access, commits_for)
     open_pulls = OpenPulls(env, storage, cluster, replicas, reads, reader, attention, access, tasks)
     merges = Merges(reader, writer, pushes, statuses, access)
-    candidates = Candidates(store, writer, own_pushes, statuses, access)
+    candidates = Candidates(store, writer, own_pushes, protector, statuses, access)
     checks = IntentChecks(history, access)
     steps = QueueSteps(env, reader, writer, merges, candidates, checks, access)
     levels = storage.journal.levels

@@ -186,6 +186,20 @@ class Protector:
                 judged.refusals.update({update.ref: reason for update in left})
         return judged
 
+    async def program_refusal(
+        self,
+        name: RepositoryName,
+        who: Who,
+        say: Callable[[str], None],
+        update: RefUpdate,
+        quarantine: Quarantine,
+        revalidation: Revalidation,
+    ) -> str:
+        """Runs only the hook, if there is one. Returns why it refuses, or an empty string."""
+        if not self._program:
+            return ""
+        return await self._by_program(name, who, say, [update], quarantine, revalidation, ())
+
     async def admit_head(self, name: RepositoryName, by: Credential) -> Who:
         """Raises ``AccessRefused`` unless the client may choose the default branch."""
         who = await self._access.require(by, Right.ADMIN, name.key)

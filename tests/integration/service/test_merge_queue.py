@@ -245,9 +245,8 @@ async def test_an_intent_does_not_bring_back_what_was_removed_from_the_base(tmp_
 async def test_an_error_or_a_refused_push_ends_only_its_own_entry(tmp_path, monkeypatch):
     hook = tmp_path / "pre-receive"
     hook.write_text(
-        "#!/bin/sh\nwhile read old new ref; do\n"
-        '  [ "$ref" = refs/heads/main ] && git cat-file -e "$new:banned" 2>/dev/null &&\n'
-        "    echo Banned && exit 1\ndone\nexit 0\n"
+        '#!/bin/sh\nread old new ref\n[ "$ref" = refs/heads/main ] || exit 0\n'
+        'if git log --format=%s "$new" --not --all | grep banned; then exit 1; fi\n'
     )
     hook.chmod(0o755)
     result_on = Merges.result_on
@@ -270,7 +269,7 @@ async def test_an_error_or_a_refused_push_ends_only_its_own_entry(tmp_path, monk
         assert (departure.cause, departure.detail) == ("error", "git has crashed")
         departure = await q.ended(banned)
         assert departure.cause == "refused"
-        assert "Banned" in departure.detail
+        assert "Add banned" in departure.detail, "the hook has seen the squashed commit as new"
         assert await q.branches() == []
 
 
