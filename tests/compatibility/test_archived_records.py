@@ -80,10 +80,20 @@ def opened(release, folder):
 
 def check_audit_trail(cluster, node):
     """The first edit's record is only in an archive."""
-    logged = cluster.expected["whole_access_log"]
+    logged = [with_events(each) for each in cluster.expected["whole_access_log"]]
     assert restricted(level_7.access_log(cluster, node)[: len(logged)], logged) == logged
     assert level_7.FIRST_EDIT in json.dumps(logged)
     assert level_7.FIRST_EDIT in cluster.cli("audit", "--node", str(node), "--json").out
+
+
+def with_events(entry):
+    """Earlier releases have logged a webhook's events under the names of the stored fields."""
+    after = dict(entry["after"] or {})
+    if "unused_events" not in after:
+        return entry
+    pushes = ["push"] if after.pop("pushes", True) else []
+    after["events"] = pushes + after.pop("unused_events")
+    return entry | {"after": after}
 
 
 def check_records(cluster):
