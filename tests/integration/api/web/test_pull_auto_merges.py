@@ -1,5 +1,6 @@
 """The merge box asks for an automatic merge, and the page shows what becomes of it."""
 
+from node.checks.merge_queues import candidates_built
 from node.pulls import queue as rules
 from tests.support.github import WEB
 from tests.support.merge_queue import STRICT, Queue
@@ -63,6 +64,12 @@ async def check_the_queue(t, queue, monkeypatch):
         patch.setattr(rules, "UNREPORTED_MS", -60_000)
         page = await visit(t, "bob", FIRST)
         assert "does not build the branches gh-readonly-queue/**" in page.words
+        await queue.idle()
+        (found,) = await findings(t)
+        assert found.detail.endswith(f"on the candidates of {WEB}#1")
+        await queue.report(candidate.commit, "pending")
+        await queue.idle()
+        assert await findings(t) == []
 
     await queue.ready("second")
     page = await visit(t, "bob", SECOND)
@@ -72,6 +79,13 @@ async def check_the_queue(t, queue, monkeypatch):
     page = await visit(t, "bob", SECOND)
     assert "at position 2 of 2" in page.words
     assert "An earlier entry may be at fault" in page.words
+
+
+async def findings(t):
+    """Returns what ``doctor`` makes of the node's health report."""
+    await t.site.edit({"ada": {"admin": True}})
+    health = (await t.ada("GET", "/health")).json
+    return candidates_built({"node-1": {"health": health}})
 
 
 async def check_the_outcomes(t, queue):
