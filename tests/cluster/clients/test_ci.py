@@ -1,5 +1,5 @@
-"""Runs the recipes of docs/use/ci.md with the real tools, against three nodes behind HAProxy.
-Only the addresses differ from the page: they are all on loopback."""
+"""Runs the recipes for CI in docs/use with the real tools, against three nodes behind HAProxy.
+Only the addresses differ from the pages: they are all on loopback."""
 
 import io
 import json
@@ -21,6 +21,7 @@ from tests.support.waiting import wait
 
 FOLDERS = [f"{sys.prefix}/{each}" for each in ("bin", "buildbot/bin", "goreleaser/bin")]
 PATH = os.pathsep.join([*FOLDERS, os.environ["PATH"]])
+PAGES = ("ci.md", "merge-queue.md")
 BALANCER = """listen git
   mode tcp
   retries 3
@@ -54,7 +55,7 @@ class Team:
         port = free_port_range(2)
         self.site = f"http://127.0.0.1:{port}"
         ci = f"http://127.0.0.1:{port + 1}"
-        page = (ROOT / "docs/use/ci.md").read_text()
+        page = "".join((ROOT / "docs/use" / name).read_text() for name in PAGES)
         page = page.replace("https://git.example.org", self.site)
         self.page = page.replace("https://ci.example.org", ci).replace(":8010:", f":{port + 1}:")
 
@@ -182,7 +183,7 @@ def test_only_commits_that_buildbot_has_passed_reach_main_even_if_a_node_dies(te
 @needs("buildbot")
 def test_a_request_is_merged_once_buildbot_has_passed_its_head_even_if_a_node_dies(team):
     team.stack.enter_context(buildbot(team, "requests"))
-    team.run(team.block("main --approvals"))
+    team.run(team.block("main --approvals 1 --status"))
     carol = team.cluster.cli("user", "add", "carol", "--admin", "--json").json()["token"]
 
     def approve_and_merge():
@@ -207,6 +208,49 @@ def test_a_request_is_merged_once_buildbot_has_passed_its_head_even_if_a_node_di
     log = (team.folder / "twistd.log").read_text()
     assert "Received 1 changes from GitHub PR #1" in log
     assert "Failed fetching PR" not in log
+
+
+@needs("buildbot")
+def test_buildbot_keeps_a_change_out_that_fails_only_behind_another_in_the_queue(team):
+    (team.work.path / "CODEOWNERS").write_text("/last @dave\n")
+    team.commit("test ! -e left -o ! -e right")
+    team.work.git("push", "origin", "main")
+    team.stack.enter_context(buildbot(team, "queue"))
+    carol, dave = (
+        team.cluster.cli("user", "add", name, "--admin", "--json").json()["token"]
+        for name in ("carol", "dave")
+    )
+    team.run(team.block("--strict --status"))
+    team.run(team.block("--code-owners"))
+
+    def pull(number):
+        return team.api(f"pulls/{number}")
+
+    def approve(number, token):
+        assert team.send("POST", f"pulls/{number}/reviews", {"event": "APPROVE"}, token)[0] == 200
+
+    for number, name in enumerate(("left", "right", "last"), start=1):
+        team.work.git("switch", "--create", name, "main")
+        (team.work.path / name).write_text("1\n")
+        team.work.git("add", name)
+        team.work.git("commit", "--message", name)
+        team.work.git("push", "origin", name)
+        assert team.send("POST", "pulls", {"title": name, "head": name, "base": "main"})[0] == 201
+        approve(number, carol)
+        assert team.result() == "success"
+    for number in (1, 2, 3):
+        assert team.send("PUT", f"pulls/{number}/auto_merge", {"merge_method": "squash"})[0] == 200
+
+    ended = wait(lambda: pull(2)["auto_merge_ended"], 120, "the second candidate has failed")
+    assert ended["cause"] == "failed"
+    assert pull(3)["merge_queue_entry"] is None
+    approve(3, dave)
+    wait(lambda: pull(3)["merged"], 120, "the last pull request has landed")
+    assert {each["name"] for each in team.api("contents")} >= {"left", "last"}
+    assert not pull(2)["merged"]
+    for number in (1, 3):
+        path = f"commits/{pull(number)['merge_commit_sha']}/statuses"
+        assert "success" in [each["state"] for each in team.api(path)]
 
 
 @needs("goreleaser")

@@ -148,8 +148,8 @@ class Team:
         """Returns the open requests by their branches."""
         return {each["head"]["ref"]: each for each in self.api("GET", "pulls")}
 
-    def approve(self, pull):
-        self.api("POST", f"pulls/{pull['number']}/reviews", {"event": "APPROVE"}, by="carol")
+    def approve(self, pull, by="carol"):
+        self.api("POST", f"pulls/{pull['number']}/reviews", {"event": "APPROVE"}, by=by)
 
 
 @pytest.fixture
@@ -172,12 +172,14 @@ def test_renovate_opens_updates_merges_closes_and_reopens_its_requests(team):
     release(theme, "v1.0.0")
     (web.path / "theme-version").write_text("v1.0.0\n")
     (web.path / ".gitmodules").write_text(SUBMODULE)
+    (web.path / "CODEOWNERS").write_text("/lib @bob\n")
     (web.path / "renovate.json").write_text(json.dumps(SETTINGS))
     web.git("add", ".")
     web.git("update-index", "--add", "--cacheinfo", f"160000,{release(lib, 'v1.0.0')},lib")
     web.git("commit", "--message", "Add the dependencies")
     web.git("push", "origin", "main")
-    team.cluster.cli("repo", "protect", "acme/web", "main", "--approvals", "1")
+    rule = ("--approvals", "1", "--code-owners", "--strict", "--status", "ci")
+    team.cluster.cli("repo", "protect", "acme/web", "main", *rule)
 
     # It opens a request for each dependency.
     newest_lib = release(lib, "v1.1.0")
@@ -190,10 +192,15 @@ def test_renovate_opens_updates_merges_closes_and_reopens_its_requests(team):
     assert of_theme["user"]["login"] == "renovate"
     assert of_theme["title"] == "Update dependency theme to v1.1.0"
     assert [each["login"] for each in of_theme["requested_reviewers"]] == ["carol"]
+    assert [each["login"] for each in of_lib["requested_reviewers"]] == ["bob"]
+    assert of_lib["auto_merge"]["enabled_by"]["login"] == "renovate"
+    assert of_theme["auto_merge"] is None
+    lib_path = f"pulls/{of_lib['number']}"
     theme_path = f"pulls/{of_theme['number']}"
 
     # It updates one, which ends that approval, and understands why the other cannot be merged.
     team.approve(of_theme)
+    team.approve(of_lib)
     release(theme, "v1.2.0")
     team.api("POST", f"statuses/{of_lib['head']['sha']}", {"state": "success", "context": "ci"})
     assert "Needs approving review(s)" in team.renovate()
@@ -203,10 +210,12 @@ def test_renovate_opens_updates_merges_closes_and_reopens_its_requests(team):
     assert "+v1.2.0" in team.api("GET", f"{theme_path}/files")[0]["patch"]
     assert "the result has changed" in updated["unmet_requirements"][0]["message"]
 
-    # It merges the approved one.
-    team.approve(of_lib)
-    team.renovate()
-    assert team.api("GET", f"pulls/{of_lib['number']}")["merged_by"]["login"] == "renovate"
+    # With its owner's approval, the other lands through the queue while Renovate does not run.
+    team.approve(of_lib, by="bob")
+    entry = wait(lambda: team.api("GET", lib_path)["merge_queue_entry"], 60, "it is queued")
+    team.api("POST", f"statuses/{entry['candidate']['sha']}", {"state": "success", "context": "ci"})
+    merger = wait(lambda: team.api("GET", lib_path)["merged_by"], 60, "it has landed")
+    assert merger["login"] == "renovate"
     assert team.api("GET", "contents/lib")["sha"] == newest_lib
 
     # It closes the other one once the releases are withdrawn.

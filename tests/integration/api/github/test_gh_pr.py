@@ -1,6 +1,7 @@
 """Runs every ``gh pr`` command that a review needs, with the current gh, against four nodes.
 Each connection goes to the next node, and one of them has no copy of the repository."""
 
+import asyncio
 import json
 import re
 from datetime import timedelta
@@ -19,6 +20,7 @@ from tests.support.values.certificates import certify
 GH = ROOT / ".venv/gh/bin/gh"
 URL = f"https://{HOST}/acme/app"
 ROLES = {"ada": "admin", "bob": "write", "carol": "write", "rita": "read"}
+QUEUE_RULE = {"strict": True, "code_owners": True}
 
 
 @pytest.mark.long
@@ -63,6 +65,8 @@ async def test_a_team_reviews_and_merges_with_gh(tmp_path):
         await merge(bob, carol, rita)
         await close_and_reopen(bob, carol)
         await read_later_pages(bob, Api(here, token=(await bob("auth token")).strip()))
+        await edit({"acme/app": {"protect": {"refs/heads/main": QUEUE_RULE}}})
+        await merge_when_ready(ada, bob, carol)
         await use_other_commands(ada)
         assert here.forwarded
 
@@ -86,6 +90,15 @@ async def field(gh, number, name):
 
 async def report(gh, head, context, state):
     await gh(f"api repos/acme/app/statuses/{head} -f context={context} -f state={state}")
+
+
+async def repeated(read):
+    """Returns the first true result."""
+    async with asyncio.timeout(60):
+        while True:
+            if found := await read():
+                return found
+            await asyncio.sleep(0.2)
 
 
 async def create(bob):
@@ -172,7 +185,6 @@ async def merge(bob, carol, rita):
     assert "Changes are requested by carol" in refusal
     assert "ci is missing" in refusal
     assert "1 approving review" in refusal
-    assert "no automatic merges" in await bob("pr merge --squash --auto", fails=True)
 
     await report(bob, head, "lint", "success")
     assert "ci\tpending" in await bob("pr checks", fails=True)
@@ -241,6 +253,47 @@ async def read_later_pages(bob, api):
         "statusCheckRollup": 102,
     }
     assert len((await bob("pr checks")).splitlines()) == 102
+
+
+async def merge_when_ready(ada, bob, carol):
+    async def propose(name, text):
+        await bob.git(f"switch --no-track -c add-{name} origin/main")
+        await report(bob, await commit(bob, name, text), "ci", "success")
+        await bob("pr create --fill")
+        await carol(f"pr review add-{name} --approve")
+
+    async def candidate():
+        found = await repeated(lambda: bob.git("ls-remote origin 'gh-readonly-queue/*'"))
+        return found.split()[0]
+
+    async def has_landed():
+        return await field(bob, 7, "state") == "MERGED"
+
+    await propose("CODEOWNERS", "/deploy @ada\n")
+    await bob("pr merge --squash")
+    await bob.git("fetch")
+    await propose("deploy", "1\n")
+    assert [each["login"] for each in await field(bob, 7, "reviewRequests")] == ["ada"]
+    assert await field(bob, 7, "reviewDecision") == "REVIEW_REQUIRED"
+    await bob("pr merge --squash --auto --subject Deploy")
+    assert (await field(bob, 7, "autoMergeRequest"))["enabledBy"]["login"] == "bob"
+    assert re.search(r"Auto-merge:\s+enabled", await bob("pr view"), re.IGNORECASE)
+
+    await ada("pr review 7 --approve -R acme/app")
+    await candidate()
+    await bob("pr merge --disable-auto")
+    assert await field(bob, 7, "autoMergeRequest") is None
+
+    # gh merges directly what is ready, so the pull request must fall behind.
+    await bob("pr update-branch 5")
+    await report(bob, await field(bob, 5, "headRefOid"), "ci", "success")
+    await carol("pr review 5 --approve")
+    await bob("pr merge 5 --squash")
+    await bob("pr merge --squash --auto --subject Deploy")
+    tested = await candidate()
+    await report(bob, tested, "ci", "success")
+    await repeated(has_landed)
+    assert (await field(bob, 7, "mergeCommit"))["oid"] == tested
 
 
 async def use_other_commands(ada):
