@@ -354,8 +354,7 @@ def _check_guesses_were_right(tally: Tally, admin: Browser, name: str) -> None:
     absent = _absent(tally, name)
     echoes = (*private_pulls.echoes_of(name), *private_pulls.echoes_of(absent))
     for right, wrong in zip(_calls(name), _calls(absent), strict=True):
-        is_always_refused = "AutoMerge" in str(right.body)
-        if right.method == "GET" or ("graphql" in right.path and not is_always_refused):
+        if right.method == "GET" or "graphql" in right.path:
             hit, miss = (reduce(Got.without, echoes, admin.call(1, *e)) for e in (right, wrong))
             assert hit.stable != miss.stable, (right, hit.body)
     for call in private_pulls.searches():

@@ -56,6 +56,8 @@ resource "github_repository" "web" {
   auto_init   = true
   has_issues  = var.issues
   topics      = var.changed ? ["shop"] : ["site", "go"]
+
+  allow_auto_merge = var.changed
 }
 resource "github_repository_deploy_key" "flux" {
   repository = github_repository.web.name
@@ -259,6 +261,7 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     assert second["acme/web"]["about"] == "The shop"
     assert second["acme/web"]["autolinks"]["JIRA-"]["numeric"] is True
     assert second["acme/web"]["public"] is True
+    assert second["acme/web"]["terraform_auto_merge"] is True
     assert second["acme/web"]["grants"] == {"bob": "admin", team: "admin"}
     rule = {"push": [team, "ada"], "force": [], "statuses": {"ci/build", "lint"}, "strict": True}
     assert rule_of(second) == rule | {"terraform": "checks"}
