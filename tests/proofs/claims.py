@@ -97,14 +97,17 @@ FAULTS = [
     ),
     Proof(
         "reviews",
-        "No review is lost, no merge passes a veto, and a request lands once",
+        "No review or intent is lost, no merge passes a veto, and only what has passed lands",
         f'make test-nemesis MINUTES=15 ARGS="--pulls --pace 5" {_FARM}',
         18,
-        "No violation in {} acknowledged reviews and {} merges. A veto stopped {} more",
+        "No violation in {} acknowledged reviews and {} merges. A veto stopped {} more. "
+        "Of {} acknowledged intents, {} landed, and the others ended with a reason",
         (
             r"^pulls .*'acknowledged reviews': (\d+)",
             r"^pulls .*'merged': (\d+)",
             r"^pulls .*'merges stopped by a veto': (\d+)",
+            r"^pulls .*'intents acknowledged': (\d+)",
+            r"^pulls .*'intents landed': (\d+)",
         ),
     ),
     Proof(
@@ -242,7 +245,7 @@ STORAGE = [
     ),
     Proof(
         "merges",
-        "Only what a second person has approved reaches a protected branch",
+        "Only what a second person has approved reaches a protected branch, also automatically",
         "stateful.pulls --minutes 8 --seed 1",
         8.5,
         "No violation in {} steps, which covered every situation of the model",

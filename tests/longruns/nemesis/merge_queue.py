@@ -253,7 +253,7 @@ class MergeQueue:
 
     async def _entry(self, topic: Topic) -> Entry:
         pull = await self._api.read(f"pulls/{topic.number}")
-        ending = pull["auto_merge_ended"]
+        ending = pull.get("auto_merge_ended")
         return Entry(
             topic=topic.name,
             files=(topic.file,),

@@ -260,7 +260,7 @@ _BUGS = (
     ),
     _bug(
         "later-candidate-fails",
-        "build_a_candidate",
+        "fail_behind_another",
         "A failed candidate leaves only once those before it have landed.",
         rewritten(
             queue,

@@ -8,6 +8,7 @@ from tests.stateful.pulls.steps import honest, pushes, rights
 from tests.stateful.pulls.steps.actions import (
     BRANCHES,
     METHODS,
+    OPEN_MAX,
     edited,
     get_approvals,
     give_verdict,
@@ -15,6 +16,7 @@ from tests.stateful.pulls.steps.actions import (
     protect,
     push_with_exemption,
     try_to_merge,
+    write,
 )
 
 OWNERS_FILE = f"/{OWNED} @{GROUP}\n"
@@ -29,11 +31,12 @@ async def begin(s):
 
 async def propose_and_ask(s):
     """Keeps several entries in the queue. Their changes are often to the same lines."""
+    if len(s.model.open_requests()) > OPEN_MAX:
+        s.request = s.model.open_requests()[0]
+        await write(s, s.admin, "PATCH", "", {"state": "closed"}, must=True)
+        s.request.state = "closed"
     taken = {each.head for each in s.model.open_requests()}
-    free = [each for each in BRANCHES if each not in taken]
-    if len(free) < 2:
-        return False
-    head = s.random.choice(free)
+    head = s.random.choice([each for each in BRANCHES if each not in taken])
     author = s.anybody()
     start = s.model.tips[MAIN]
     if s.chance(0.25):
@@ -126,6 +129,19 @@ async def build_a_candidate(s):
     return True
 
 
+async def fail_behind_another(s):
+    """Two requests join the queue, and the last candidate fails before the first has a result."""
+    for _ in range(2):
+        await propose_and_ask(s)
+    await s.queue.come_to_rest()
+    later = [each for each in s.queue.candidates if each.parent != s.model.tips[MAIN]]
+    if later:
+        await _report(s, later[-1].commit, "failure")
+        await s.queue.come_to_rest()
+    await empty_the_queue(s)
+    return bool(later)
+
+
 async def build_a_head(s):
     await _report(s, s.tips[1], s.random.choice(("success", "success", "failure")))
 
@@ -204,6 +220,7 @@ WEIGHTS = {
     cancel_a_merge: 1,
     let_the_cluster_step: 22,
     build_a_candidate: 10,
+    fail_behind_another: 3,
     build_a_head: 2,
     empty_the_queue: 5,
     interfere_with_an_entry: 6,
