@@ -12,6 +12,7 @@ from functools import partial
 from itertools import count, cycle
 from pathlib import Path
 from random import Random
+from typing import Any
 
 from tests.longruns.nemesis.checks import merge_queue as checks
 from tests.longruns.nemesis.checks.merge_queue import Entry
@@ -130,7 +131,7 @@ class MergeQueue:
             topic = Topic(name, author, name + suffix)
             if await self._propose(topic) and (await self._approve(topic, APPROVER)).ok:
                 await story(topic)
-                await self._wait(topic, lambda pull: not pull["auto_merge"])
+                await self._wait(topic, lambda intent: not intent)
                 if await self._is_merged(topic):
                     await self._api.send(author, "DELETE", f"git/refs/heads/{name}")
 
@@ -179,7 +180,7 @@ class MergeQueue:
     async def _while_queued(self, topic: Topic, act: Callable[[Topic], Awaitable[None]]) -> None:
         """Acts at some moment during the candidate's build, or around its landing."""
         await self._ask(topic)
-        await self._wait(topic, lambda pull: pull["merge_queue_entry"] or not pull["auto_merge"])
+        await self._wait(topic, lambda intent: not intent or intent["queued"])
         await asyncio.sleep(self._rng.uniform(0, BUILD_S[1]))
         await act(topic)
 
@@ -188,10 +189,11 @@ class MergeQueue:
         body = {"event": "APPROVE", "commit_id": topic.head}
         return await self._decided(topic, kind, by, "POST", "reviews", body)
 
-    async def _wait(self, topic: Topic, is_over: Callable[[dict[str, object]], object]) -> None:
+    async def _wait(self, topic: Topic, is_over: Callable[[Any], bool]) -> None:
+        """``is_over`` gets the request's intent, or ``None``."""
         while not self._api.until.is_set() and topic not in self._without_owner:
             answer = await self._api.send(topic.author, "GET", f"pulls/{topic.number}")
-            if answer.ok and is_over(answer.body):
+            if answer.ok and is_over(answer.body["auto_merge"]):
                 return
             await asyncio.sleep(POLL_S)
 
