@@ -21,6 +21,7 @@ from tests.support.in_process.operator_terminal import OperatorTerminal
 from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
+from tests.support.merge_queue import STRICT, Queue
 from tests.support.pulls import propose, team
 from tests.support.waiting import until
 from tests.unit.hooks.hook_cluster import TARGET
@@ -400,3 +401,30 @@ async def test_the_command_and_the_form_choose_events(tmp_path, capsys, monkeypa
         assert "github · pull_request ·" in await ada.reads("/-/admin/webhooks")
         listed = json.loads((await shell.run("hook list --json")).out)
         assert listed[1]["events"] == ["pull_request"]
+
+
+async def test_hooks_learn_why_an_entry_has_left_the_queue(tmp_path):
+    async with watched(tmp_path) as (t, hooks):
+        await t.protect(**STRICT)
+        queue = Queue(t)
+        number = await queue.ready("topic")
+        await hooks.add("github", events=["pull_request"])
+        await hooks.add("own", None, ["pull_request"])
+        await queue.ask(number)
+        candidate = await queue.candidate(number)
+        await hooks.settle()
+        await queue.report(candidate.commit, "failure")
+        await queue.ended(number)
+        await hooks.settle()
+
+        for posted in hooks.posts("github"):
+            parse("pull_request", posted.body)
+        actions = [action for action, _ in hooks.actions("github")]
+        assert actions == ["auto_merge_enabled", "enqueued", "dequeued", "auto_merge_disabled"]
+        enabled, _, dequeued, disabled = hooks.bodies("github")
+        assert enabled["pull_request"]["auto_merge"]["merge_method"] == "squash"
+        assert dequeued["reason"] == "CI_FAILURE"
+        assert disabled["reason"] == "the candidate failed a required status"
+        assert disabled["pull_request"]["auto_merge"] is None
+        reasons = [each["data"].get("reason") for each in hooks.bodies("own")]
+        assert reasons == [None, None, "failed", "failed"]

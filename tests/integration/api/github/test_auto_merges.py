@@ -4,14 +4,15 @@ import pytest
 
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
-from tests.integration.api.github.test_graphql_pulls import ON_WEB, data, error, pull
-from tests.integration.api.github.test_settings import REPOSITORY, TERRAFORM
-from tests.support.github import validate
+from tests.support.github import WEB, validate
+from tests.support.graphql_calls import ON_WEB, data, error, pull
 from tests.support.merge_queue import STRICT, Queue
 from tests.support.pulls import team
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
+REPOSITORY = f"/api/v3/repos/{WEB}"
+TERRAFORM = "application/vnd.github.stone-crop-preview+json"
 ENABLE = "enablePullRequestAutoMerge"
 DISABLE = "disablePullRequestAutoMerge"
 

@@ -11,37 +11,16 @@ from api.github.graphql.execution import RESOLVERS
 from api.github.root import EXCLUDED
 from node.service.pulls import search
 from tests.support.github import WEB, Api
+from tests.support.graphql_calls import ON_WEB, ask, data, error, pull
 from tests.support.pulls import team
 
 RECORDED = list(
     map(json.loads, Path(__file__).with_name("gh_queries.jsonl").read_text().splitlines())
 )
-ON_WEB = '{repository(owner:"acme",name:"web"){%s}}'
 RENOVATE = """id isFork parent{nameWithOwner} hasIssuesEnabled hasVulnerabilityAlertsEnabled
 autoMergeAllowed mergeQueue{id} defaultBranchRef{name target{oid}}
 issues(orderBy:{field:UPDATED_AT,direction:DESC},filterBy:{createdBy:"bob"},first:5)
 {pageInfo{endCursor hasNextPage} nodes{number state title body updatedAt}}"""
-
-
-async def ask(api, query, agent="a test", **variables):
-    body = {"query": query, "variables": variables}
-    return (await api("POST", "/api/graphql", body, user_agent=agent)).json
-
-
-async def data(api, query, **variables):
-    """Returns the value of the query's first field."""
-    answer = await ask(api, query, **variables)
-    assert "errors" not in answer
-    return next(iter(answer["data"].values()))
-
-
-async def error(api, query, **variables):
-    first = (await ask(api, query, **variables))["errors"][0]
-    return f"{first.get('type')}: {first['message']}"
-
-
-async def pull(api, fields, number=1):
-    return (await data(api, ON_WEB % f"pullRequest(number:{number}){{{fields}}}"))["pullRequest"]
 
 
 class Replay:
