@@ -35,7 +35,8 @@ from node.hooks.outboxes import NOTHING, DeliveryResult, Outboxes, Unfinished, s
 from node.hooks.request_bodies import PullRecords
 from node.hooks.request_events import RequestEvent
 from node.ports.errors import ReadUnavailable
-from node.ports.hooks import HookEdges, Reception
+from node.ports.hooks import HookEdges
+from node.ports.reception import Reception
 from node.protocol.model.ids import ZERO_OID, RefName, RepoId
 from node.protocol.model.metadata_refs import count_without_metadata
 from node.protocol.model.reasons import Reason

@@ -25,7 +25,7 @@ from node.hooks.backlog import Failing
 from node.hooks.events import Movement, RefPush
 from node.hooks.mail.news import WaitingMail
 from node.hooks.request_events import RequestEvent, RequestHistory
-from node.ports.hooks import Reception
+from node.ports.reception import Reception
 from node.protocol.model.ids import Oid, RefName
 
 REPORTED = ("refs/heads/", "refs/tags/")

@@ -14,7 +14,7 @@ from node.hooks.outbox import Entry, Outbox, order
 from node.hooks.request_bodies import PullRecords
 from node.hooks.request_events import RequestEvent, RequestHistory
 from node.ports.errors import ReadUnavailable
-from node.ports.hooks import Reception
+from node.ports.reception import Reception
 from node.protocol.messages import MirrorProgress
 from node.protocol.model.change import Change
 from node.protocol.model.ids import RefName

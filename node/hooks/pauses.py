@@ -10,7 +10,8 @@ from http import HTTPStatus
 
 from cachetools import FIFOCache
 
-from node.ports.hooks import RETRY_AFTER_S_MAX, Reception
+from node.ports.hooks import RETRY_AFTER_S_MAX
+from node.ports.reception import Reception
 from node.protocol.messages import HookPause
 from node.protocol.model.times import AGREE_MS
 

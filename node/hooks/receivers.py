@@ -17,7 +17,8 @@ from yarl import URL
 
 from node.net.proxies import BadProxy, proxy_options
 from node.net.resolver import UncachedConnector
-from node.ports.hooks import RETRY_AFTER_S_MAX, Reception
+from node.ports.hooks import RETRY_AFTER_S_MAX
+from node.ports.reception import Reception
 
 ANSWER_S = 10.0
 """The time for one attempt."""

@@ -42,8 +42,9 @@ from node.hooks.mirrors.reports import reports_of
 from node.hooks.outboxes import Unfinished
 from node.hooks.pauses import Pauses
 from node.ports.errors import NodeError
-from node.ports.hooks import HookEdges, Reception
+from node.ports.hooks import HookEdges
 from node.ports.mirrors import Cause, MirrorFailed
+from node.ports.reception import Reception
 from node.protocol.messages import HookCursor, HookCursorPage, HookCursors, MirrorReport
 from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.quorum import VoterSet

@@ -2,42 +2,18 @@
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
+from node.ports.mail import MailServer
 from node.ports.mirrors import MirrorEdges
+from node.ports.reception import Reception
 from node.protocol.messages import HookCursor
 from node.protocol.model.ids import RepoId
-
-if TYPE_CHECKING:
-    from node.ports.mail import MailServer
 
 RETRY_AFTER_S_MAX = 3600.0
 
 CursorKey = tuple[str, RepoId]
 """A hook's ID and a repository."""
-
-
-@dataclass(frozen=True, slots=True)
-class Reception:
-    """A receiver's response to an event."""
-
-    status: int
-    """The HTTP status, or 0 if there was no response."""
-    summary: str
-    """A readable summary.
-    It contains no part of the URL, and no part of the response except the status."""
-    retry_after_s: float = 0.0
-    """The delay before a retry, as requested by the receiver."""
-
-    @property
-    def ok(self) -> bool:
-        return 200 <= self.status < 300
-
-    @property
-    def is_unavailable(self) -> bool:
-        """Whether a failure suggests that the receiver would not accept another event either."""
-        is_misdirected = 300 <= self.status < 400 or self.status in (401, 404, 405, 410)
-        return is_misdirected or self.status in (0, 429, 502, 503, 504) or self.retry_after_s > 0
 
 
 class Receivers(Protocol):
@@ -91,5 +67,5 @@ class HookEdges:
     receivers: Receivers
     file: CursorFile
     mirrors: MirrorEdges
-    mail: "MailServer | None" = None
+    mail: MailServer | None = None
     """``None`` if ``smtp_url`` is not set."""

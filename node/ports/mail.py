@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from email.message import EmailMessage
 from typing import Protocol
 
-from node.ports.hooks import Reception
+from node.ports.reception import Reception
 
 ACCEPTED = 200
 UNAVAILABLE = 0

@@ -24,6 +24,7 @@ ADAPTERS = {
         "node/storage/journal/errors.py node/deploy/local/docker.py api/github/graphql/documents.py"
     ),
     "a bucket's refusal, only to quote the permission that it names": "node/storage/s3/refusals.py",
+    "the enhanced status code with which a reply in SMTP begins": "node/hooks/mail/smtp.py",
     "sentences that releases send or store without a code": (
         "node/client/push_report.py node/backup/restore/protection.py "
         "node/protocol/model/released_text.py"

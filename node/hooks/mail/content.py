@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from html import escape
 from typing import NamedTuple
 
+from node.access.records import SYSTEM
 from node.hooks.mail.message import Mail, one_line
 from node.hooks.mail.news import FailedStatus, WaitingMail
 from node.hooks.request_events import Pushed
@@ -169,7 +170,8 @@ def _of_outcome(waiting: WaitingMail, note: Note, name: str) -> _Story:
 
 
 def _is_person(login: str) -> bool:
-    return bool(login) and "/" not in login
+    """The cluster itself asks code owners for reviews."""
+    return login not in ("", SYSTEM) and "/" not in login
 
 
 def _quote_of(comment: Comment) -> _Quote:

@@ -28,8 +28,8 @@ from node.hooks.outboxes import NOTHING, DeliveryResult, Outboxes, Unfinished, s
 from node.hooks.request_bodies import PullRecords
 from node.hooks.request_events import RequestEvent, RequestHistory
 from node.ports.errors import ReadUnavailable
-from node.ports.hooks import Reception
 from node.ports.mail import REJECTED
+from node.ports.reception import Reception
 from node.protocol.messages import HookCursor
 from node.protocol.model.change import Change
 from node.protocol.model.ids import RepoId

@@ -35,8 +35,8 @@ from node.hooks.backlog import id_of
 from node.hooks.sender import Sender
 from node.peers.clocks import ClusterClock
 from node.ports.errors import Busy, ReadUnavailable, RepositoryAbsent
-from node.ports.hooks import Reception
 from node.ports.mail import MailReception
+from node.ports.reception import Reception
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import RepositoryName

@@ -14,7 +14,8 @@ from node.access.edit import HookAbsent, new_hook
 from node.access.hooks.hooks import Format, Hook, hook_name
 from node.access.rules import Credential
 from node.access.state import AccessState
-from node.ports.hooks import Checkpoint, CursorKey, Reception
+from node.ports.hooks import Checkpoint, CursorKey
+from node.ports.reception import Reception
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import HookCursor
 from node.protocol.model.ids import TxnId

@@ -5,7 +5,7 @@ from itertools import pairwise
 from node.access.hooks.hooks import Hook
 from node.hooks.backlog import Backlog, Copy
 from node.hooks.pauses import Pauses
-from node.ports.hooks import Reception
+from node.ports.reception import Reception
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 

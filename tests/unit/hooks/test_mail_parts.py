@@ -6,6 +6,7 @@ from email.headerregistry import Address
 
 import pytest
 
+from node.access.records import SYSTEM
 from node.access.state import AccessState
 from node.checks.mail import mail_flows
 from node.common.text.mail_settings import SmtpUrl, parse_sender, parse_smtp_url
@@ -124,6 +125,13 @@ def test_a_comment_is_quoted_in_both_parts_and_never_rendered():
     assert quote.endswith("x […]")
     assert link == f"{PLACE.url}#issuecomment-7000001"
     assert "&lt;img src=x&gt;" in text_of(mail, "html")
+
+
+def test_the_cluster_is_not_named_as_the_person_who_asks_a_code_owner():
+    asked = waiting()._replace(notice=Notice("dave", Reason.REQUESTED, SYSTEM))
+    mail = composed(asked, PULL, [], PLACE)
+    assert mail.text.startswith("acme/web#7 by bob needs a review from you.")
+    assert not mail.by
 
 
 def test_a_deleted_comment_is_not_sent():

@@ -7,7 +7,7 @@ import pytest
 from node.hooks.backlog import PAUSE_S, PAUSE_SHARE
 from node.hooks.delivery import Delivery
 from node.hooks.outbox import Outbox
-from node.ports.hooks import Reception
+from node.ports.reception import Reception
 from tests.support.in_process.runtime import simulated
 
 MAIN = "refs/heads/main"
