@@ -57,6 +57,7 @@ gate_waiting repository_bytes""",
     "tests/unit/node/test_logs.py": "fault_timestamp_seconds",
     "tests/integration/maintenance/test_pack_scheduler.py": "packs_total packs_saved_bytes_total",
     "tests/cluster/clients/test_hooks.py": "hook_events_total hook_oldest_seconds",
+    "tests/integration/hooks/test_mail.py": "mail_configured mails_total mail_oldest_seconds",
     "tests/unit/hooks/test_mirrors.py": "mirror_updates_total mirror_lag_seconds mirrors_failing",
     "tests/unit/maintenance/test_history_compaction.py": "history_saved_bytes_total",
 }
