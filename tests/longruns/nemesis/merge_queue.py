@@ -70,7 +70,7 @@ class MergeQueue:
         self._reported: set[str] = set()
         self._building: set[str] = set()
         self._without_owner: list[Topic] = []
-        self._behind_failures = 0
+        self._behind_failures: set[str] = set()
         self._root = ""
         self._start = ""
         self._version = 0
@@ -116,7 +116,7 @@ class MergeQueue:
         saved = {"calls": calls, "entries": self._entries, "moves": moves, "built": [*self._built]}
         (folder / "merge-queue.json").write_text(json.dumps(saved))
         found = checks.check_queue(self._calls, self._entries, moves, self._built)
-        found.counts["candidates built on a failing one"] = self._behind_failures
+        found.counts["candidates built on a failing one"] = len(self._behind_failures)
         found.bad += [f"the candidate {ref} is left" for ref in self._left]
         found.bad += too_few(found.counts, minutes, checks.DUE_PER_MINUTE)
         return found
@@ -225,28 +225,28 @@ class MergeQueue:
                     is_new = commit not in self._reported and commit not in self._building
                     if is_new and each["ref"] != "refs/heads/main":
                         self._building.add(commit)
-                        group.create_task(self._build(commit))
+                        group.create_task(self._build(each["ref"], commit))
                 await asyncio.sleep(POLL_S)
 
-    async def _build(self, commit: str) -> None:
+    async def _build(self, ref: str, commit: str) -> None:
         """After a failed call, the next poll starts again. A candidate may be gone by now."""
         send = partial(self._api.send, CI, refusals=(404, 422))
         tree = await send("GET", f"git/trees/{commit}")
         if tree.ok:
             files = [each["path"] for each in tree.body["tree"]]
             await asyncio.sleep(self._rng.uniform(*BUILD_S))
-            if commit not in self._built:
-                self._behind_failures += self._is_behind_a_failure(files)
+            if checks.fails(files) and self._is_sound(ref):
+                self._behind_failures.add(commit)
             self._built[commit] = files
             body = {"context": "ci", "state": "failure" if checks.fails(files) else "success"}
             if (await send("POST", f"statuses/{commit}", body)).ok:
                 self._reported.add(commit)
         self._building.remove(commit)
 
-    def _is_behind_a_failure(self, files: list[str]) -> bool:
-        """Whether these are the files of a failing candidate, and those of another entry."""
-        earlier = (set(each) for each in self._built.values() if checks.fails(each))
-        return any(each < set(files) for each in earlier)
+    def _is_sound(self, ref: str) -> bool:
+        """Whether this is the candidate of a request that cannot fail by its own fault."""
+        sound = (each for each in self._topics if not each.file.endswith(checks.CLASHING))
+        return any(ref.startswith(f"{CANDIDATES}main/pr-{each.number}-") for each in sound)
 
     # ------------------------------------------------------------ the final state
 

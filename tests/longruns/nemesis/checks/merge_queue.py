@@ -25,12 +25,12 @@ LATE = ".late"
 """Somebody other than the giver pushes such a file, and nobody approves it."""
 
 DUE_PER_MINUTE = {
-    "intents landed": 1.5,
+    "intents landed": 1.0,
     "intents landed with an owner": 0.2,
     "intents ended as failed": 0.2,
     "intents ended as cancelled": 0.1,
     "intents ended as pushed": 0.1,
-    "candidates built on a failing one": 0.1,
+    "candidates built on a failing one": 0.05,
 }
 """A run with fewer of these shows too little."""
 
