@@ -10,8 +10,9 @@ from node.pulls.owners.patterns import Matcher, Pattern, TooCostly
 
 PATHS_SHOWN = 5
 PATH_LENGTH_SHOWN = 200
-OWNERS_MAX = 3000
-"""How many owners the different lists of one change may have in all. The node judges each."""
+OWNERS_MAX = 1000
+"""How many owners the different lists of one change may have in all. The node judges each,
+on its event loop."""
 _AFTER_ALL_LINES = 10**9
 
 

@@ -7,11 +7,13 @@ from itertools import islice
 from node.pulls.owners import file
 from node.pulls.owners.file import BYTES_MAX, PLACES, Line
 from node.pulls.owners.ownership import PROBLEMS_MAX, Outline, Ownership, Problem
-from node.pulls.owners.paths import OWNERS_MAX, Changed, ownership
+from node.pulls.owners.paths import Changed, ownership
 from node.workers.charsets import decode, diff_charset, text_of, visible
 from node.workers.git import LINK, SUBMODULE, Git, TooMuch
 from node.workers.objects.checkout import Changes
 
+OWNERS_MAX = 3000
+"""How many different owners an outline has."""
 _FOLDER_LIKE = {LINK.encode(), SUBMODULE.encode()}
 
 
