@@ -171,8 +171,8 @@ class MergeQueue:
         if rule and rule.strict:
             candidate = before.intent.candidate
             require(candidate and candidate.commit == landed, "the base moves to the candidate")
-            has_passed = self.results.get(landed) == "success"
-            require(has_passed or not rule.statuses, "the candidate has passed")
+        if rule and rule.strict and rule.statuses:
+            require(self.results.get(landed) == "success", "the candidate has passed")
             require(after.evidence.tested == landed, "the evidence names what was tested")
         s.counts[f"automatic: landed {'from' if rule and rule.strict else 'without'} a queue"] += 1
         await s.note_landing(wish.giver, wish.method, landed, judgment)

@@ -1,6 +1,7 @@
 """The candidates of a merge queue, wherever else branches are written, copied or listed."""
 
 import asyncio
+import json
 from unittest.mock import patch
 
 import pytest
@@ -10,13 +11,15 @@ from node.access.hooks.hooks import Hook
 from node.access.records import RecordRefused, check_level
 from node.hooks.mirrors.history import selection_of
 from node.protocol.model.candidate_refs import CANDIDATE_PREFIX
-from tests.integration.hooks.test_requests import _short_pauses, watched  # noqa: F401
 from tests.support.github import WEB, file
 from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.merge_queue import STRICT, Queue
 from tests.support.pulls import team
+from tests.support.waiting import until
+from tests.unit.hooks.hook_cluster import TARGET
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("unpaced_queries")]
 
@@ -135,23 +138,41 @@ async def test_an_older_branch_that_is_in_the_way_is_named_and_can_be_deleted(tm
         await queue.candidate(number)
 
 
-async def test_hooks_get_push_and_merge_group(tmp_path):
-    async with watched(tmp_path) as (t, hooks):
-        await hooks.add("pushes", events=["push"])
+async def test_hooks_get_push_and_merge_group(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
+    monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.05)
+
+    async def add(name, format_, event, **fields):
+        url = f"{TARGET}/{name}"
+        await t.site.service.hooks.add(OPERATOR, name, url, [WEB], format_, [event], **fields)
+
+    async def settle():
+        sender = t.site.cluster[A].runtime.placement.hooks
+        await sender._follow_newest()
+        await until(lambda: not sender.backlogs.waiting(None), every_s=0.02)
+
+    def posts(name):
+        return [each for each in t.site.cluster.receiver.taken if each.url == f"{TARGET}/{name}"]
+
+    def bodies(name):
+        return [json.loads(each.body) for each in posts(name)]
+
+    async with team(tmp_path, hook_targets=(TARGET,)) as t:
+        await add("pushes", "github", "push")
         for format_ in ("github", "slack", None):
-            await hooks.add(format_ or "own", format_, ["merge_group"], refs=["refs/heads/main"])
-        await hooks.add("other", events=["merge_group"], refs=["refs/heads/develop"])
+            await add(format_ or "own", format_, "merge_group", refs=["refs/heads/main"])
+        await add("other", "github", "merge_group", refs=["refs/heads/develop"])
         queue, first = await queued(t, "first")
         _, second = await queued(t, "second")
-        await hooks.settle()
+        await settle()
         await queue.cancel(1)
         third = await queue.candidate(2, on=first.parent)
-        await hooks.settle()
+        await settle()
         await queue.report(third.commit)
         await queue.landed(2)
-        await hooks.settle()
+        await settle()
 
-        events = [parse("merge_group", each.body) for each in hooks.posts("github")]
+        events = [parse("merge_group", each.body) for each in posts("github")]
         told = [
             (each.merge_group.head_commit.id, each.action, getattr(each, "reason", None))
             for each in events
@@ -167,13 +188,13 @@ async def test_hooks_get_push_and_merge_group(tmp_path):
         group = events[1].merge_group
         assert (group.head_ref, group.head_sha) == (f"refs/heads/{second.branch}", second.commit)
         assert (group.base_ref, group.base_sha) == ("refs/heads/main", first.commit)
-        assert len({each.headers["X-GitHub-Delivery"] for each in hooks.posts("github")}) == 6
-        assert {each.headers["X-GitHub-Event"] for each in hooks.posts("github")} == {"merge_group"}
+        assert len({each.headers["X-GitHub-Delivery"] for each in posts("github")}) == 6
+        assert {each.headers["X-GitHub-Event"] for each in posts("github")} == {"merge_group"}
 
-        assert hooks.bodies("own")[-1]["data"]["candidate"]["reason"] == "merged"
-        assert "of #2 was removed (merged)" in hooks.bodies("slack")[-1]["text"]
-        assert not hooks.posts("other")
-        created = {each["after"] for each in hooks.bodies("pushes") if each["created"]}
+        assert bodies("own")[-1]["data"]["candidate"]["reason"] == "merged"
+        assert "of #2 was removed (merged)" in bodies("slack")[-1]["text"]
+        assert not posts("other")
+        created = {each["after"] for each in bodies("pushes") if each["created"]}
         assert created >= {first.commit, second.commit, third.commit}
 
 
