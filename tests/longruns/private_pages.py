@@ -101,6 +101,7 @@ OF_A_REPOSITORY = (
         "/find/main:?q=e",
     ),
     *("/blame/main:drill.txt", "/archive/main.tar.gz", "/zipball/main", "/restore"),
+    *("/compare", "/restore/push"),
     *("/releases", "/releases/latest", "/releases/download/v1/app.zip"),
     *("/settings/reviews", "/settings/reviews.csv"),
     *("/pulls", "/pulls?q=author:viewer", "/pull/new/waits", "/pull/1", "/pull/1/edit"),
