@@ -6,12 +6,15 @@ from typing import NamedTuple
 from node.common.text.printable import printable
 from node.pulls.commits import Assessment
 from node.pulls.owners.approvals import Approval, Needs
+from node.pulls.owners.paths import OWNERS_MAX
+from node.pulls.owners.patterns import STEPS_MAX
 from node.pulls.records import OwnedPaths
 
 # Renovate recognizes a refusal by the words "approving review".
 REQUIRED = "An approving review by the code owners is required"
 TOO_LARGE = (
-    f"{REQUIRED}, but the change has too many paths or owners to find them: split the pull request"
+    f"{REQUIRED}, but the change has more than {OWNERS_MAX:,} of them, or its paths need more than "
+    f"{STEPS_MAX:,} comparisons with the patterns: split the pull request"
 )
 NAMED_MAX = 5
 """How many lists of owners a refusal names, and how many owners of each."""

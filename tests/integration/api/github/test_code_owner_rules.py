@@ -11,8 +11,8 @@ from node.pulls import notes
 from node.pulls.edits import Edited
 from node.pulls.records import Pull
 from tests import ROOT
-from tests.integration.api.github.test_code_owners import asked, furnish
 from tests.integration.api.web.pull_helpers import browser
+from tests.support.code_owners import asked, furnish
 from tests.support.fakes.source_host import migration
 from tests.support.gh import HOST, Gh, load_balancer
 from tests.support.github import WEB

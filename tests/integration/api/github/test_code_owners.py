@@ -7,28 +7,13 @@ import pytest
 from node.pulls.owners.file import BYTES_MAX
 from node.service.pulls import owner_requests
 from tests.integration.api.web.pull_helpers import browser
+from tests.support.code_owners import FILE, OWNERS, asked, furnish
 from tests.support.github import WEB, Api, validate
 from tests.support.in_process.runtime import A, B, C
 from tests.support.pulls import team, text
 from tests.support.values.access import group
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
-
-FILE = ".github/CODEOWNERS"
-OWNERS = "/prod/ @dave\n/.github/ @dave\n/db/ @acme/ops\n"
-
-
-async def furnish(t, owners=OWNERS):
-    await t.site.edit({"ops": group(carol="read", rita="read")})
-    await t.protect(approvals=None)
-    base = await t.site.commit(WEB, {FILE: owners, "prod/deploy": text(), "free/a": text(l1="a")})
-    await t.protect(approvals=1, code_owners=True)
-    return base
-
-
-async def asked(t, number):
-    found = await t.bob.get(f"pulls/{number}/requested_reviewers")
-    return [each["login"] for each in found["users"]] + [each["slug"] for each in found["teams"]]
 
 
 async def newly_asked(t, number):
