@@ -189,7 +189,7 @@ class Cuts:
         """Sends requests until one fails. A request must fail once the disk has lost power."""
         key = str(name)
         while True:
-            exists = (await node.replica(name.key)).register.exists
+            exists = (await node.register(name.key)).exists
             if exists and chance.random() < 0.25:
                 uploads = (self._upload(node, tell, name, chance) for _ in range(UPLOADS_AT_ONCE))
                 if not all(await asyncio.gather(*uploads)):
@@ -295,8 +295,11 @@ class Cuts:
             + await node.settle_doubts()
         )
         found: dict[str, Any] = {}
+        await node.runtime.service.access.refresh()
         for name in REPOSITORIES:
-            register = (await node.replica(name.key)).register
+            # The node would finish an interrupted deletion a little later.
+            await node.runtime.service.names.transitions.finish(name.key)
+            register = await node.register(name.key)
             problems += checks.large_files(node, register)
             entries = []
             while page := await node.journal.history(name.key, len(entries), 256):
