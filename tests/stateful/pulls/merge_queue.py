@@ -20,7 +20,7 @@ from node.service.pulls.queue_runner import QueueRunner
 from node.service.pulls.queue_steps import Look
 from node.service.read.reads import Consistency
 from tests.simulation.planted.planting import replaced
-from tests.stateful.pulls.model import CANDIDATES, Person, Token
+from tests.stateful.pulls.model import CANDIDATES, Person, Rule, Token
 from tests.stateful.pulls.oracle import require
 from tests.support.github import WEB
 
@@ -38,6 +38,8 @@ class Wish:
     """What the giver has agreed to."""
     moves: int
     """How often the branch had moved by then."""
+    rule: Rule | None
+    """The base's rule at that time."""
 
 
 @contextmanager
@@ -75,7 +77,9 @@ class MergeQueue:
         model = self.s.model
         moves = len(model.moves[request.head])
         head = model.tips[request.head]
-        self.wishes[request] = Wish(giver, method, request.base, request.base_changes, head, moves)
+        base = request.base
+        rule = model.rules.get(base)
+        self.wishes[request] = Wish(giver, method, base, request.base_changes, head, moves, rule)
         self._records[request] = await self._read(request)
         require(self._records[request].intent, "an acknowledged intent is stored")
 
@@ -247,6 +251,8 @@ class MergeQueue:
                 return (base, request.base_changes) != (wish.base, wish.base_changes)
             case "rights":
                 return not self._may_merge(request)
+            case "unprotected":
+                return bool(_safeguards(wish.rule) - _safeguards(model.rules.get(base)))
             case "pushed":
                 return any(move.client is not wish.giver for move in self._later_moves(request))
             case "conflict":
@@ -261,6 +267,13 @@ class MergeQueue:
                 tips = model.tips[base], model.tips[request.head]
                 return wish.method == "rebase" and not self.s.rebases(*tips)
         return False
+
+
+def _safeguards(rule):
+    if rule is None:
+        return set()
+    required = {"approvals": rule.approvals or rule.code_owners, "statuses": rule.statuses}
+    return {name for name, value in required.items() if value}
 
 
 def _described(pull):
