@@ -15,7 +15,7 @@ from node.protocol.model.names import (
 )
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import recovered_ref
-from node.protocol.model.reserved_refs import RESERVED, is_reserved
+from node.protocol.model.reserved_refs import NAMES_RESERVED, is_reserved
 from node.storage.git.refs import COMPONENT_BYTES_MAX, storable
 
 INTERNAL = frozenset({"pull-requests", "keep-around", "pipelines", "environments", "tmp"})
@@ -93,7 +93,7 @@ def _refusal(ref: str) -> str:
     if ref.split("/")[1] in INTERNAL or ref.startswith(TEMPORARY_PREFIXES):
         return "internal to the source"
     if is_reserved(ref):
-        return RESERVED
+        return NAMES_RESERVED
     try:
         name = check_writable_ref(recovered_ref(ref))
     except NameRefused as error:

@@ -16,7 +16,7 @@ from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
 
-RESERVED = f"names below {CANDIDATE_BRANCH_PREFIX} are reserved for the merge queue"
+NAMES_RESERVED = f"names below {CANDIDATE_BRANCH_PREFIX} are reserved for the merge queue"
 
 _FOLDER = RefName(CANDIDATE_PREFIX.removesuffix("/"))
 
@@ -42,7 +42,7 @@ def refusal_of(ref: str, old: Oid, new: Oid, *, is_restore: bool = False) -> str
     if any(is_candidate(ref, oid) for oid in (old, new)) or old == new == ZERO_OID:
         return "only the merge queue writes its candidates: change or close the pull request"
     if old == ZERO_OID and not is_restore:
-        return f"{RESERVED}: choose another name"
+        return f"{NAMES_RESERVED}: choose another name"
     return ""
 
 

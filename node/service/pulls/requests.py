@@ -15,7 +15,7 @@ from node.protocol.features import Feature
 from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.register import Register
-from node.protocol.model.reserved_refs import RESERVED
+from node.protocol.model.reserved_refs import NAMES_RESERVED
 from node.pulls import people
 from node.pulls.edits import (
     Edited,
@@ -326,5 +326,5 @@ def _required_tip(register: Register, branch: str, role: str) -> Oid:
     if tip is None:
         raise EditRefused(f"there is no branch {branch[:200]!r}: push it first", invalid(role))
     if is_candidate(branch_ref(branch), tip):
-        raise EditRefused(f"{RESERVED}: choose another branch", invalid(role))
+        raise EditRefused(f"{NAMES_RESERVED}: choose another branch", invalid(role))
     return tip

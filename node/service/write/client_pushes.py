@@ -24,7 +24,7 @@ from node.protocol.model.metadata_refs import (
 )
 from node.protocol.model.names import RESTORED_REFS_OPTION, RepositoryName
 from node.protocol.model.reasons import Reason
-from node.protocol.model.reserved_refs import RESERVED
+from node.protocol.model.reserved_refs import NAMES_RESERVED
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Command, PushRequest, Refusals
@@ -131,7 +131,7 @@ class ClientPushes:
         ``head`` must be a valid name."""
         who = await self._protector.admit_head(name, by)
         if CandidateName.parse(head):
-            return _rejected(f"{RESERVED}: choose another branch")
+            return _rejected(f"{NAMES_RESERVED}: choose another branch")
         contexts = self._protector.required_of_head(name, who)
         needs_review = self._protector.head_needs_review(name, who)
         seen = None
