@@ -9,6 +9,7 @@ from api.web.pulls.viewed import Viewed
 from node.pulls import intents
 from node.pulls.requirements import Requirement, Unmet
 from node.service.pulls.auto_merges import Progress
+from node.service.pulls.reads import Judged
 
 _WITHOUT_RESULT = (Requirement.BRANCH, Requirement.NOTHING_TO_MERGE, Requirement.CONFLICT)
 
@@ -24,8 +25,8 @@ class AutoMerge:
     """Why the last automatic merge has ended, unless it was cancelled."""
 
 
-async def auto_merge_of(req: PageRequest, view: Viewed, unmet: Sequence[Unmet]) -> AutoMerge:
-    """``unmet`` is what the viewer's direct merge lacks. Raises ``Busy``."""
+async def auto_merge_of(req: PageRequest, view: Viewed, direct: Judged) -> AutoMerge:
+    """``direct`` is the judgment of the viewer's direct merge. Raises ``Busy``."""
     auto_merges = req.service.pulls.auto_merges
     register = req.register
     pull = view.pull
@@ -33,23 +34,24 @@ async def auto_merge_of(req: PageRequest, view: Viewed, unmet: Sequence[Unmet]) 
         awaited = await auto_merges.awaited(register, pull, req.who, commits_of(req))
         return AutoMerge(progress, awaited)
 
-    has_queue = auto_merges.has_queue(register, pull)
-    slots = await req.service.pulls.reader.store.slots(register) if has_queue else ()
-    queue_length = len(intents.queue_of(slots, pull.base))
+    queue = intents.queue_of(await req.service.pulls.reader.store.slots(register), pull.base)
+    queue_length = len(queue) if queue and auto_merges.has_queue(register, pull) else 0
     ending = intents.last_ending(pull)
     cause = ending.cause if ending else "cancelled"
     return AutoMerge(
         queue_length=queue_length,
-        is_offered=await _is_offered(req, view, unmet, queue_length),
+        is_offered=await _is_offered(req, view, direct, queue_length),
         ended_because="" if cause == "cancelled" else intents.CAUSES[cause],
     )
 
 
-async def _is_offered(
-    req: PageRequest, view: Viewed, unmet: Sequence[Unmet], queue_length: int
-) -> bool:
+async def _is_offered(req: PageRequest, view: Viewed, direct: Judged, queue_length: int) -> bool:
     """Whether the viewer may ask for an automatic merge, and it would wait for something."""
     auto_merges = req.service.pulls.auto_merges
+    unmet = direct.judgment.unmet
+    has_bypass = any(rule.protection.bypass for rule in direct.facts.rules)
+    if not (unmet or queue_length or direct.judgment.is_exempt or has_bypass):
+        return False
     if not (view.viewer.may_write and auto_merges.may_ask(req.register, view.pull, req.who)):
         return False
     if unmet:

@@ -122,7 +122,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
 
     try:
         judged = await reader.judged(req.register, pull, req.who, commits_of(req))
-        auto = await auto_merge_of(req, view, judged.judgment.unmet)
+        auto = await auto_merge_of(req, view, judged)
     except Busy:  # the conversation is still worth showing, and a merge can still be cancelled
         progress = await req.service.pulls.auto_merges.describe(req.register, pull)
         return Box(await _reviewers(req, view, None), auto=AutoMerge(progress))
