@@ -32,11 +32,12 @@ from urllib.parse import unquote
 from api.web import addresses
 from node.client.rest import request
 from node.diagnose.drill.push import ZERO, Fate, commit
-from tests.longruns import private_links, private_pulls
+from tests.longruns import private_links, private_mail, private_pulls
 from tests.longruns.private_pulls import ON_LINE, Call
 from tests.support.cluster.lab import Lab, lab, machine
 from tests.support.cluster.visitor import Browser, Got
 from tests.support.fakes.hooks import HttpReceiver
+from tests.support.fakes.mail import MailSink
 from tests.support.waiting import wait
 
 PER_S = 55
@@ -155,6 +156,7 @@ class Tally:
     size_bytes: int = 0
     pairs: int = 0
     events: int = 0
+    mails: int = 0
     counts: int = 0
     leaks: list[str] = field(default_factory=list)
     asked: set[object] = field(default_factory=set)
@@ -223,23 +225,29 @@ def _count_in(got: Got) -> int | None:
 
 
 @contextmanager
-def cluster_with_receiver() -> Iterator[tuple[Lab, HttpReceiver]]:
-    """Yields three nodes, and the only receiver to which their webhooks may send."""
+def cluster_with_receiver() -> Iterator[tuple[Lab, HttpReceiver, MailSink]]:
+    """Yields three nodes, the only receiver to which their webhooks may send, and their mail
+    server."""
     with (
         HttpReceiver() as receiver,
+        MailSink() as sink,
+        patch.dict(os.environ, sink.environment),
         patch.dict(os.environ, GITQUORUM_HOOK_TARGETS=json.dumps([receiver.url])),
         lab(access="tokens") as cluster,
     ):
-        yield cluster, receiver
+        yield cluster, receiver, sink
 
 
-def watch(cluster: Lab, receiver: HttpReceiver, pushes: int, per_s: float = PER_S) -> Tally:
+def watch(
+    cluster: Lab, receiver: HttpReceiver, sink: MailSink, pushes: int, per_s: float = PER_S
+) -> Tally:
     """Sends at least ``pushes`` pushes, and continues until the visitors have requested every
     page."""
     tally = Tally()
     viewers = {"account": account(cluster, "viewer"), "stranger": Browser(cluster)}
     admin = account(cluster, "chief", admin=True)
     names = _populate(cluster, receiver, tally.mark, admin, viewers["account"])
+    private_mail.give_addresses(admin)
     words = private_links.populate(cluster, tally.mark, admin)
     with closing(cluster.client(1, PUBLIC)) as client:
         own = client.push("refs/heads/more", ZERO, *commit(ZERO, "for everybody")).txn
@@ -282,6 +290,9 @@ def watch(cluster: Lab, receiver: HttpReceiver, pushes: int, per_s: float = PER_
     assert not missed, f"not asked for: {missed}"
     assert tally.counts, "no response had a count"
     _check_events(tally, receiver, admin)
+    for mail in private_mail.mails_to_viewer(sink, admin, [*names, f"{tally.mark}/given"], OWN):
+        tally.mails += 1
+        tally.check("a mail", mail)
     _check_guesses_were_right(tally, admin, names[0])
     told = private_links.told_apart(words, admin.get(1, private_links.PAGE).body)
     assert list(told) == [right for right, _ in words], "an admin gets a link for each right guess"
@@ -439,8 +450,8 @@ def main() -> int:
     )
     parser.add_argument("pushes", type=int, nargs="?", default=3000)
     pushes = parser.parse_args().pushes
-    with cluster_with_receiver() as (cluster, receiver):
-        tally = watch(cluster, receiver, pushes)
+    with cluster_with_receiver() as (cluster, receiver, sink):
+        tally = watch(cluster, receiver, sink, pushes)
     rate = len(tally.committed) / tally.pushed_s
     lines = [
         (
@@ -449,7 +460,7 @@ def main() -> int:
         ),
         (
             f"{tally.answers} answers of {tally.size_bytes} bytes, {tally.pairs} pairs of guesses, "
-            f"{tally.events} events: "
+            f"{tally.events} events, {tally.mails} mails: "
             f"{len(tally.leaks)} leaks"
         ),
     ]

@@ -36,8 +36,8 @@ def operator(cluster: Lab) -> Browser:
 @pytest.mark.long
 @pytest.mark.slow
 def test_the_page_shows_cluster_activity_without_leaking_private_names() -> None:
-    with cluster_with_receiver() as (cluster, receiver):
-        tally = watch(cluster, receiver, 50, per_s=8)
+    with cluster_with_receiver() as (cluster, receiver, sink):
+        tally = watch(cluster, receiver, sink, 50, per_s=8)
         sys.stdout.write(
             f"{len(tally.committed)} pushes, {tally.answers} answers, "
             f"{tally.pairs} pairs of guesses\n"

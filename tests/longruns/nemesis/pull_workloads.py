@@ -9,6 +9,7 @@ from tests.longruns.nemesis.checks.pulls import PullFindings
 from tests.longruns.nemesis.checks.replicas import FinalChecks
 from tests.longruns.nemesis.clients import Recorder
 from tests.longruns.nemesis.faulty_cluster import FaultyCluster
+from tests.longruns.nemesis.mail import Mails
 from tests.longruns.nemesis.merge_queue import MergeQueue
 from tests.longruns.nemesis.pulls import Pulls
 
@@ -34,5 +35,6 @@ class PullWorkload(Protocol):
 WORKLOADS: Sequence[Callable[[FaultyCluster, Recorder, int], PullWorkload]] = (
     Pulls,
     MergeQueue,
+    Mails,
 )
 """The last argument is the seed."""
