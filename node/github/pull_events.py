@@ -22,6 +22,7 @@ _REMOVAL_REASONS: Mapping[Cause, str] = {
     "unbuilt": "CI_TIMEOUT",
     "timed-out": "CI_TIMEOUT",
     "rights": "BRANCH_PROTECTIONS",
+    "unprotected": "BRANCH_PROTECTIONS",
     "unmet": "BRANCH_PROTECTIONS",
     "refused": "BRANCH_PROTECTIONS",
 }

@@ -26,6 +26,7 @@ CAUSES: Mapping[Cause, str] = {
     "pushed": "the branch was changed",
     "rights": "whoever had asked for it may no longer merge",
     "restored": "the repository was restored or undeleted",
+    "unprotected": "the base lost its protection",
     "unmet": "a requirement was no longer met",
     "conflict": "the branch conflicted with the base",
     "failed": "the candidate failed a required status",

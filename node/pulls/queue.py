@@ -12,6 +12,9 @@ candidate before it. Only the first entry can land or fail, and its candidate is
 An automatic merge uses no exemption from statuses, and none from reviews that comes with a role.
 Those are for a person who sees what is missing and merges anyway, whereas "when ready" asks the
 cluster to wait. An account or group that ``skip_review`` names stays exempt, as a bot needs to.
+
+For the same reason, an intent ends if the rules stop requiring any approval, or any status. An
+admin who lifts a rule for one urgent push would otherwise land everything that was waiting for it.
 """
 
 from collections.abc import Sequence
@@ -24,7 +27,7 @@ from node.access.protection.protect import Rule
 from node.access.rules import RIGHTS
 from node.protocol.model.ids import Oid
 from node.pulls.intents import Why
-from node.pulls.records import Candidate, Cause, Intent
+from node.pulls.records import Candidate, Cause, Intent, Safeguard
 from node.pulls.requirements import Judgment, Requirement, Unmet
 
 CANDIDATES_MAX = 10
@@ -157,6 +160,24 @@ def without_exemptions(rule: Rule) -> Rule:
     """Returns the rule as it binds an automatic merge."""
     named = tuple(name for name in rule.protection.skip_review if name not in RIGHTS)
     return rule._replace(protection=replace(rule.protection, bypass=(), skip_review=named))
+
+
+def safeguards_of(rules: Sequence[Rule]) -> tuple[Safeguard, ...]:
+    protections = [rule.protection for rule in rules]
+    found: list[Safeguard] = []
+    if any(each.approvals or each.code_owners for each in protections if each.needs_pull_request):
+        found.append("approvals")
+    if any(each.statuses for each in protections):
+        found.append("statuses")
+    return tuple(found)
+
+
+def lost_protection(intent: Intent, rules: Sequence[Rule]) -> Why | None:
+    """Returns why the intent ends, if the rules have dropped one of its safeguards."""
+    lost = [each for each in intent.safeguards if each not in safeguards_of(rules)]
+    if not lost:
+        return None
+    return Why("unprotected", f"No rule requires {' or '.join(lost)} for {intent.base} any more")
 
 
 def _while_unmet(intent: Intent, unmet: Sequence[Unmet]) -> Step | None:

@@ -40,6 +40,7 @@ State = Literal["open", "closed", "merged"]
 Verdict = Literal["approved", "changes_requested", "commented"]
 Method = Literal["merge", "squash", "rebase"]
 Side = Literal["LEFT", "RIGHT"]
+Safeguard = Literal["approvals", "statuses"]
 Cause = Literal[
     "cancelled",
     "closed",
@@ -48,6 +49,7 @@ Cause = Literal[
     "pushed",
     "rights",
     "restored",
+    "unprotected",
     "unmet",
     "conflict",
     "failed",
@@ -264,6 +266,8 @@ class Intent(_Record, frozen=True):
     """The repository's version, and its ``Register.labeled``, when ``head`` was agreed to."""
     title: str | None = None
     message: str | None = None
+    safeguards: tuple[Safeguard, ...] = ()
+    """What the base's rules required when it was given. The giver relies on that."""
     is_queued: bool = False
     candidate: Candidate | None = None
     conflicts_with: Oid | None = None

@@ -102,6 +102,7 @@ class AutoMerges:
                 labeled=register.labeled,
                 title=options.title,
                 message=options.message,
+                safeguards=queue.safeguards_of(self._reader.rules(register, pull)),
             )
             if pull.intent is None:
                 await self._check_room(register)
@@ -213,5 +214,5 @@ def _wish(intent: Intent) -> object:
     return (
         (intent.actor, intent.token_sha256),
         (intent.method, intent.title, intent.message),
-        (intent.base, intent.head, intent.labeled),
+        (intent.base, intent.head, intent.labeled, intent.safeguards),
     )

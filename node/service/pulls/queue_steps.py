@@ -207,6 +207,8 @@ class QueueSteps:
             return End(unmet)
 
         rules = self._reader.rules(register, pull)
+        if why := queue.lost_protection(intent, rules):
+            return End(why)
         candidate = intent.candidate
         build = await self._candidates.build_of(register, candidate, rules)
         is_unreported = queue.is_unreported(candidate, build, place.first_since_ms, attempt.now_ms)
@@ -261,7 +263,7 @@ class QueueSteps:
     async def _depart(
         self, run: _Pass, stored: Stored, why: Why, change: Callable[[Pull, Why, int], Pull]
     ) -> Written[None] | None:
-        if why.cause in ("rights", "pushed", "unmet", "refused", "failed"):
+        if why.cause in ("rights", "pushed", "unprotected", "unmet", "refused", "failed"):
             # These depend on rules and rights, which this node may not have had yet.
             await self._access.require_fresh()
             if self._access.revision != run.revision:

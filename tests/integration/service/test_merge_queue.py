@@ -181,6 +181,29 @@ async def test_an_intent_needs_its_credential_and_uses_no_exemption_of_a_role(
         assert (await q.landed(number)).exempt
 
 
+async def test_a_rule_that_is_lifted_lands_nothing_that_was_waiting_for_it(tmp_path):
+    async with team(tmp_path) as t:
+        q = Queue(t)
+        number = await t.propose("one")
+        await q.report(await t.tip("one"))
+        await t.protect(**STRICT)
+        await q.ask(number)
+        await t.protect(approvals=None, strict=False)
+        departure = await q.ended(number)
+        assert departure.detail == "No rule requires approvals for main any more"
+
+        await t.protect(approvals=2, statuses=["ci", "lint"], strict=False)
+        await t.review(number)
+        await q.ask(number)
+        await t.protect(approvals=1, statuses=None)
+        assert (await q.ended(number)).cause == "unprotected"
+
+        await t.protect(approvals=2, statuses=["ci", "lint"], strict=False)
+        await q.ask(number)
+        await t.protect(approvals=1, statuses=["ci"])
+        assert (await q.landed(number)).approvers == ("carol",), "a milder rule still protects"
+
+
 async def test_statuses_from_before_the_build_do_not_count(tmp_path, monkeypatch):
     async with team(tmp_path) as t:
         await t.protect(**STRICT)
