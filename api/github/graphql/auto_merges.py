@@ -27,12 +27,17 @@ def _is_queued(pull: Json) -> bool:
     return bool(pull["autoMerge"] and pull["autoMerge"]["queued"])
 
 
-def _is_in_queue(work: Work, pull: Json) -> bool:
-    """If this is true, ``gh pr merge`` does nothing and exits with 0, even with ``--disable-auto``.
-    So it is false for gh's own queries, which unlike those of ``gh api`` name a feature."""
+def is_gh_pr_merge(work: Work) -> bool:
+    """gh's own queries name a feature, unlike those of ``gh api``. Of these, only that of
+    ``pr merge`` asks whether the base has a queue."""
     headers = work.req.request.headers
     is_gh = headers.get("user-agent", "").startswith("GitHub CLI") and "graphql-features" in headers
-    return _is_queued(pull) and not is_gh
+    return is_gh and "isMergeQueueEnabled" in work.query
+
+
+def _is_in_queue(work: Work, pull: Json) -> bool:
+    """If this is true, ``gh pr merge`` does nothing, even with ``--disable-auto``."""
+    return _is_queued(pull) and not is_gh_pr_merge(work)
 
 
 async def _entry(work: Work, pull: Json) -> Json | None:

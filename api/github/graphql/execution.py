@@ -68,7 +68,7 @@ class _Body(Struct, rename="camel"):
 async def run(req: ApiRequest) -> Response:
     asked = _decoded(req)
     async with req.backend.queries.turn(RepoId(req.client), req.client):
-        work = Work(req)
+        work = Work(req, asked.query)
         try:
             return req.answer(await _executed(work, asked))
         finally:

@@ -4,6 +4,7 @@ from functools import partial
 from typing import Any
 
 from api.github.graphql import commits, ids, owners, repositories
+from api.github.graphql.auto_merges import is_gh_pr_merge
 from api.github.graphql.objects import (
     Resolvers,
     connection,
@@ -114,8 +115,12 @@ async def _mergeable(work: Work, source: Json) -> str:
 
 
 async def _merge_state(work: Work, source: Json) -> str:
-    state: str = (await _judged(work, source))["mergeable_state"]
-    return state.upper()
+    """If the state allows a merge, ``gh pr merge --auto`` merges directly, with the caller's
+    exemptions and past the queue. With ``UNKNOWN``, gh sends the mutation that was asked for."""
+    shown = await _judged(work, source)
+    state: str = shown["mergeable_state"].upper()
+    is_misleading = state in ("CLEAN", "UNSTABLE") and shown.get("auto_merge_would_wait")
+    return "UNKNOWN" if is_misleading and is_gh_pr_merge(work) else state
 
 
 async def _review_decision(work: Work, source: Json) -> str | None:

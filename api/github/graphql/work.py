@@ -55,8 +55,9 @@ def unresolved(kind: str, key: str) -> RestFailed:
 class Work:
     """Methods raise ``LimitExceeded``. Only one of them runs at a time."""
 
-    def __init__(self, req: ApiRequest) -> None:
+    def __init__(self, req: ApiRequest, query: str) -> None:
         self.req = req
+        self.query = query
         self.writes = 0
         """How many writes have succeeded."""
         self._calls = 0

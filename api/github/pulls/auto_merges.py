@@ -10,6 +10,7 @@ from api.web.pulls.calls import commits_of
 from node.github.values import Json
 from node.pulls.intents import CAUSES, last_ending
 from node.pulls.records import Pull
+from node.service.pulls.reads import Judged
 
 
 async def enable(req: ApiRequest) -> Response:
@@ -45,9 +46,12 @@ async def disable(req: ApiRequest) -> Response:
     return req.answer(shapes.of(req).summary(pull))
 
 
-async def details(req: ApiRequest, pull: Pull) -> Json:
-    """Returns the fields that tell how far an automatic merge is, or why it has ended."""
-    progress = await req.service.pulls.auto_merges.describe(req.register, pull)
+async def details(req: ApiRequest, pull: Pull, direct: Judged) -> Json:
+    """Returns the fields that tell how far an automatic merge is, or why it has ended.
+    ``direct`` is the judgment of the caller's direct merge."""
+    auto_merges = req.service.pulls.auto_merges
+    would_wait = await auto_merges.would_wait(req.register, direct, req.who, commits_of(req))
+    progress = await auto_merges.describe(req.register, pull)
     entry = None
     if progress and progress.position:
         candidate = progress.candidate
@@ -57,6 +61,7 @@ async def details(req: ApiRequest, pull: Pull) -> Json:
         }
     ending = last_ending(pull)
     return {
+        "auto_merge_would_wait": would_wait,
         "merge_queue_entry": entry,
         "auto_merge_ended": ending and {"cause": ending.cause, "reason": CAUSES[ending.cause]},
     }

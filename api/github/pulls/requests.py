@@ -139,7 +139,7 @@ async def show(req: ApiRequest) -> Response:
     shown = shapes.of(req).full(pull, size, judged.judgment)
     shown["review_decision"] = review_decision(req.access_state, pull, judged)
     shown["merge_methods"] = allowed_methods(req.access_state, req.who, judged.facts, size)
-    return req.answer(shown | await auto_merges.details(req, pull))
+    return req.answer(shown | await auto_merges.details(req, pull, judged))
 
 
 async def contents(operation: str, req: ApiRequest) -> Response:

@@ -34,29 +34,20 @@ async def auto_merge_of(req: PageRequest, view: Viewed, direct: Judged) -> AutoM
         awaited = await auto_merges.awaited(register, pull, req.who, commits_of(req))
         return AutoMerge(progress, awaited)
 
-    queue = intents.queue_of(await req.service.pulls.reader.store.slots(register), pull.base)
-    queue_length = len(queue) if queue and auto_merges.has_queue(register, pull) else 0
     ending = intents.last_ending(pull)
     cause = ending.cause if ending else "cancelled"
     return AutoMerge(
-        queue_length=queue_length,
-        is_offered=await _is_offered(req, view, direct, queue_length),
+        queue_length=await auto_merges.queue_length(register, pull),
+        is_offered=await _is_offered(req, view, direct),
         ended_because="" if cause == "cancelled" else intents.CAUSES[cause],
     )
 
 
-async def _is_offered(req: PageRequest, view: Viewed, direct: Judged, queue_length: int) -> bool:
+async def _is_offered(req: PageRequest, view: Viewed, direct: Judged) -> bool:
     """Whether the viewer may ask for an automatic merge, and it would wait for something."""
     auto_merges = req.service.pulls.auto_merges
     unmet = direct.judgment.unmet
-    has_bypass = any(rule.protection.bypass for rule in direct.facts.rules)
-    if not (unmet or queue_length or direct.judgment.is_exempt or has_bypass):
+    if not view.viewer.may_write or (unmet and unmet[0].requirement in _WITHOUT_RESULT):
         return False
-    if not (view.viewer.may_write and auto_merges.may_ask(req.register, view.pull, req.who)):
-        return False
-    if unmet:
-        return unmet[0].requirement not in _WITHOUT_RESULT
-    if queue_length:
-        return True
-    # The viewer may be exempt from something that an automatic merge waits for.
-    return bool(await auto_merges.awaited(req.register, view.pull, req.who, commits_of(req)))
+    would_wait = await auto_merges.would_wait(req.register, direct, req.who, commits_of(req))
+    return would_wait and auto_merges.may_ask(req.register, view.pull, req.who)

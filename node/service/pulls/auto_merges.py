@@ -22,7 +22,7 @@ from node.service.pulls.candidates import Candidates
 from node.service.pulls.checks import Check, must_be_up_to_date
 from node.service.pulls.intent_checks import IntentChecks
 from node.service.pulls.merging import MergeOptions, check_expected, checked
-from node.service.pulls.reads import PullReader
+from node.service.pulls.reads import Judged, PullReader
 from node.service.pulls.store import Stored
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 
@@ -174,6 +174,24 @@ class AutoMerges:
         method = pull.intent.method if pull.intent else None
         judged = await self._reader.judged(register, pull, who, commits, method, is_automatic=True)
         return queue.awaited(judged.judgment)
+
+    async def would_wait(
+        self, register: Register, direct: Judged, who: Who, commits: Commits
+    ) -> bool:
+        """Whether an automatic merge by this client would wait. It can, although ``direct`` allows
+        a direct merge: others may be in the queue, or the client may be exempt from something."""
+        pull = direct.facts.pull
+        if direct.judgment.unmet or await self.queue_length(register, pull):
+            return True
+        has_bypass = any(rule.protection.bypass for rule in direct.facts.rules)
+        if not (direct.judgment.is_exempt or has_bypass):
+            return False
+        judged = await self._reader.judged(register, pull, who, commits, is_automatic=True)
+        return bool(judged.judgment.unmet)
+
+    async def queue_length(self, register: Register, pull: Pull) -> int:
+        entries = intents.queue_of(await self._reader.store.slots(register), pull.base)
+        return len(entries) if entries and self.has_queue(register, pull) else 0
 
     async def describe(self, register: Register, pull: Pull) -> Progress | None:
         """Returns ``None`` without an intent. ``pull`` comes from ``PullReader.get``."""

@@ -15,6 +15,7 @@ REPOSITORY = f"/api/v3/repos/{WEB}"
 TERRAFORM = "application/vnd.github.stone-crop-preview+json"
 ENABLE = "enablePullRequestAutoMerge"
 DISABLE = "disablePullRequestAutoMerge"
+OF_PR_MERGE = "mergeStateStatus isInMergeQueue isMergeQueueEnabled"
 
 
 async def mutation(t, name, number, more="", fields="__typename"):
@@ -22,11 +23,19 @@ async def mutation(t, name, number, more="", fields="__typename"):
     return f'mutation{{{name}(input:{{pullRequestId:"{identifier}",{more}}}){{{fields}}}}}'
 
 
+async def read_as_gh(api, number, fields=OF_PR_MERGE):
+    query = {"query": ON_WEB % f"pullRequest(number:{number}){{{fields}}}"}
+    of_gh = {"user_agent": "GitHub CLI 2.102.0", "graphql_features": "merge_queue"}
+    answer = (await api("POST", "/api/graphql", query, **of_gh)).json
+    return answer["data"]["repository"]["pullRequest"]
+
+
 async def test_tools_ask_for_a_merge_follow_it_through_the_queue_and_cancel_it(tmp_path):
     async with team(tmp_path) as t:
         await check_without_a_queue(t)
         await t.protect(**STRICT)
         await check_with_a_queue(t, Queue(t))
+        await check_that_gh_waits(t, Queue(t))
 
 
 async def check_without_a_queue(t):
@@ -76,16 +85,32 @@ async def check_with_a_queue(t, queue):
         "isMergeQueueEnabled": False,
         "mergeQueueEntry": {"position": 1, "headCommit": {"oid": candidate.commit}},
     }
-    query = {"query": ON_WEB % f"pullRequest(number:{number}){{isInMergeQueue}}"}
-    of_gh = {"user_agent": "GitHub CLI 2.102.0", "graphql_features": "merge_queue"}
-    answer = (await t.bob("POST", "/api/graphql", query, **of_gh)).json
-    assert answer["data"]["repository"]["pullRequest"] == {"isInMergeQueue": False}
+    assert (await read_as_gh(t.bob, number))["isInMergeQueue"] is False
 
     again = await mutation(t, "enqueuePullRequest", number, fields="mergeQueueEntry{position}")
     assert await data(t.bob, again) == {"mergeQueueEntry": {"position": 1}}
     await queue.report(candidate.commit)
     assert (await queue.landed(number)).method == "squash"
     assert "already merged" in await error(t.bob, await mutation(t, DISABLE, number))
+
+
+async def check_that_gh_waits(t, queue):
+    """``gh pr merge --auto`` merges directly whatever it is told is clean."""
+
+    async def state(api, number, **options):
+        return (await read_as_gh(api, number, **options))["mergeStateStatus"]
+
+    await t.protect(bypass=["admin"], skip_review=["admin"])
+    untested = await t.propose("untested")
+    assert await state(t.ada, untested) == "UNKNOWN"
+    assert await state(t.ada, untested, fields="mergeStateStatus") == "CLEAN"
+    assert await state(t.bob, untested) == "BLOCKED"
+
+    first, second = [await queue.ready(name) for name in ("first", "second")]
+    assert await state(t.ada, second) == "CLEAN"
+    await queue.ask(first)
+    await queue.candidate(first)
+    assert await state(t.bob, second) == "UNKNOWN"
 
 
 async def test_automatic_merges_stay_allowed_and_terraform_reads_its_own_value(

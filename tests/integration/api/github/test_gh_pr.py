@@ -284,7 +284,7 @@ async def merge_when_ready(ada, bob, carol):
     await bob("pr merge --disable-auto")
     assert await field(bob, 7, "autoMergeRequest") is None
 
-    # gh merges directly what is ready, so the pull request must fall behind.
+    # With an empty queue, gh merges directly what is ready. So the pull request must fall behind.
     await bob("pr update-branch 5")
     await report(bob, await field(bob, 5, "headRefOid"), "ci", "success")
     await carol("pr review 5 --approve")
