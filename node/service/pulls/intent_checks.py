@@ -52,10 +52,18 @@ class IntentChecks:
         if decision.answer is Ruling.UNKNOWN:
             raise AccessRefused(decision)
         if decision.answer is not Ruling.ALLOWED:
-            return Why("rights", f"It was asked for with {intent.actor}: {decision.reason}")
+            return Why("rights", self._why_refused(register, intent, decision.who))
         if refusal := self.refusal(register, pull, decision.who):
             return Why("rights", refusal)
         return decision.who
+
+    def _why_refused(self, register: Register, intent: Intent, who: Who) -> str:
+        """The decision's own reason names the repository by its ID, which may be an old name."""
+        if self._access.state.repository(register.repository).archived:
+            return "The repository was archived"
+        if who.problem:
+            return f"It was asked for with {intent.actor}: {who.problem}"
+        return f"It was asked for with {intent.actor}, which may no longer write here"
 
     def refusal(self, register: Register, pull: Pull, who: Who) -> str:
         """Returns why this writer may not merge anything into the base, or an empty string."""

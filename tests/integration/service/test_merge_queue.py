@@ -166,6 +166,10 @@ async def test_an_intent_needs_its_credential_and_uses_no_exemption_of_a_role(
         await token(t, "bob", "laptop")
         assert (await q.ended(number)).cause == "rights"
 
+        await q.ask(number, who="dave")
+        await t.site.edit({WEB: {"grants": {"dave": None}}})
+        assert (await q.ended(number)).detail.endswith("which may no longer write here")
+
         await q.ask(number, who="ada")
         await q.idle()
         assert (await q.pull(number)).intent
