@@ -10,7 +10,7 @@ from functools import cache
 from html import unescape
 from typing import TYPE_CHECKING, Any
 
-from node.pulls.references import REFERENCE, prose_in
+from node.pulls.references import REFERENCE, escape_raw_text_tags, prose_in
 
 if TYPE_CHECKING:
     from markdown_it import MarkdownIt
@@ -46,7 +46,7 @@ def mentioned_names(text: str) -> tuple[str, ...]:
 
 def _own_words(text: str) -> Iterable[str]:
     try:
-        html = _parser().render(text, {"budget": _Budget()})
+        html = escape_raw_text_tags(_parser().render(text, {"budget": _Budget()}))
     except _TooComplex:
         return [text]
     parts = (html[each.start : each.end] for each in prose_in(html) if not each.is_quoted)

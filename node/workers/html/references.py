@@ -13,7 +13,7 @@ from html import escape, unescape
 from markupsafe import Markup
 
 from node.access.autolinks import PLACEHOLDER, Autolink
-from node.pulls.references import REFERENCE, prose_in
+from node.pulls.references import LETTER, REFERENCE, prose_in
 from node.workers.charsets import visible
 
 Autolinks = tuple[tuple[str, Autolink], ...]
@@ -107,4 +107,4 @@ def _pattern(autolinks: Autolinks) -> re.Pattern[str]:
         f"{re.escape(prefix)}(?P<key{index}>{_DIGITS if autolink.numeric else _WORD})"
         for index, (prefix, autolink) in enumerate(autolinks)
     )
-    return re.compile(rf"(?<![\w@])(?ai:{keys})(?![\w@])|{REFERENCE.pattern}")
+    return re.compile(rf"(?<!{LETTER}|@)(?ai:{keys})(?!{LETTER}|@)|{REFERENCE.pattern}")

@@ -14,6 +14,9 @@ from node.workers.links import Links
 MENTIONS = {
     "@ada, please ask @Bob.": ("ada", "bob"),
     "(@ada) **@j.doe** _@ada_ @a_b...": ("ada", "j.doe", "a_b"),
+    "@ada/@bob, @carol+@dave -@eve @rita- see": ("ada", "bob", "carol", "dave", "eve", "rita"),
+    "@adaさん、请@bob看 @eve님": ("ada", "bob", "eve"),
+    "The <script> tag, @ada, and <STYLE>, @bob": ("ada", "bob"),
     "cc @acme/backend": ("acme/backend",),
     "- a\n\n    @ada": ("ada",),
     "| who |\n|---|\n| @ada |": ("ada",),
@@ -24,6 +27,7 @@ MENTIONS = {
 }
 NO_MENTIONS = (
     "a@b.org, a+@b.org, git@host:acme/web, @ada@example.org",
+    "josé@ada.org, c++@ada.org, node_modules/@types/node, ./@ada, example.org/@ada",
     "`@ada` ``a ` @ada``",
     "~~~\n@ada",
     "    @ada",

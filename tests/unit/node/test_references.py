@@ -38,6 +38,10 @@ def found_in(html):
     [
         ("Ask @ada about (#12), #3/#4 and 1a2b3c4.", ["@ada", "#12", "#3", "#4", "1a2b3c4"]),
         ("1a2b3c4..5d6e7f8", ["1a2b3c4", "5d6e7f8"]),
+        ("1a2b3c4->5d6e7f8", ["1a2b3c4", "5d6e7f8"]),
+        ("これは#1とJIRA-2を1a2b3c4で直す", ["#1", "https://j.example/2", "1a2b3c4"]),
+        ("www.example.org/JIRA-1/#12", []),
+        ("Use <textarea> or <script>, as in #1", ["#1"]),
         ("jira-12a-b- T7", ["https://j.example/12a-b", "http://t.example/?n=7"]),
         ("T7a The XJIRA-1 JIRA- JIRA-1@b.org", []),
         ("a@b.org acme/lib#12 #12a #012 1a2b3c 1a2b3c4g 1a2b3c4.txt", []),

@@ -7,6 +7,7 @@ from markdown_it.rules_core import StateCore
 from mdit_py_plugins.gfm import gfm_plugin
 from rich.emoji import Emoji
 
+from node.pulls.references import escape_raw_text_tags
 from node.workers.html.highlighting import fenced
 from node.workers.html.markup.site_generators import site_generators_plugin
 
@@ -20,7 +21,7 @@ def to_html(text: str) -> str:
 
 def comment_to_html(text: str) -> str:
     """As on GitHub, a comment keeps its line breaks."""
-    return str(_COMMENTS.render(text))
+    return escape_raw_text_tags(_COMMENTS.render(text))
 
 
 def _highlighted(code: str, label: str, attributes: str) -> str:
