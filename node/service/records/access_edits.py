@@ -32,6 +32,7 @@ from node.access.edit import (
     stamped,
     storable,
 )
+from node.access.mail_limit import ChoiceLimit, changes_choice
 from node.access.offboarding.dependents import demotion_notes, require_settled, stopped_notes
 from node.access.parts import ID_BYTES
 from node.access.records import (
@@ -137,6 +138,7 @@ class AccessEdits:
         self._token_writes: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._combiner = Combiner(self._create_waiting, PURGED_MAX, tasks)
         self._races = Races()
+        self._choices = ChoiceLimit()
         self._on_removal: list[Callable[[str], None]] = []
 
     def subscribe_to_removals(self, removed: Callable[[str], None]) -> None:
@@ -427,6 +429,8 @@ class AccessEdits:
                     self._judge(by, check_name(name.partition("/")[0]))
             if dry_run:
                 return None
+            if changes_choice(self._access.state.user(who.holder), changed.get(who.holder)):
+                self._choices.count(who.holder, self._access.time.best_ms)
 
             outcome = await self._write(by, needed, changed, old, guards)
             if outcome.kind is not OutcomeKind.REJECTED:

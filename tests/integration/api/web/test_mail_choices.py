@@ -7,7 +7,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from node.access import mail_edits
+from node.access import mail_edits, mail_limit
 from node.access.mail import UNSUBSCRIBE_S, unsubscribe_url
 from node.config import Issuer
 from node.ports.mail import ACCEPTED, REJECTED, MailReception
@@ -183,6 +183,26 @@ async def test_an_unsubscribe_link_only_stops_the_mail_to_its_address(tmp_path):
         assert "Mail is off" in await bob.reads(ACCOUNT)
         await bob.post(ACCOUNT, {"do": "mail", "to": "on"})
         assert not (await user(here)).mail_off
+
+
+async def test_an_account_cannot_change_its_choices_in_a_loop(tmp_path, monkeypatch):
+    monkeypatch.setattr(mail_limit, "CHOICES_MAX", 2)
+    monkeypatch.setattr(mail_limit, "HOUR_MS", 10**15)  # no hour ends during the test
+    async with team(tmp_path) as t:
+        await t.propose("topic")
+        await t.site.edit({"bob": {"email": ADDRESS}})
+        bob = await browser(t, "bob")
+        for action in ("mute", "mute", "unmute"):
+            assert (await bob.post(f"{PULL}/mute", {"do": action})).status == 303
+
+        assert "2 times an hour" in words(await bob.post(f"{PULL}/mute", {"do": "mute"}))
+        assert (await bob.post(ACCOUNT, {"do": "mail", "to": "off"})).status == 422
+        await t.bob("PATCH", "/access", {"bob": {"muted": ["0" * 16]}}, 422)
+        await t.ada("PATCH", "/access", {"ada": {"mail_off": True}}, 200)
+        assert "Mail is off" in words(await bob.post(link_for(t.site), {"do": "off"}))
+
+        monkeypatch.setattr(mail_limit, "HOUR_MS", 1)
+        assert (await bob.post(ACCOUNT, {"do": "mail", "to": "on"})).status == 303
 
 
 async def test_nobody_else_sees_an_address_or_who_has_muted(tmp_path):
