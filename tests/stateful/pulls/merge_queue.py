@@ -167,6 +167,7 @@ class MergeQueue:
         judgment = self._judge(request)
         rule = s.model.rules.get(s.base)
         require(self._may_merge(request), "the giver may still merge")
+        require(_safeguards(wish.rule) <= _safeguards(rule), "the base has kept its protection")
         require((s.base, s.tips[1]) == (wish.base, wish.head), "what lands was agreed to")
         unmet = judgment.surely - {"behind"}
         require(not unmet, f"#{request.number} has landed, although it lacks {sorted(unmet)}")
