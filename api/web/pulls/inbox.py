@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from starlette.responses import JSONResponse, Response
 
+from api.etags import REVALIDATE
 from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
 from api.web.pulls.listing import UNCHECKED, approval_state, obstacle
@@ -61,7 +62,8 @@ async def count(req: PageRequest) -> Response:
     number = await req.service.pulls.inbox.count(req.who, age_s_max)
     await req.service.access.require(req.by, Right.FETCH, SELF)
     body = {"count": number, "most": PULLS_MAX}
-    return JSONResponse(body, headers=GUARDS | {"cache-control": "no-store"})
+    # After an answer with no-store, Chromium would no longer keep the page for the Back button.
+    return JSONResponse(body, headers=GUARDS | {"cache-control": REVALIDATE})
 
 
 def _row(req: PageRequest, item: Item) -> Row:
