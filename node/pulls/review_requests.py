@@ -8,6 +8,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from node.access.rules import is_guest
 from node.access.state import AccessState
 from node.ports.errors import EditRefused
 from node.protocol.model.ids import RepoId
@@ -55,8 +56,7 @@ def with_asked(access: AccessState, repository: RepoId, pull: Pull, typed: Colle
     for each, name in zip(typed, wanted, strict=True):
         if people.is_among(access, name, [pull.author]):
             raise custom("Review cannot be requested from pull request author")
-        members = islice(access.members(name) or [name], MEMBERS_EXAMINED)
-        if not any(people.may_be_asked(access, member, repository) for member in members):
+        if not _may_be_asked(access, repository, name):
             raise custom(f"Reviews may only be requested from collaborators, not {each.lower()}")
     pull = _with(access, pull, wanted)
     owners = {people.present(access, each) for each in pull.asked_owners}
@@ -107,6 +107,18 @@ def with_owners(access: AccessState, repository: RepoId, pull: Pull, ownership: 
     }
     pull = _with(access, pull, [name for name in new if name not in answered])
     return replace(pull, asked_owners=(*pull.asked_owners, *new))
+
+
+def _may_be_asked(access: AccessState, repository: RepoId, name: str) -> bool:
+    """A group needs a member with a role. Otherwise the writer of any public repository could
+    send mail to every group."""
+    if access.user(name):
+        return people.may_be_asked(access, name, repository)
+    members = map(access.present_owner, islice(access.members(name), MEMBERS_EXAMINED))
+    return any(
+        people.may_be_asked(access, each, repository) and not is_guest(access, each, repository)
+        for each in members
+    )
 
 
 def _resolved(access: AccessState, repository: RepoId, typed: Collection[str]) -> list[str]:
