@@ -50,6 +50,8 @@ class Assessment(Struct, frozen=True):
     """Whether the method ``rebase`` moves the base to the head itself."""
     ownership: Ownership = Ownership()
     """Who owns the paths in which ``tree`` differs from the base, according to the base."""
+    undone: Ownership = Ownership()
+    """Who owns the other paths that the commits change. The commits are those of ``outgrown``."""
 
 
 class CommitOptions(Struct, frozen=True):

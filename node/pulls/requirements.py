@@ -21,7 +21,7 @@ from node.protocol.model.ids import Oid, RepoId
 from node.pulls import people
 from node.pulls.commits import REBASED_MAX, Assessment, Diff
 from node.pulls.owners import wording
-from node.pulls.owners.approvals import Approval, Owners
+from node.pulls.owners.approvals import Approval, Needs, Owners
 from node.pulls.records import Method, OwnedPaths, Pull, Review, Size
 
 
@@ -89,6 +89,8 @@ class Judgment(NamedTuple):
     """Whether a rule wants its statuses on the very commit that lands."""
     owned: tuple[Approval, ...] = ()
     """The changed paths that have owners, if a rule requires those. A guest gets none."""
+    lacks_owners_file: bool = False
+    """Whether a rule requires code owners, but the base names none. A guest is not told."""
 
     @property
     def lacks_review(self) -> bool:
@@ -137,7 +139,7 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
     )
 
     owned = _owned(access, facts, approvers)
-    without_owners = _missing_owners(facts, owned, ignored, for_guest=for_guest)
+    without_owners = _missing_owners(facts, owned, ignored, method, for_guest=for_guest)
 
     is_exempt = False
     is_behind = facts.base not in facts.assessment.forks
@@ -176,6 +178,9 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
         facts.is_passing,
         must_fast_forward,
         owned=() if for_guest else owned,
+        lacks_owners_file=(
+            not for_guest and _needs_owners(facts) and not facts.assessment.ownership.file
+        ),
     )
 
 
@@ -199,8 +204,9 @@ def needs_squash(access: AccessState, who: Who, facts: MergeFacts) -> bool:
     def is_approved(method: Method) -> bool:
         return not judge(access, who, replace(facts, method=method)).lacks_review
 
-    is_outgrown = bool(facts.assessment and facts.assessment.outgrown)
-    return is_outgrown and is_approved("squash") and not is_approved("merge")
+    found = facts.assessment
+    has_more = bool(found and (found.outgrown or found.undone.owned or found.undone.is_too_large))
+    return has_more and is_approved("squash") and not is_approved("merge")
 
 
 def _only_fast_forward(pull: Pull) -> str:
@@ -343,7 +349,9 @@ def _may_own(access: AccessState, facts: MergeFacts, name: str) -> bool:
     assessment, anybody may be an owner."""
     if not _needs_owners(facts):
         return False
-    return not facts.assessment or _owners(access, facts).wants(facts.assessment.ownership, name)
+    return not facts.assessment or any(
+        each.approvers and each.needs is not Needs.ANYBODY for each in _owned(access, facts, [name])
+    )
 
 
 def _owned(
@@ -351,21 +359,36 @@ def _owned(
 ) -> tuple[Approval, ...]:
     if not (facts.assessment and _needs_owners(facts)):
         return ()
-    return tuple(_owners(access, facts).approvals(facts.assessment.ownership, approvers))
+    owners = _owners(access, facts)
+    approvals = owners.approvals(facts.assessment.ownership, approvers)
+    if facts.method != "squash":
+        undone = owners.approvals(facts.assessment.undone, approvers)
+        approvals += [each._replace(is_undone=True) for each in undone]
+    return tuple(approvals)
 
 
 def _missing_owners(
-    facts: MergeFacts, owned: Sequence[Approval], ignored: Mapping[int, str], *, for_guest: bool
+    facts: MergeFacts,
+    owned: Sequence[Approval],
+    ignored: Mapping[int, str],
+    method: Method,
+    *,
+    for_guest: bool,
 ) -> Unmet | None:
     assert facts.assessment is not None
     ownership = facts.assessment.ownership
-    lacking = [each for each in owned if not each.approvers]
-    if not lacking and not ownership.is_too_large:
+    lands_commits = method != "squash"
+    needed = (each for each in owned if lands_commits or not each.is_undone)
+    lacking = [each for each in needed if not each.approvers]
+    undoes_too_much = lands_commits and facts.assessment.undone.is_too_large
+    if not (lacking or ownership.is_too_large or undoes_too_much):
         return None
     if for_guest:
         return Unmet(Requirement.OWNERS, wording.REQUIRED)
     if ownership.is_too_large:
         return Unmet(Requirement.OWNERS, wording.TOO_LARGE)
+    if undoes_too_much:
+        return Unmet(Requirement.OWNERS, wording.TOO_MUCH_UNDONE)
     reason = "; ".join([wording.missing(ownership.file, lacking), *ignored.values()])
     return Unmet(Requirement.OWNERS, reason, wording.REQUIRED)
 

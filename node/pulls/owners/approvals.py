@@ -23,6 +23,8 @@ class Needs(Enum):
     ANYBODY = "anybody"
     """The author is the only owner, or the only admin."""
     ADMIN = "admin"
+    NEW_BRANCH = "new-branch"
+    """An admin would do, but each is the author or a pusher. A new branch has other pushers."""
 
 
 class Approval(NamedTuple):
@@ -32,6 +34,8 @@ class Approval(NamedTuple):
     needs: Needs
     approvers: tuple[str, ...]
     """The accounts whose approvals satisfy the need."""
+    is_undone: bool = False
+    """Whether only the commits change these paths, and the result does not."""
 
 
 class Owners:
@@ -56,11 +60,6 @@ class Owners:
     def approvals(self, ownership: Ownership, approvers: Sequence[str]) -> list[Approval]:
         return [self._approval(each, approvers) for each in ownership.owned]
 
-    def wants(self, ownership: Ownership, account: str) -> bool:
-        """Whether some path needs this account, as an owner or as an admin."""
-        approvals = self.approvals(ownership, [account])
-        return any(each.approvers and each.needs is not Needs.ANYBODY for each in approvals)
-
     def _approval(self, owned: Owned, approvers: Sequence[str]) -> Approval:
         by_owners = tuple(
             name for name in approvers if any(self._is_behind(each, name) for each in owned.owners)
@@ -68,7 +67,7 @@ class Owners:
         if by_owners:
             return Approval(owned, Needs.OWNER, by_owners)
         needs = self._needs(owned.owners)
-        if needs is Needs.ADMIN:
+        if needs in (Needs.ADMIN, Needs.NEW_BRANCH):
             return Approval(owned, needs, tuple(filter(self._is_admin, approvers)))
         return Approval(owned, needs, tuple(approvers) if needs is Needs.ANYBODY else ())
 
@@ -94,7 +93,10 @@ class Owners:
     def _need_of_admins(self) -> Needs:
         admins = people.admins_of(self._access, self._repository)
         is_only = self._is_admin(self._author) and all(each == self._author for each in admins)
-        return Needs.ANYBODY if is_only else Needs.ADMIN
+        if is_only:
+            return Needs.ANYBODY
+        admins = people.admins_of(self._access, self._repository)
+        return Needs.ADMIN if any(map(self._may_approve, admins)) else Needs.NEW_BRANCH
 
     def _stands_for(self, owner: str, account: str) -> bool:
         name = self._names.resolve(owner)

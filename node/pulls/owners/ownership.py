@@ -7,10 +7,11 @@ PROBLEMS_MAX = 100
 
 
 class Owned(Struct, frozen=True):
-    """The changed paths that have the same owners, or that one unusable line may cover."""
+    """The changed paths that have the same owners, or that one unusable line may cover. Without
+    owners and without a problem, the path is that of ``CODEOWNERS`` itself."""
 
     line: int
-    """It is 0 if the whole file is unusable."""
+    """It is 0 if no single line is meant."""
     owners: tuple[str, ...]
     """As the file names them, in lower case."""
     paths: tuple[str, ...]

@@ -14,6 +14,8 @@ OWNERS_MAX = 1000
 """How many owners the different lists of one change may have in all. The node judges each,
 on its event loop."""
 _AFTER_ALL_LINES = 10**9
+_WITHOUT_OWNER = Line(0, "")
+"""Whoever can change the file can remove every owner. So it needs an admin if it has no owner."""
 
 
 class Changed(NamedTuple):
@@ -30,6 +32,8 @@ def ownership(file: str, lines: Sequence[Line], changes: Iterable[Changed]) -> O
     try:
         for change in changes:
             found = {each.owners or each.number: each for each in finder.lines_of(change)}
+            if not found and change.path in PLACES:
+                found = {0: _WITHOUT_OWNER}
             for key, line in found.items():
                 paths.setdefault(key, []).append(change.path)
                 first.setdefault(key, line)

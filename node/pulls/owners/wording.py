@@ -16,6 +16,12 @@ TOO_LARGE = (
     f"{REQUIRED}, but the change has more than {OWNERS_MAX:,} of them, or its paths need more than "
     f"{STEPS_MAX:,} comparisons with the patterns: split the pull request"
 )
+TOO_MUCH_UNDONE = f"{REQUIRED}, but the commits change too much to find them: use a squash"
+_UNDONE = "a later commit undoes the change, so a squash does not need this approval"
+_NEW_BRANCH = (
+    "every admin is the author or a pusher, so the author must push the commits to a new branch "
+    "and propose that"
+)
 NAMED_MAX = 5
 """How many lists of owners a refusal names, and how many owners of each."""
 EVIDENCE_MAX = 100
@@ -39,7 +45,7 @@ def rows(assessment: Assessment | None, approvals: Sequence[Approval]) -> list[R
             _whom(each),
             _paths(each.owned.paths, each.owned.path_count),
             each.approvers,
-            "" if each.approvers else _why_not_owners(file, each),
+            "" if each.approvers else _remarks(file, each),
         )
         for each in sorted(approvals, key=lambda each: bool(each.approvers))
     ]
@@ -54,7 +60,7 @@ def missing(file: str, lacking: Sequence[Approval]) -> str:
 
 def _part(file: str, approval: Approval) -> str:
     owned = approval.owned
-    why = _why_not_owners(file, approval)
+    why = _remarks(file, approval)
     part = f"{_whom(approval)} for {_paths(owned.paths[:1], owned.path_count)}"
     return f"{part} ({why})" if why else part
 
@@ -62,7 +68,16 @@ def _part(file: str, approval: Approval) -> str:
 def _whom(approval: Approval) -> str:
     if approval.needs is Needs.OWNER:
         return _either(approval.owned.owners)
-    return "an admin" if approval.needs is Needs.ADMIN else "any approver"
+    return "any approver" if approval.needs is Needs.ANYBODY else "an admin"
+
+
+def _remarks(file: str, approval: Approval) -> str:
+    remarks = (
+        _NEW_BRANCH if approval.needs is Needs.NEW_BRANCH else "",
+        _why_not_owners(file, approval),
+        _UNDONE if approval.is_undone else "",
+    )
+    return "; ".join(filter(None, remarks))
 
 
 def _why_not_owners(file: str, approval: Approval) -> str:
@@ -73,6 +88,8 @@ def _why_not_owners(file: str, approval: Approval) -> str:
         return f"{place} cannot be used, because {owned.problem}"
     if approval.needs is Needs.OWNER:
         return ""
+    if not owned.owners:
+        return "no line gives this file an owner"
     return (
         f"no approval by {_either(owned.owners)} can count: an owner must be able to write, and "
         "must be neither the author nor a pusher"

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from node.pulls.commits import REBASED_MAX, Diff
 from node.workers.git import TooMuch, Unreadable
 from node.workers.objects.calls import Refused
-from node.workers.objects.checkout import RAW
+from node.workers.objects.checkout import CHANGES_BYTES_MAX, RAW, Changes
 from node.workers.objects.scratch import Scratch
 
 REPLAYS_MAX = REBASED_MAX
@@ -69,6 +69,16 @@ class Coverage:
             )
         except (TooMuch, Unreadable, Refused):
             return False
+
+    def undone(self, tip: str) -> Changes:
+        """Returns what the commits that ``tip`` adds to the base do to paths that the landing
+        leaves as they are. Raises ``TooMuch``."""
+        words = ("log", *RAW, "-c", "--root", "--format=", tip, "--not", self._base)
+        output = self._objects.git.output(*words, bytes_max=CHANGES_BYTES_MAX)
+        fields = [each for each in output.split(b"\0") if each]
+        changes = zip(fields[::2], fields[1::2], strict=True)
+        landed = self._landing.paths
+        return [(facts, path) for facts, path in changes if path not in landed]
 
     def _is_replay(self, step: _Step, read: list[_Step]) -> bool:
         """Moves the step that it repeats to the end of ``read``, so the next one is tried first."""

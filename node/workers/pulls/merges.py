@@ -118,9 +118,12 @@ class _Merge:
         )
 
     def covered(self, assessment: Assessment, tip: str | None) -> Assessment:
-        """Adds which diffs fall short of what lands. ``tip`` is the last of the commits that enter
-        the base's history. A squash has none but its own."""
+        """Adds which diffs and owners fall short of what lands. ``tip`` is the last of the commits
+        that enter the base's history. A squash has none but its own."""
         coverage = Coverage(self._objects, self._base, assessment.tree)
+        if tip and assessment.ownership.file:
+            undone = owners.of_change(self._objects.git, self._base, partial(coverage.undone, tip))
+            assessment = replace(assessment, undone=undone)
         displaced = []
         outgrown = []
         for diff in assessment.equal:

@@ -61,6 +61,9 @@ def _read(git: Git, commit: str) -> tuple[str, list[Line]]:
 
 
 def _changed(changes: Changes) -> Iterator[Changed]:
-    for facts, path in changes:
-        modes = facts.lstrip(b":").split()[:2]
-        yield Changed(text_of(path), may_be_folder=not _FOLDER_LIKE.isdisjoint(modes))
+    """Yields each path once, although several commits may have changed it."""
+    links = {
+        path for facts, path in changes if not _FOLDER_LIKE.isdisjoint(facts.lstrip(b":").split())
+    }
+    for path in dict.fromkeys(path for _, path in changes):
+        yield Changed(text_of(path), may_be_folder=path in links)

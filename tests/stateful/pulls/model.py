@@ -14,7 +14,7 @@ DEVELOP = "develop"
 GROUP = "leads"
 CODEOWNERS = "CODEOWNERS"
 OWNED = "docs/"
-"""The group owns this folder in each commit that has the file ``CODEOWNERS``."""
+"""The group owns this folder and ``CODEOWNERS`` in each commit that has that file."""
 CANDIDATES = "gh-readonly-queue/"
 
 
@@ -315,9 +315,12 @@ class Model:
                 situations.append("base without the author")
         surely = unmet | ({"approvals"} if len(valid) < wanted else set())
         possibly = unmet | ({"approvals"} if len(certain) < wanted else set())
-        if rule.code_owners and not merger.is_among(rule.skip_review) and self._is_owned(request):
+        needs_owners = rule.code_owners and not merger.is_among(rule.skip_review)
+        if needs_owners and self._is_owned(request, with_commits=method != "squash"):
             could_do, would_do = self._owners(request)
-            if could_do.isdisjoint(each.by for each in valid):
+            # A rebase drops some commits.
+            is_sure = self._is_owned(request, with_commits=method == "merge")
+            if is_sure and could_do.isdisjoint(each.by for each in valid):
                 surely.add("owners")
                 situations.append("no owner")
             if would_do.isdisjoint(each.by for each in certain):
@@ -335,12 +338,16 @@ class Model:
             situations.append("approval of an earlier head")
         return Judgment(surely, possibly, tuple(situations))
 
-    def _is_owned(self, request):
+    def _is_owned(self, request, *, with_commits):
         """The base's file decides, whatever the request does to it."""
         base = self.tips[self.base_of(request)]
-        changed = self.git.change([base], self.git.merged(base, self.tips[request.head])).paths
+        head = self.tips[request.head]
+        changed = self.git.change([base], self.git.merged(base, head)).paths
+        for commit in self.git.between(base, head) if with_commits else ():
+            parents = self.git.git("rev-parse", f"{commit}^@").split()
+            changed |= self.git.change(parents, commit).paths
         return CODEOWNERS in self.git.files(base) and any(
-            each.startswith(OWNED) for each in changed
+            each.startswith((OWNED, CODEOWNERS)) for each in changed
         )
 
     def _owners(self, request):

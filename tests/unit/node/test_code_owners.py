@@ -8,10 +8,10 @@ from codeowners import CodeOwners
 
 from node.pulls.owners import patterns
 from node.pulls.owners.approvals import Needs, Owners
-from node.pulls.owners.file import parse
+from node.pulls.owners.file import PLACES, parse
 from node.pulls.owners.names import MEMBERS_EXAMINED, OwnerNames
 from node.pulls.owners.paths import Changed, Finder, ownership
-from node.pulls.owners.wording import EVIDENCE_MAX, evidence_of
+from node.pulls.owners.wording import EVIDENCE_MAX, evidence_of, missing
 from node.workers.charsets import decode, diff_charset
 from tests.support.values.access import access, group, user
 
@@ -232,6 +232,20 @@ def test_whose_approval_a_path_needs(owners, needs, enough):
 
 def test_the_only_admin_can_repair_the_file_with_any_approval():
     assert approvals("* dave", ["carol"], author="ada")[0].approvers == ("carol",)
+
+
+@pytest.mark.parametrize("path", PLACES)
+def test_a_file_that_names_no_owner_for_itself_needs_an_admin(path):
+    (found,) = approvals("/prod/ @dave", ["carol", "dave", "ada"], [path])
+    assert found.approvers == ("ada",)
+    assert "no line gives this file an owner" in missing(FILE, [found])
+
+
+def test_a_refusal_names_the_way_on_if_no_admin_can_approve():
+    owners = Owners(STATE, WEB, "bob", lambda name: name not in ("bob", "ada"))
+    lacking = owners.approvals(ownership(FILE, parse("* @ada"), [Changed("a")]), ["carol"])
+    assert not lacking[0].approvers
+    assert "push the commits to a new branch" in missing(FILE, lacking)
 
 
 def test_an_unknown_owner_and_a_reader_are_no_writers():

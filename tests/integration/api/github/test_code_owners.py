@@ -105,6 +105,24 @@ async def test_nothing_in_a_pull_request_avoids_an_owner(tmp_path):
         assert "@dave for prod/a" in await t.refusal(number)
 
 
+async def test_commits_that_undo_a_change_need_its_owner_or_a_squash(tmp_path):
+    async with team(tmp_path) as t:
+        base = await furnish(t)
+        await t.site.commit(WEB, {"prod/deploy": "2"}, branch="topic", onto=base)
+        await t.site.commit(WEB, {"prod/deploy": text(), "free/b": "1"}, branch="topic")
+        number = await t.open("topic")
+        await t.review(number)
+        for method in ("merge", "rebase"):
+            refused = await t.bob("PUT", f"pulls/{number}/merge", {"merge_method": method}, 405)
+            assert "@dave for prod/deploy (a later commit undoes" in refused.json["message"]
+        page = await (await browser(t, "bob")).reads(f"/{WEB}/pull/{number}")
+        assert "Ready to merge" in page
+        assert "only a squash can land" in page
+
+        await t.review(number, by=t.dave)
+        await t.bob("PUT", f"pulls/{number}/merge", {"merge_method": "rebase"})
+
+
 async def test_what_cannot_be_used_is_named_and_needs_an_admin(tmp_path):
     async with team(tmp_path) as t:
         base = await furnish(t, "/prod/ dave\n/db/ @rita\n")
@@ -140,7 +158,10 @@ async def test_what_cannot_be_used_is_named_and_needs_an_admin(tmp_path):
 
 async def test_a_group_is_asked_like_an_account(tmp_path):
     async with team(tmp_path) as t:
-        await t.site.edit({"ops": group(carol="read", bob="read"), "strangers": group()})
+        await t.site.account("eve")
+        await t.site.edit({"ops": group(carol="read", bob="read"), "strangers": group(eve="read")})
+        await t.site.edit({WEB: {"public": True}})
+        await t.protect(code_owners=True)
         number = await t.propose("topic")
         path = f"pulls/{number}/requested_reviewers"
         for slug in ("strangers", "absent", "carol"):

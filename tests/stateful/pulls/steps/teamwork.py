@@ -19,7 +19,7 @@ from tests.stateful.pulls.steps.actions import (
     write,
 )
 
-OWNERS_FILE = f"/{OWNED} @{GROUP}\n"
+OWNERS_FILE = f"/{OWNED} @{GROUP}\n/{CODEOWNERS} @{GROUP}\n"
 QUEUE_RULE = Rule(strict=True, statuses=("ci",), code_owners=True)
 
 
