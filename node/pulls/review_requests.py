@@ -53,7 +53,10 @@ def accounts_behind(access: AccessState, repository: RepoId, name: str) -> Itera
 def with_asked(access: AccessState, repository: RepoId, pull: Pull, typed: Collection[str]) -> Pull:
     """Each name is an account, a group, or ``ORGANIZATION/TEAM``. Raises ``EditRefused``."""
     wanted = _resolved(access, repository, typed)
+    asked = {people.present(access, each) for each in (*pull.reviewers, *pull.reviewer_groups)}
     for each, name in zip(typed, wanted, strict=True):
+        if name in asked:  # gh sends the whole list again, including those who have left
+            continue
         if people.is_among(access, name, [pull.author]):
             raise custom("Review cannot be requested from pull request author")
         if not _may_be_asked(access, repository, name):

@@ -180,6 +180,10 @@ async def test_a_group_is_asked_like_an_account(tmp_path):
         assert "no longer has access" not in page
         assert "will not count" not in page
 
+        await t.bob("POST", path, {"reviewers": ["dave"]}, 201)
+        await t.site.edit({"dave": {"disabled": True}})
+        await t.bob("POST", path, {"reviewers": ["dave", "carol"]}, 201)
+
 
 @pytest.mark.long
 async def test_another_voter_asks_if_the_coordinator_has_not(tmp_path, monkeypatch):
