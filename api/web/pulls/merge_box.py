@@ -71,6 +71,7 @@ class Box:
     has_several_forks: bool = False
     """If so, the diff may not be the result, and an approval then counts only after an update."""
     owners: Sequence[wording.Row] = ()
+    lacks_owners_file: bool = False
     has_moved_files: bool = False
     """Whether the merge changes a path that an approved diff does not list."""
     must_fast_forward: bool = False
@@ -144,6 +145,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         can_update=is_behind and not is_queued,
         has_several_forks=len(forks) > 1,
         owners=wording.rows(facts.assessment, judgment.owned),
+        lacks_owners_file=judgment.lacks_owners_file,
         has_moved_files=bool(facts.assessment and facts.assessment.displaced),
         must_fast_forward=judgment.must_fast_forward,
         must_squash=needs_squash(req.service.access.state, req.who, facts),

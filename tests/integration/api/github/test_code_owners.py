@@ -177,6 +177,7 @@ async def test_a_group_is_asked_like_an_account(tmp_path):
         assert (await bob.post(f"/{WEB}/pull/{number}", form)).status == 303
         page = await bob.reads(f"/{WEB}/pull/{number}")
         assert "ops is asked for a review" in page
+        assert "main has no CODEOWNERS file" in page
         assert "no longer has access" not in page
         assert "will not count" not in page
 
