@@ -70,7 +70,8 @@ def unused(monkeypatch):
     # These are covered by tests/integration/api/github/test_settings.py.
     routes -= set(ROUTES[: len(SETTINGS)])
     # Covered by integration tests.
-    routes -= {each for each in ROUTES if re.search("/(status|check-runs|releases)", each.path)}
+    elsewhere = "/(status|check-runs|releases|codeowners)"
+    routes -= {each for each in ROUTES if re.search(elsewhere, each.path)}
     # These are covered by test_pull_requests.py.
     routes -= {each for each in ROUTES if re.search("/(pulls|issues)", each.path)}
 

@@ -38,7 +38,8 @@ def unused(monkeypatch):
     """Validates every answer about pull requests, and returns the routes not yet called."""
     routes = {each for each in ROUTES if re.search(r"\{repo\}/(pulls|issues)", each.path)}
     routes = {each for each in routes if not each.path.endswith("/last_number")}  # for imports
-    routes -= {each for each in routes if each.path.endswith(("/search", "/checks"))}  # for GraphQL
+    for_graphql = ("/search", "/checks", "/auto_merge")
+    routes -= {each for each in routes if each.path.endswith(for_graphql)}
     send = requests.Session.send
 
     def checked(session, prepared, **options):

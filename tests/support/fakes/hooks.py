@@ -15,6 +15,7 @@ from node.access.hooks.hooks import Format, Hook, hook_name
 from node.access.rules import Credential
 from node.access.state import AccessState
 from node.ports.hooks import Checkpoint, CursorKey
+from node.ports.mail import ACCEPTED, MailReception
 from node.ports.reception import Reception
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import HookCursor
@@ -147,6 +148,9 @@ class FakeHooks:
     async def test(self, by: Credential, name: str) -> Reception:
         await self.remove(by, name)
         return Reception(200, "the receiver answered 200")
+
+    async def test_mail(self, by: Credential, address: str) -> MailReception:
+        return MailReception(ACCEPTED, "the mail server accepted the mail")
 
     async def remove(self, by: Credential, name: str) -> Outcome:
         if hook_name(name) != "hook:ci":

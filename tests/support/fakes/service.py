@@ -217,7 +217,7 @@ class FakeService:
     last_uses = sweeps = status
     backups = FakeBackups()
     owners = FakeOwners()
-    pulls = SimpleNamespace(report=FakeReviewReport(), advice=SimpleNamespace(is_available=False))
+    pulls = SimpleNamespace(report=FakeReviewReport(), queue=SimpleNamespace(unreported=list))
     offboarding = FakeOffboarding()
 
     async def of(self, credentials, client):

@@ -89,6 +89,7 @@ async def test_every_setting_can_be_changed_and_read_back(tmp_path, monkeypatch)
         root, ada, bob, eve = (Client(here, name, unused) for name in accounts)
         await check_refusals(here, ada)
         await check_repository(here, ada)
+        await check_autolinks(ada)
         await check_keys(here, ada)
         await check_hooks(here, ada, root)
         await check_collaborators(ada, bob)
@@ -223,6 +224,15 @@ async def check_repository(here, ada):
     tag = (await ada("GET", REPOSITORY)).headers["etag"]
     await ada("GET", REPOSITORY, status=304, if_none_match=tag)
     await ada("GET", REPOSITORY, status=200, if_none_match=tag, accept=TERRAFORM)
+
+
+async def check_autolinks(ada):
+    wanted = {"key_prefix": "JIRA-", "url_template": "https://jira.example.org/JIRA-<num>"}
+    made = await ada.shows("Autolink", "POST", "autolinks", wanted, 201)
+    assert await ada.get("autolinks") == [made]
+    assert await ada.get(f"autolinks/{made['id']}") == made
+    await ada("DELETE", f"autolinks/{made['id']}", status=204)
+    assert await ada.get("autolinks") == []
 
 
 async def check_keys(here, ada):
