@@ -29,7 +29,7 @@ from node.access.records import (
     tag_of,
     tokens_of,
 )
-from node.access.state import AccessState
+from node.access.state import ENTRY_BYTES, AccessState
 from node.access.terms import maker_of
 from node.catalog.repositories import requested_name
 from node.protocol.features import Feature
@@ -94,7 +94,7 @@ def rights(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, 
     """Yields a (right, reason) pair for each right that ``holder`` has on the target ``on``. The
     holder is an account, a repository (for its tokens) or the cluster (for operators). The target
     is a repository, account, group, hook or cluster."""
-    yield from _roles(access, holder, on)
+    yield from _cached_roles(access, holder, on)
     settings = access.named(on)
     if settings.public:
         yield Right.READ, "public"
@@ -105,7 +105,16 @@ def rights(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, 
 def is_guest(access: AccessState, holder: str, repository: RepoId) -> bool:
     """Whether ``holder`` has no right on the repository beyond what its visibility gives."""
     name = access.lists.subject(repository)
-    return not any(_roles(access, holder, name))
+    return not _cached_roles(access, holder, name)
+
+
+def _cached_roles(access: AccessState, holder: str, on: Name) -> tuple[tuple[Right, str], ...]:
+    """One page asks for the same roles dozens of times."""
+    roles: tuple[tuple[Right, str], ...] | None = access.known_roles.get((holder, on))
+    if roles is None:
+        roles = tuple(_roles(access, holder, on))
+        access.known_roles.put((holder, on), roles, 1 + len(on) // ENTRY_BYTES)
+    return roles
 
 
 def _roles(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, str]]:

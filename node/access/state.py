@@ -61,6 +61,8 @@ A full cache takes about five times as much memory."""
 ENTRY_BYTES = 200
 """The size that each cached entry counts in addition to its blob."""
 ABSENT_MAX = 10_000
+ROLES_MAX = 10_000
+"""For how many pairs of a holder and a target the roles are cached."""
 PAGE = 512
 FIRST_PAGE = 8
 """A search first reads few terms, because most have one match."""
@@ -130,7 +132,7 @@ class _Caches:
     """The lookups in one state.
     Misses have a cache of their own, so that asking for unknown names evicts no record."""
 
-    __slots__ = ("absent", "bound", "found", "parts", "stored")
+    __slots__ = ("absent", "bound", "found", "parts", "roles", "stored")
 
     def __init__(self) -> None:
         self.stored = LruCache[RefName, Stored](CACHED_BYTES_MAX)
@@ -138,6 +140,7 @@ class _Caches:
         self.bound = LruCache[RefName, Record](CACHED_BYTES_MAX)
         self.found = LruCache[tuple[Term, str], tuple[Found, ...]](CACHED_BYTES_MAX)
         self.absent = LruCache[RefName | tuple[Term, str], bool](ABSENT_MAX)
+        self.roles = LruCache[tuple[str, str], Any](ROLES_MAX)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -426,6 +429,11 @@ class AccessState:
             if listing and listing.state == "live":
                 return "" if name == repository else name
         return ""
+
+    @property
+    def known_roles(self) -> LruCache[tuple[str, str], Any]:
+        """The cache of ``rules.py``. Its entries must depend on neither ``lists`` nor ``level``."""
+        return self._caches.roles
 
     def role_among(self, roles: Mapping[str, str], owner: str) -> str | None:
         """Returns the highest role that members or grants have under any name of this owner."""
