@@ -169,9 +169,11 @@ class PullStore:
 
     async def entry(self, register: Register, number: int) -> Entry | None:
         for ref in (open_ref(number), closed_ref(number)):
-            for entry in await self.entries(register, [ref]):
-                if entry.summary.number == number:
-                    return entry
+            indexes = await self._read(register, _tips(register, [ref]), tuple[Summary, ...])
+            for summaries, oids in indexes:
+                for summary, oid in zip(summaries, oids, strict=False):
+                    if summary.number == number:
+                        return Entry(summary, oid)
         return None
 
     async def get(self, register: Register, number: int) -> Stored:
