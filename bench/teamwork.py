@@ -44,6 +44,7 @@ RECORDS_AT_ONCE = 100
 QUIET_S = 0.03
 FIRST_MERGED = 10
 MERGES = 3
+COUNTS = 12
 OPEN_MIN = 30
 PAGES = {
     "the list of repositories": "/",
@@ -195,7 +196,7 @@ def main() -> int:
         seconds |= measure(
             {("a push", each): each.pushes() for each in (now, before)}, options.rounds
         )
-        count_ms = _median_ms(measure({"count": now.counts()}, options.rounds)["count"])
+        count_ms = _median_ms(measure({"count": now.counts()}, COUNTS)["count"])
         merged = {("the list after a merge", e): e.lists_after_merges() for e in (now, before)}
         seconds |= measure(merged, MERGES, warm_up=0)
 
