@@ -205,6 +205,8 @@ class OpenPull:
     awaited: tuple[PullNotice, ...] | Unset = UNSET
     """For whom the query's author is waiting, from level 9 on. It has one more than
     ``AWAITED_MAX`` if there are more."""
+    seen: str | Unset = UNSET
+    """What the query's reviewer would mark as done (``Unanswered.seen_by``), from level 9 on."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -48,11 +48,11 @@ class Known(NamedTuple):
     unanswered: Unanswered
 
     @property
-    def names(self) -> list[str]:
+    def names(self) -> set[str]:
         """It matches only a query that has one of these among its ``names_in``."""
         pull = self.pull
         notified = (each.name for each in self.unanswered.notices)
-        return [pull.author, *notified, *(each.author for each in pull.verdicts)]
+        return {pull.author, *notified, *(each.author for each in pull.verdicts)}
 
 
 def names_in(access: AccessState, query: PullQuery) -> frozenset[str]:
@@ -89,6 +89,7 @@ def reported(
             item.pull,
             notice=_encoded(notice) if notice else None,
             awaited=tuple(map(_encoded, shown)),
+            seen=unanswered.seen_by(reviewer),
         )
         return item._replace(pull=pull)
 

@@ -26,6 +26,7 @@ from node.pulls.attention import Notice, Reason, Remark
 from node.pulls.records import DONE_MAX, Done, Pull, Review
 from node.pulls.requirements import standing_verdicts
 from node.pulls.review_requests import names_for
+from node.pulls.stale import fingerprint
 
 MENTIONED_MAX = 200
 """A pull request waits for so many of the most recently mentioned names."""
@@ -46,20 +47,30 @@ class Unanswered:
     """The open notices of one pull request. They hold whatever happens to rights and groups."""
 
     notices: tuple[Notice, ...] = ()
-    """There is one for each name. The most important comes first."""
+    """The most important comes first."""
     excused: frozenset[tuple[str, str]] = frozenset()
     """The pairs of a group and an account that the request to the group does not concern."""
+    latest: str = ""
+    """Names the latest text and the head."""
 
     def notice_for(self, names: "Names") -> Notice | None:
         """Returns why an account is waited for. The caller checks its right to read."""
+        return next(self._concerning(names), None)
 
+    def seen_by(self, names: "Names") -> str:
+        """Identifies what a mark by this account would end. It is empty if there is nothing.
+        Other people's marks leave it as it is."""
+        reasons = sorted(f"{each.name}:{each.reason.value}" for each in self._concerning(names))
+        return fingerprint(" ".join([self.latest, *reasons])) if reasons else ""
+
+    def _concerning(self, names: "Names") -> Iterator[Notice]:
         def applies(notice: Notice) -> bool:
             if notice.reason is not Reason.GROUP_REQUESTED:
                 return notice.name in names.own
             is_excused = any((notice.name, name) in self.excused for name in names.own)
             return notice.name in names.asked_as and not is_excused
 
-        return next(filter(applies, self.notices), None)
+        return filter(applies, self.notices)
 
     def awaited(self, access: AccessState, repository: RepoId) -> Iterator[Notice]:
         """Yields the groups, and the accounts that may read, each once and by its present name."""
@@ -98,12 +109,10 @@ def unanswered(access: AccessState, facts: Facts) -> Unanswered:
         _of_merging(access, facts),
         _of_texts(access, facts),
     )
-    by_name: dict[str, Notice] = {}
-    for notice in attention.by_rank(notices):
-        by_name.setdefault(notice.name, notice)
     excused = [(group, pull.author) for group in pull.reviewer_groups]
     excused += [(group, done.login) for done in pull.done for group in done.groups]
-    return Unanswered(tuple(by_name.values()), frozenset(excused))
+    latest = f"{pull.last_id} {pull.head_oid}"
+    return Unanswered(tuple(attention.by_rank(notices)), frozenset(excused), latest)
 
 
 def passed_verdicts(access: AccessState, pull: Pull, head: Oid) -> list[Review]:

@@ -70,7 +70,8 @@ def _row(req: PageRequest, item: Item) -> Row:
     state = req.service.access.state
     name = state.lists.name_of(item.repository)
     author = people.present(state, item.pull.author)
-    return Row(item.pull, Links(name, root=req.root), author, in_words(state, item.notice, ()))
+    waiting = in_words(state, item.notice, ())._replace(seen=item.pull.seen or "")
+    return Row(item.pull, Links(name, root=req.root), author, waiting)
 
 
 async def _own_row(req: PageRequest, item: Item) -> Row:

@@ -8,7 +8,7 @@ from starlette.responses import Response
 
 from api.web.forms import redirect
 from api.web.page_request import PageRequest
-from api.web.pulls.forms import PullForm, invalid
+from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import number_of
 from node.access.rules import Right, is_guest
 from node.access.state import AccessState
@@ -61,6 +61,8 @@ class Waiting(NamedTuple):
     """It is set if the viewer is waited for."""
     others: Sequence[Awaited] = ()
     has_more: bool = False
+    seen: str = ""
+    """It is sent back with "Mark as done"."""
 
 
 async def waiting_for(
@@ -81,7 +83,8 @@ async def waiting_for(
         awaited = inbox.awaited(state, repository, unanswered, shown_max + 2, for_guest=for_guest)
         own = unanswered.notice_for(names)
         others = [notice for notice in awaited if notice.name not in names.own]
-        entries[each.pull.number] = in_words(state, own, others, shown_max)
+        waiting = in_words(state, own, others, shown_max)
+        entries[each.pull.number] = waiting._replace(seen=unanswered.seen_by(names) if own else "")
     return entries
 
 
@@ -108,11 +111,7 @@ def may_mark_as_done(req: PageRequest) -> bool:
 
 
 async def mark_as_done(req: PageRequest, form: PullForm) -> Response:
-    updated = form.get("updated")
-    if not (updated.isascii() and updated.isdigit() and len(updated) < 20):
-        raise invalid()
     number = number_of(req)
     attention = req.service.pulls.attention
-    head = form.get("head")
-    await form.write(lambda caller: attention.mark_as_done(caller, number, int(updated), head))
+    await form.write(lambda caller: attention.mark_as_done(caller, number, form.get("seen")))
     return redirect(f"{req.root}/-/pulls" if form.get("from") == "list" else req.links.pull(number))

@@ -19,10 +19,17 @@ from node.protocol.model.register import Register
 from node.pulls import people
 from node.pulls.attention import Remark
 from node.pulls.commits import Diff
-from node.pulls.edits import Edited, check_open
+from node.pulls.edits import Edited
 from node.pulls.mentions import mentioned_names
 from node.pulls.records import Comment, Pull, Review
-from node.pulls.unanswered import Facts, Unanswered, marked_as_done, passed_verdicts, unanswered
+from node.pulls.unanswered import (
+    Facts,
+    Names,
+    Unanswered,
+    marked_as_done,
+    passed_verdicts,
+    unanswered,
+)
 from node.service.access.authorizer import Access
 from node.service.metadata.records import Status
 from node.service.metadata.required import judge_of, latest_counted
@@ -84,19 +91,21 @@ class Attention:
             found[pull.number] = judge() if is_short else await asyncio.to_thread(judge)
         return [found.get(each.pull.number, Unanswered()) for each in stored]
 
-    async def mark_as_done(
-        self, caller: Caller, number: int, seen_ms: int, seen_head: str
-    ) -> Written[None]:
-        """Takes a pull request off the caller's list until something new happens. The caller has
-        seen it with this ``updated_ms`` and this head."""
+    async def mark_as_done(self, caller: Caller, number: int, seen: str) -> Written[None]:
+        """Takes a pull request off the caller's list until something new happens. ``seen`` is the
+        ``Unanswered.seen_by`` of the caller's page. If it is not on the list, nothing is written.
+        """
         level = self._access.state.level
         if refusal := Feature.ATTENTION.refusal("marking a pull request as done", level):
             raise EditRefused(refusal)
 
-        async def change(attempt: Attempt, _: Stored, edited: Edited) -> None:
+        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> None:
             pull = edited.pull
-            check_open(pull, "it waits for nobody")
-            if (pull.updated_ms, pull.head_oid) != (seen_ms, seen_head):
+            (found,) = await self.unanswered(attempt.register, [stored])
+            present = found.seen_by(Names.of(self._access.state, attempt.login))
+            if not present:
+                return
+            if present != seen:
                 raise EditRefused(
                     f"#{number} has changed since you loaded the page: read what is new, and then "
                     "mark it as done"

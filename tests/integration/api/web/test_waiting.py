@@ -108,6 +108,28 @@ async def test_a_reader_marks_as_done_only_what_the_page_has_shown(t):
     assert await why(t, "rita") is None
 
 
+async def test_a_mark_leaves_a_failure_that_the_page_has_not_shown(t):
+    await t.protect(approvals=1, statuses=["build"])
+    await t.carol("POST", "issues/1/comments", {"body": "Why?"})
+    earlier = await visit(t, "bob", PULL)
+    await t.ada("POST", "statuses/topic", {"state": "failure", "context": "build"})
+    assert "#1 has changed since you loaded the page" in (await earlier.press("Mark as done")).words
+    assert await why(t, "bob") == "A required status has failed"
+
+
+async def test_marks_disturb_no_other_marks_and_write_only_if_they_end_something(t):
+    await t.bob("POST", "pulls/1/requested_reviewers", {"reviewers": ["carol", "dave"]})
+    pages = [await visit(t, "carol", PULL), await visit(t, "dave", "/-/pulls")]
+    second_tab = await visit(t, "dave", PULL)
+    for page in pages:
+        await page.press("Mark as done")
+    assert [await why(t, name) for name in ("carol", "dave")] == [None, None]
+
+    _, before = await current(t)
+    assert "Not done" not in (await second_tab.press("Mark as done")).words
+    assert (await current(t))[1] == before
+
+
 async def test_the_count_forgets_what_its_account_may_no_longer_read_or_change(t):
     await t.bob("POST", "pulls/1/requested_reviewers", {"reviewers": ["carol"]})
     visitor = (await visit(t, "carol", "/-/pulls")).visitor
