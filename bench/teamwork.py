@@ -173,7 +173,7 @@ def main() -> int:
     parser.add_argument("--before", type=Path, required=True, metavar="CHECKOUT")
     parser.add_argument("--accounts", type=int, default=500)
     parser.add_argument("--open", type=int, default=OPEN_MAX, help="pull requests")
-    parser.add_argument("--rounds", type=int, default=60)
+    parser.add_argument("--rounds", type=int, default=48)
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     if not (options.before / "node/__main__.py").is_file():
