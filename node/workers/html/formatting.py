@@ -100,7 +100,7 @@ def numbered(lines: Iterable[Markup], first: int = 1) -> Markup:
 
 def name(text: object) -> Markup:
     """Renders an untrusted name on one line."""
-    return Markup("<bdi>{}</bdi>").format(_on_one_line(str(text)))
+    return Markup(f"<bdi>{escape(_on_one_line(str(text)))}</bdi>")
 
 
 def subject(text: str, autolinks: Autolinks) -> Markup:
