@@ -4,7 +4,7 @@
     scenario.py  requests, and their checks     steps/       what people do
     run.py       the steps of one seed          commits.py   what stock git makes of the commits
     forms.py     what only the browser writes   bugs.py      the planted bugs
-    events.py    what the conversation tells
+    events.py    what the conversation tells  marks.py     "Mark as done"
     merge_queue.py  automatic merges, and their candidates
 
 The oracle, the model and their git share no code with the product. One node runs in this process,

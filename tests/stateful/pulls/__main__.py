@@ -15,6 +15,7 @@ import structlog
 
 from node.service.access import authorizer
 from tests.simulation.planted.planting import replaced
+from tests.stateful.pulls import marks
 from tests.stateful.pulls.bugs import BUGS
 from tests.stateful.pulls.oracle import Violation
 from tests.stateful.pulls.run import SITUATIONS, run
@@ -37,7 +38,7 @@ def main():
     )
     parser.add_argument(
         "--favor",
-        choices=STEPS,
+        choices=[*STEPS, marks.FAVOR],
         default="",
         metavar="STEP",
         help="Take this step much more often.",

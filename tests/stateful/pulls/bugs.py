@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from node.access.protection import protect
 from node.access.protection.shown_refs import ShownRefs
-from node.pulls import people, queue, requirements
+from node.pulls import people, queue, requirements, unanswered
 from node.pulls.owners.approvals import Owners
 from node.service.pulls import merging, pushers, reads, requests, reviews, writes
 from node.service.pulls.intent_checks import IntentChecks
@@ -291,6 +291,12 @@ _BUGS = (
         "",
         "A form that is sent twice writes once.",
         replaced(writes, "check_unwritten", lambda *_: None),
+    ),
+    _bug(
+        "mark-ends-unseen",
+        "mark_as_done",
+        "A mark ends only what its page has shown.",
+        replaced(unanswered, "fingerprint", lambda _: "seen"),
     ),
 )
 BUGS = {bug.name: bug for bug in _BUGS}

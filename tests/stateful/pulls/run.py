@@ -8,6 +8,7 @@ from tests.stateful.pulls import steps
 from tests.stateful.pulls.commits import Commits
 from tests.stateful.pulls.events import check_events
 from tests.stateful.pulls.forms import Forms
+from tests.stateful.pulls.marks import Marks
 from tests.stateful.pulls.merge_queue import MergeQueue, stopped_runner
 from tests.stateful.pulls.model import GROUP
 from tests.stateful.pulls.scenario import Scenario
@@ -48,6 +49,7 @@ SITUATIONS = (
     "two writers: on a new branch",
     "updated",
     "form: sent again",
+    *(f"mark: {what}" for what in ("written", "refused", "ended by a mention")),
     "thread: resolved",
     "thread: reopened",
     "refused: no owner",
@@ -81,10 +83,12 @@ async def run(folder, seed, count, ends_at=math.inf, favored=""):
         if is_teamwork:
             scenario.queue = MergeQueue(scenario, *queue_steps)
         forms = Forms(scenario, seed)
+        marks = Marks(scenario, seed, favored)
         for number in range(1, count + 1):
             try:
                 await (_take_a_step(scenario, favored) if number > 1 else _begin(scenario))
                 await forms.take_a_step()
+                await marks.take_a_step()
                 await scenario.check()
                 await check_events(scenario)
             except Exception as error:
