@@ -17,6 +17,7 @@ from node.ports.errors import Busy, NodeError
 from node.protocol.model.names import RepositoryName
 from node.protocol.queries import PULLS_MAX, OpenPull
 from node.pulls import people
+from node.pulls.attention import Reason
 from node.pulls.inbox import Item, decoded
 from node.pulls.records import Pull
 from node.service.pulls.inbox import COUNT_FRESH_S
@@ -107,6 +108,8 @@ async def _review_of(
         if gone:
             return "warn", f"Asked, but without access: {', '.join(gone)}"
         return "", "Review requested" if pull.awaited else f"Waiting for {', '.join(names)}"
+    if any(decoded(each).reason is Reason.GROUP_REQUESTED for each in pull.awaited or ()):
+        return "", "Review requested"
     if not pull.verdicts:
         return "", "No review yet"
     with suppress(NodeError):

@@ -130,6 +130,15 @@ async def test_marks_disturb_no_other_marks_and_write_only_if_they_end_something
     assert (await current(t))[1] == before
 
 
+async def test_a_request_to_a_group_waits_for_its_members_until_one_reviews(t):
+    await t.site.edit({"leads": {"kind": "group", "members": {"carol": "read", "dave": "read"}}})
+    await t.bob("POST", "pulls/1/requested_reviewers", {"team_reviewers": ["leads"]})
+    assert await why(t, "dave") == "A review by leads is requested"
+    assert "Waiting for leads Review requested" in (await visit(t, "bob", "/-/pulls")).words
+    await t.review(1)
+    assert await why(t, "dave") is None
+
+
 async def test_the_count_forgets_what_its_account_may_no_longer_read_or_change(t):
     await t.bob("POST", "pulls/1/requested_reviewers", {"reviewers": ["carol"]})
     visitor = (await visit(t, "carol", "/-/pulls")).visitor
