@@ -17,9 +17,9 @@ def test_the_count_appears_after_the_page_and_follows_a_mark(browser, scene, tmp
         earlier = page.request.get("/-/pulls/count?now=1").json()["count"]
         team.call(team.pia, "POST", f"issues/{number}/comments", {"body": "What does @rob say?"})
         page.goto(pull)
-        expect(page.locator("#count b")).to_have_text(str(earlier + 1))
+        expect(page.locator("#count strong")).to_have_text(str(earlier + 1))
         examine(page)
         press(page, "Mark as done")
-        expect(page.locator("#count b")).to_have_text(str(earlier))
+        expect(page.locator("#count strong")).to_have_text(str(earlier))
         expect(page.locator("#count")).to_be_visible(visible=earlier > 0)
         expect(page.locator("#waiting")).to_have_count(0)

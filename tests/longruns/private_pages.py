@@ -220,7 +220,7 @@ class Tally:
 
 def _count_in(got: Got) -> int | None:
     """Returns the number of waiting pull requests in a page's header, or in the script's answer."""
-    found = re.search(rb'^\{"count":(\d+)|id="count"[^>]*>\s*<b>(\d+)', got.body)
+    found = re.search(rb'^\{"count":(\d+)|id="count"[^>]*>\s*<strong>(\d+)', got.body)
     return int(found[1] or found[2]) if found else None
 
 

@@ -212,7 +212,7 @@ async function showCount() {
     if (document.hidden) return;
     const answer = await fetch(count.dataset.address).catch(() => null);
     const known = answer?.ok ? await answer.json().catch(() => null) : null;
-    one("b", count).textContent = known?.count > known?.most ? `${known.most}+` : known?.count;
+    one("strong", count).textContent = known?.count > known?.most ? `${known.most}+` : known?.count;
     count.hidden = !known?.count;
     const isRefused = answer?.status >= 400 && answer.status < 500;
     if (isRefused || Number.isInteger(known?.count)) return;

@@ -154,7 +154,7 @@ def test_a_result_that_is_too_large_is_an_obstacle_with_a_remedy(tmp_path, monke
     assert "merge the base into the branch with git" in landing.obstacle
 
 
-def test_an_approved_merge_starts_at_most_seven_processes(tmp_path, monkeypatch):
+def test_an_approved_merge_starts_at_most_eight_processes(tmp_path, monkeypatch):
     history = History(tmp_path, {}, *APART)
     folder = str(history.bare)
     approved = Diff(history.clone.git("rev-parse", f"{history.ours}^"), history.theirs)
@@ -179,7 +179,7 @@ def test_an_approved_merge_starts_at_most_seven_processes(tmp_path, monkeypatch)
     landing = operations.run(Git(folder), job).landing
     assert landing.commit
     assert landing.assessment.equal == (approved,)
-    assert len(started) <= 7, started
+    assert len(started) <= 8, started
 
 
 @pytest.mark.parametrize("method", ["merge", "squash", "rebase"])

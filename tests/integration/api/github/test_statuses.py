@@ -196,7 +196,7 @@ async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkey
 
 async def test_only_successes_of_commits_without_a_ref_expire_or_are_evicted(tmp_path, monkeypatch):
     monkeypatch.setattr(chains, "SLACK_BYTES", 0)
-    monkeypatch.setattr(statuses, "_ref_of", lambda commit: f"{STATUSES_PREFIX}00")
+    monkeypatch.setattr(statuses, "log_of", lambda commit: f"{STATUSES_PREFIX}00")
     async with site(tmp_path, access="open") as here:
         api = Api(here)
         failed = await here.create(WEB, {"a": "0"})
@@ -254,7 +254,7 @@ async def test_only_successes_of_commits_without_a_ref_expire_or_are_evicted(tmp
 async def test_a_node_with_a_fast_clock_expires_no_status(tmp_path, monkeypatch):
     monkeypatch.setattr(chains, "SLACK_BYTES", 0)
     monkeypatch.setattr(retention, "HISTORY_MAX", 1)
-    monkeypatch.setattr(statuses, "_ref_of", lambda commit: f"{STATUSES_PREFIX}00")
+    monkeypatch.setattr(statuses, "log_of", lambda commit: f"{STATUSES_PREFIX}00")
     async with site(tmp_path, (A, B, C), access="open") as here:
         api = Api(here)
         old = await here.create(WEB, {"a": "1"})

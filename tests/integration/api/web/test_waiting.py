@@ -34,7 +34,7 @@ async def why(t, name):
     assert count == bool(said)
     listed = await page.open(page.visitor, f"/{WEB}/pulls")
     assert ("Waiting for you" in listed.words) == bool(said)
-    assert ("<b>1</b>" in listed.html) == bool(said)
+    assert ("<strong>1</strong>" in listed.html) == bool(said)
     waiting = (await page.open(page.visitor, "/-/pulls")).words.partition("Opened by you")[0]
     assert (said[1] if said else "Nothing waits for you") in waiting
     return said and said[1]
@@ -148,7 +148,7 @@ async def test_the_count_forgets_what_its_account_may_no_longer_read_or_change(t
         ({"archived": True}, 0),
     ):
         await t.site.edit({WEB: record})
-        assert b"<b>1</b>" not in (await visitor.get("/")).body
+        assert b"<strong>1</strong>" not in (await visitor.get("/")).body
         assert json.loads((await visitor.get("/-/pulls/count")).body)["count"] == count
     assert (await t.site.stranger().get("/-/pulls/count")).status == 401
 
