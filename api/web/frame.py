@@ -115,7 +115,8 @@ def _count(req: PageRequest) -> Count | None:
     number = req.service.pulls.inbox.known_count(req.who) or 0
     words = f"{PULLS_MAX}+" if number > PULLS_MAX else str(number or "")
     # Forms lead to a pull request's page, where the count must show their effect.
-    return Count(words, f"{req.root}/-/pulls/count{'?now=1' if req.is_about_pull else ''}")
+    query = "?now=1" if req.found and req.is_about_pull else ""
+    return Count(words, f"{req.root}/-/pulls/count{query}")
 
 
 class ExpiringToken(NamedTuple):
