@@ -37,6 +37,8 @@ _FLAGS = {
     "admin": "cluster admin flag",
     "disabled": "disabled flag",
     "email": "mail address",
+    "mail_off": "choice to get no mail",
+    "muted": "muted pull requests",
     "team": "team",
 }
 _CREDENTIALS = ("tokens", "keys", "jobs")

@@ -7,7 +7,7 @@ from dataclasses import fields, replace
 import msgspec
 import pytest
 
-from node.access.records import Group, RepositoryRecord, User
+from node.access.records import NOT_EXPORTED, Group, RepositoryRecord, User
 from node.backup.restore import rebuild
 from node.backup.restore.omissions import omissions
 from node.catalog.repositories import Entry, Listing, Outpost, entry_tag
@@ -65,8 +65,8 @@ def test_every_field_of_a_register_and_a_listing_is_accounted_for():
         )
         for field in struct.__struct_fields__
         # These are no settings: they say where long lists are stored, that a restore runs, and
-        # which settings come from an import.
-        if field not in ("parts", "unfinished", "imported")
+        # where other settings come from.
+        if field not in ("parts", "unfinished", "imported", "email_issuer", *NOT_EXPORTED)
     ],
 )
 def test_every_field_of_an_access_record_is_listed_unless_it_was_restored(name, kind, field):
