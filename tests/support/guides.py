@@ -25,6 +25,7 @@ REPLACED = {
     "https://git.example.org": SITE,
     "@git.example.org": "@127.0.0.1",
     "https://ci.example.org": RECEIVER,
+    "https://jira.example.com": RECEIVER,
     "https://old.example.org/acme": f"{SITE}/old",
     "bob:TOKEN": "bob:$BOBS_TOKEN",
     "OLD": f"{SITE}/old/billing.git",
