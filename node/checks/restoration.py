@@ -20,10 +20,10 @@ def of_restoration(state: RestorationState | None) -> list[Check]:
 def restrictions(state: RestorationState) -> str:
     """Says what the cluster does not do until it takes over."""
     settings = (
-        "hands out only its own addresses, sends no webhooks or mail, "
+        "hands out only its own addresses, sends no webhooks or mail"
         if state["with_settings"]
-        else ""
+        else "sends no mail"
     )
     return (
-        f"{settings}deletes no large files from a bucket, and leaves the original's backups alone"
+        f"{settings}, deletes no large files from a bucket, and leaves the original's backups alone"
     )

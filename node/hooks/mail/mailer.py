@@ -4,7 +4,7 @@ import secrets
 from dataclasses import replace
 from email.errors import MessageError
 
-from node.catalog.restoration import held_back, holds_webhooks
+from node.catalog.restoration import awaits_takeover, held_back
 from node.common.text.mail_settings import parse_sender, parse_smtp_url
 from node.config import Config
 from node.hooks.mail.message import Mail, written
@@ -41,7 +41,7 @@ class Mailer:
                 f"{self._config.me} has no mail server: "
                 "set smtp_url and mail_from on every node, and restart it"
             )
-        if holds_webhooks(self._cluster.catalog.lists):
+        if awaits_takeover(self._cluster.catalog.lists):
             return held_back("no mail is sent")
         return ""
 
@@ -60,11 +60,13 @@ class Mailer:
 
     async def test(self, address: str) -> MailReception:
         config = self._config
-        text = (
-            f"This is a test mail from {config.me}. Its settings for mail work.\n\n"
+        links = (
             f"The links in its mails begin with {config.client_url}/\n"
-            "If that is not the address that people use, set public_url.\n"
+            "If that is not the address that people use, set public_url."
+            if config.pages
+            else "Its mails have no links, not even one to unsubscribe, because pages = false."
         )
+        text = f"This is a test mail from {config.me}. Its settings for mail work.\n\n{links}\n"
         return await self.send(Mail(to=address, subject="A test mail from gitquorum", text=text))
 
     async def close(self) -> None:

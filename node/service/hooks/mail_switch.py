@@ -1,7 +1,8 @@
 """Keeps the record of ``catalog/mail.py`` in line with the nodes' settings.
 
 Any node with the settings turns mail on. A node without them turns it off, once most nodes have
-answered and none has them. While the record and this node's settings agree, nothing runs.
+answered and none has them. A restore turns it off until the takeover, so that nothing about a
+rehearsal waits to be sent. While the record and this node's settings agree, nothing runs.
 """
 
 import asyncio
@@ -11,6 +12,7 @@ import structlog
 
 from node.access.records import SYSTEM
 from node.catalog.mail import mail_since_ms, turned_off, turned_on
+from node.catalog.restoration import awaits_takeover
 from node.hooks.mail.hook import MAIL
 from node.hooks.sender import Sender
 from node.ports.errors import NodeError
@@ -66,10 +68,14 @@ class MailSwitch:
 
     async def _settle(self) -> float | None:
         """Returns when to look again, or ``None`` to wait for a change of the records."""
-        since_ms = mail_since_ms(self._access.state.lists)
+        lists = self._access.state.lists
+        since_ms = mail_since_ms(lists)
         mailer = self._sender.mailer
         if since_ms:
             self._ready_at = None
+            if awaits_takeover(lists):
+                await self._writer.update(SYSTEM, partial(turned_off, since_ms=since_ms))
+                return RETRY_S
             return None if mailer.is_configured else await self._turn_off(since_ms)
         return None if mailer.obstacle() else await self._turn_on()
 

@@ -6,6 +6,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.catalog.mail import mail_since_ms
+from node.catalog.restoration import Restoration
 from node.hooks.mail import delivery, mention_limit
 from node.hooks.mail.hook import MAIL
 from node.protocol.model.names import RepositoryName
@@ -255,3 +256,19 @@ async def test_turning_mail_off_and_on_again_sends_nothing_about_the_pause(tmp_p
         await until(lambda: post.is_on)
         await post.news()
         assert [text_of(each).split("\n")[2] for each in post.last] == ["> After"]
+
+
+async def test_a_restored_cluster_sends_nothing_until_it_takes_over(tmp_path, capsys):
+    async with mailing(tmp_path) as (t, post), terminal(t.site, capsys) as shell:
+        await t.propose("topic")
+        # A plain restore records this in a cluster whose own settings have turned mail on.
+        await t.site.service.restorations.begin(Restoration("other", backup=1), by=OPERATOR)
+        await say(t.rita, "A rehearsal")
+        assert "take-over" in (await shell.run("mail test ada@example.org", code=1)).err
+        await until(lambda: not post.is_on)
+
+        await shell.run("take-over")
+        await until(lambda: post.is_on)
+        await say(t.rita, "In earnest")
+        await post.news()
+        assert [text_of(each).split("\n")[2] for each in post.last] == ["> In earnest"]
