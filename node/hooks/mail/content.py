@@ -56,7 +56,7 @@ class Place(NamedTuple):
     address: str
     repository: str
     url: str
-    """The page of the pull request."""
+    """The page of the pull request. Both URLs are empty if the node serves no pages."""
     unsubscribe_url: str
 
 
@@ -87,8 +87,8 @@ def composed(
         to=place.address,
         subject=f"[{place.repository}] {pull.title} (#{pull.number})",
         text=_text(story, place, footer),
-        html=_html(story, pull, place, footer),
-        key=waiting.id,
+        html=_html(story, pull, place, footer) if place.url else "",
+        key=f"{waiting.news.id} {place.address}",  # the account may be renamed before a repeat
         thread=f"pull {muting.key_of(pull)}",
         by=waiting.notice.by if _is_person(waiting.notice.by) else "",
         at_ms=waiting.news.at_ms,
@@ -213,10 +213,12 @@ def _text(story: _Story, place: Place, footer: str) -> str:
     for quote in _shown(story.quotes):
         lines = [f"> {line}".rstrip() for line in quote.text.split("\n")]
         parts.append("\n".join([f"On {quote.label}:", *lines] if quote.label else lines))
-    parts += [*_more(story), _link(place, story.anchor)]
-    parts.append(
-        f"-- \n{footer}\nMute this pull request, or turn mail off:\n{place.unsubscribe_url}"
-    )
+    parts += _more(story)
+    leave = "To get no more mail, ask an admin to remove your address."
+    if place.url:
+        parts.append(_link(place, story.anchor))
+        leave = f"Mute this pull request, or turn mail off:\n{place.unsubscribe_url}"
+    parts.append(f"-- \n{footer}\n{leave}")
     return "\n\n".join(parts) + "\n"
 
 

@@ -204,6 +204,8 @@ class MailDelivery:
         config = self._env.config
         access = self._access.state
         name = access.lists.shown(register)
+        if not config.pages:
+            return Place(address, name, url="", unsubscribe_url="")
         unsubscribe = unsubscribe_url(
             people.present(access, mail.account),
             address,

@@ -175,3 +175,24 @@ def test_doctor_finds_stuck_mail_and_nodes_that_disagree():
     stuck = {**on, "mail_problem": "refused"}
     assert checked(on, {**stuck, "mail_waited_s": 5})[0][0] == "note"
     assert checked(on, {**stuck, "mail_waited_s": 900})[0][0] == "problem"
+
+
+def test_a_rename_between_two_attempts_keeps_the_message_id():
+    texts = [Comment(7_000_001, "rita", "Why?", 1, 1)]
+    first, repeated, other = (
+        received(composed(mail, PULL, texts, place))["Message-ID"]
+        for mail, place in (
+            (waiting(), PLACE),
+            (waiting()._replace(account="robert"), PLACE),
+            (waiting()._replace(account="carol"), PLACE._replace(address="carol@example.org")),
+        )
+    )
+    assert first == repeated != other
+
+
+def test_without_pages_a_mail_has_no_links():
+    texts = [Comment(7_000_001, "rita", "Why?", 1, 1)]
+    mail = received(composed(waiting(), PULL, texts, PLACE._replace(url="", unsubscribe_url="")))
+    assert "List-Unsubscribe" not in mail
+    assert "issuecomment" not in mail.get_content()
+    assert "ask an admin" in mail.get_content()
