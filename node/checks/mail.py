@@ -36,7 +36,7 @@ def _stuck(statuses: Reports) -> list[Check]:
     if problem:
         detail += f": {printable(problem)}"
     fix = (
-        "it is retried for 5 days; try the settings with: gitquorum mail test ADDRESS, "
-        "and look for hook=mail in: gitquorum logs"
+        "it is retried for 5 days; try a node's settings with: "
+        "gitquorum mail test ADDRESS --node NODE, and look for hook=mail in: gitquorum logs"
     )
     return [Check(CHECK, "problem" if waited_s >= LATE_S else "note", detail, fix)]

@@ -6,6 +6,7 @@ the texts are read again before each attempt.
 
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 
 import structlog
@@ -190,7 +191,8 @@ class MailDelivery:
         if reception.status == REJECTED:
             return self._dropped(repository, waiting, reception.summary)
         self.results["ok" if reception.ok else "failed"] += 1
-        return reception
+        # Peers repeat the reason, and only this node may have a wrong password.
+        return replace(reception, summary=f"{self._env.config.me}: {reception.summary}")
 
     def _address(self, repository: RepoId, pull: Pull, account: str) -> str | None:
         """Returns where a mail about this pull request may go now."""

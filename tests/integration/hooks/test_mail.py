@@ -184,7 +184,8 @@ async def test_rights_choices_and_texts_count_as_they_are_when_a_mail_is_sent(
         deleted = await say(t.carol, "So is mine")
         await until(post.senders[0].mail_trouble)
         await until(lambda: post.readings()["mail_oldest_seconds",] > 0.3, every_s=0.02)
-        assert "the connection to the mail server" in t.site.service.status.state().mail_problem
+        problem = t.site.service.status.state().mail_problem
+        assert problem.startswith(f"{A}: the connection to the mail server")
         assert post.readings()["mail_configured",] == 1
         assert post.readings()["hook_oldest_seconds",] == 0
 
