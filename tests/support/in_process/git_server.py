@@ -21,6 +21,7 @@ from api.app import create_app
 from api.git.smart_http import SmartHttp
 from api.server.server import listen
 from api.server.server import serve as front_end
+from node.protocol.model.names import HIDDEN_PREFIX
 from node.workers.pool import Workers
 from tests.support.in_process.git_node import GitNode, git_node
 from tests.support.in_process.runtime import A
@@ -111,11 +112,11 @@ class Server:
         return self.git("rev-parse", "HEAD", cwd=path).out.strip()
 
     def refs(self, name: str = "alice/project") -> dict[str, str]:
-        """Returns the refs in the repository on disk."""
+        """Returns the refs on disk, without the hidden ones, which a node writes later."""
         lines = self.git(
             "for-each-ref", "--format=%(refname) %(objectname)", cwd=self.service.bare(name)
         ).out.splitlines()
-        return dict(line.split(" ") for line in lines)
+        return dict(line.split(" ") for line in lines if not line.startswith(HIDDEN_PREFIX))
 
 
 @contextmanager
