@@ -76,6 +76,7 @@ POOLS = {
     ("reports of reviews", "repository"): [in_many_repositories],
     ("writes of pull requests", "group of pull requests"): [in_many_repositories],
     ("writes of pull requests", "client"): [by_client],
+    ("counts of pull requests", "account"): [by_client],
     ("reads of old access records", "repository"): [in_one_repository],
     ("queries for last uses", "repository"): [in_one_repository],
     ("forks", "repository"): [in_many_repositories],
