@@ -48,12 +48,14 @@ quota show {group}
     group list {group} | token list --user {user} | token list --repo {repo} | \
 key list --user {user} | key list --repo {repo}
     access log {user} | push-mirror list --repo {repo}
+    repo autolink {repo} | repo autolink {group}
 """
 """These print the same under both names."""
 FOLLOWING = """
     repo fork {repo} root/fork | repo grant {repo} {user} read | repo edit {repo} --about x | \
 repo undelete {gone}
     repo protect {repo} topic --push {user} | quota set {repo} 1GB
+    repo autolink {repo} JIRA- https://jira.example.org/<num>
     hook add all https://ci.example.org/ --repos {group}/* | token create ci --repo {repo} | \
 token rotate ci --repo {repo}
     token revoke ci --repo {repo} --yes | group set testers {user} write | \
@@ -70,6 +72,7 @@ group rename {group} x
     token create x --user {user} | token rotate all --user {user} | \
 token revoke all --user {user} --yes
     key add {key} --user {user} | key remove laptop --user {user} --yes | repo protect {group} main
+    repo autolink {group} JIRA- https://jira.example.org/<num>
 """
 """These say that there was a rename."""
 ELSEWHERE = {
