@@ -12,7 +12,7 @@ from api.rest.answers import time_text
 from node.access.credentials.ssh_keys import Key
 from node.access.credentials.tokens import Token
 from node.access.hooks.hooks import Deleted
-from node.access.records import Job, Protection, Record
+from node.access.records import NOT_EXPORTED, Job, Protection, Record
 from node.access.unfinished import UnfinishedRun
 from node.answers import records
 from tests import ROOT
@@ -45,8 +45,8 @@ def test_an_entry_of_a_record_is_shown_with_the_fields_that_it_stores(shown, sto
 
 def test_a_record_is_shown_with_the_fields_of_all_kinds_except_the_internal_ones() -> None:
     stored = {field for kind in get_args(Record) for field in kind.__struct_fields__}
-    derived = {"kind", "events"}
-    assert set(records.ShownRecord.__annotations__) == stored - {"parts", "armed"} | derived
+    derived = {"kind", "events", "unconfirmed_email", "muted_count"}
+    assert set(records.ShownRecord.__annotations__) == stored - {"parts", *NOT_EXPORTED} | derived
 
 
 @pytest.mark.parametrize(
