@@ -76,7 +76,7 @@ def test_prometheus_and_alertmanager_accept_the_generated_compose_configuration(
     written: Path,
 ) -> None:
     assert (
-        "37 rules found"
+        "38 rules found"
         in tool(
             "promtool", "check", "config", written / "observability/prometheus/prometheus.yml"
         ).said

@@ -9,7 +9,7 @@ from node.__main__ import app, main
 from node.command.help import arguments_of, options_of
 from node.command.lazy import LazyGroup
 
-PYTHON_TYPE = re.compile(r"<\w|\b(bool|str|int|float|datetime|PosixPath|None)\b|list\[")
+PYTHON_TYPE = re.compile(r"<(?!num>)\w|\b(bool|str|int|float|datetime|PosixPath|None)\b|list\[")
 
 
 def commands_in(command, words=()):
