@@ -46,6 +46,7 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             "Adapters.commits",  # calls an adapter
             "Adapters.show_voucher",  # calls an adapter
             "AddressFinder._probe",  # calls an adapter
+            "Attention._commits",  # calls an adapter
             "Catalog._subscribers",
             "Combiner._run",  # a generic part that calls its owner
             *["ConcurrencyLimiter._advances"] * 2,  # the same, for reads and for writes
@@ -60,10 +61,12 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             "Locator._answer",  # the same function answers local and remote queries
             "Membership._on_losses",
             "MirrorDelivery._download",  # the service checks a bucket's files while it reads them
+            "NodeActivity.commit_subscribers",
             "NodeService._probe",  # calls an adapter
             "NodeSnapshots._make_provable",  # a migration, which services may not import
             "Nodes._save",  # calls an adapter
             "Nodes._subscribers",
+            "OwnerRequests._commits_for",  # calls an adapter
             "Peers._on_pongs",
             "Peers._on_suspicion",
             "PullWriter._commits_for",  # calls an adapter
