@@ -194,7 +194,9 @@ class Tally:
             self.counts += 1
             if count != READABLE_WAITING:
                 self.leaks.append(f"{asked} counts {count} pull requests")
-        return got
+        # A header has the count only while the node remembers it, whatever the page is about.
+        in_header = re.search(rb'id="count"[^>]*>\s*<strong>\d*<', got.body)
+        return got.without(in_header[0].decode()) if in_header else got
 
     def guess(
         self,
@@ -405,7 +407,7 @@ def _round(tally: Tally, who: str, browser: Browser, turn: int, name: str, own: 
     )
     for txn in (tally.committed[-1], tally.refused[-1]):
         node = next(nodes)
-        none = f"{txn[:-4]}zzzz"
+        none = f"{txn[:-8]}{secrets.token_hex(4)}"
         tally.guess(browser, node, f"{who}, a push", f"/-/push/{txn}", f"/-/push/{none}")
         tally.guess(
             browser,
