@@ -240,10 +240,10 @@ async def site(
 ) -> AsyncIterator[WebSite]:
     """Yields a site. It requires tokens unless ``settings`` specify another access mode."""
     async with (
+        AsyncExitStack() as stack,  # the workers close last, because running nodes use them
         InProcessCluster(
             nodes, disks=folder / "nodes", **{"access": "tokens", **settings}
         ) as cluster,
-        AsyncExitStack() as stack,
     ):
         made = WebSite(cluster, folder)
         for workers in made.workers.values():
