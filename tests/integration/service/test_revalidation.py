@@ -128,6 +128,8 @@ async def test_a_node_catches_up_if_it_lacks_the_base_of_a_small_thin_pack(
     new, pack = node.thin_pack(content)
     assert TAKEN in (await node.push(new, pack)).body
     assert node.questions == 1
+    # The other two may have committed the push without this node, which is told nothing.
+    await node.read(NAME, Consistency.LINEARIZABLE)
     folder = node.store.path(str(NAME))
     await until(lambda: git("for-each-ref", "refs/heads/x", cwd=folder), every_s=0.1)
     assert git("rev-parse", "refs/heads/x", cwd=folder).decode().strip() == new
