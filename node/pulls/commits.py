@@ -49,7 +49,7 @@ class Assessment(Struct, frozen=True):
     can_fast_forward: bool = False
     """Whether the method ``rebase`` moves the base to the head itself."""
     ownership: Ownership = Ownership()
-    """Who owns the paths in which ``tree`` differs from the base, according to the base."""
+    """Who owns the paths in which ``tree`` differs from the base."""
     undone: Ownership = Ownership()
     """Who owns the other paths that the commits change. The commits are those of ``outgrown``."""
 

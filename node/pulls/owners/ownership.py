@@ -22,7 +22,7 @@ class Owned(Struct, frozen=True):
 
 class Ownership(Struct, frozen=True):
     file: str = ""
-    """It is empty if the base has no such file."""
+    """How messages name the file. It is empty if no file applies."""
     owned: tuple[Owned, ...] = ()
     is_too_large: bool = False
     """Whether the change has too many paths or owners to find them all."""

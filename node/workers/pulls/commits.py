@@ -57,12 +57,21 @@ class WorkerCommits:
         diffs: Sequence[Diff],
         options: CommitOptions | None,
     ) -> Landing:
-        result = await self._run(register, "merge", base, head, diffs=tuple(diffs), options=options)
+        result = await self._run(
+            register,
+            "merge",
+            base,
+            head,
+            diffs=tuple(diffs),
+            options=options,
+            default_tip=_default_tip(register),
+        )
         assert result.landing is not None
         return result.landing
 
     async def owners(self, register: Register, base: Oid, head: Oid) -> Ownership:
-        return (await self._run(register, "owners", base, head)).ownership
+        result = await self._run(register, "owners", base, head, default_tip=_default_tip(register))
+        return result.ownership
 
     async def outline(self, register: Register, commit: Oid) -> Outline:
         """Describes the commit's ``CODEOWNERS``. The caller checks that the client may read it."""
@@ -93,3 +102,8 @@ class WorkerCommits:
         if result.refusal:
             raise EditRefused(result.refusal)
         return result
+
+
+def _default_tip(register: Register) -> str:
+    default = register.refs.get(register.head)
+    return default.oid if default else ""

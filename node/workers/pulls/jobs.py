@@ -86,6 +86,8 @@ class PullJob(Job[PullResult], frozen=True, kw_only=True):
         "outline",
     ]
     base: str
+    default_tip: str = ""
+    """For ``merge`` and ``owners``, the tip of the default branch, if that branch exists."""
     diffs: tuple[Diff, ...] = ()
     options: CommitOptions | None = None
     """Without options, ``merge`` only assesses."""

@@ -63,7 +63,7 @@ def merge(git: Git, job: PullJob, forks: tuple[Oid, ...]) -> Landing:
         obstacle = "The branches have no history in common: close the pull request"
         return Landing(Assessment(forks, obstacle=obstacle))
     with scratch(git, job.folder) as objects:
-        work = _Merge(objects, job.base, job.oid, forks)
+        work = _Merge(objects, job, forks)
         assessment = work.assess(job.diffs)
         if not assessment.tree or job.oid in forks:
             return Landing(assessment)
@@ -86,13 +86,14 @@ def merge(git: Git, job: PullJob, forks: tuple[Oid, ...]) -> Landing:
 
 
 class _Merge:
-    def __init__(self, objects: Scratch, base: str, head: str, forks: tuple[Oid, ...]) -> None:
+    def __init__(self, objects: Scratch, job: PullJob, forks: tuple[Oid, ...]) -> None:
         self._objects = objects
-        self._base = base
-        self._head = head
+        self._job = job
+        self._base = job.base
+        self._head = job.oid
         self._forks = forks
-        self._base_tree = self._read(base).tree
-        self._can_fast_forward = base in forks and not self._range("--merges", "-n1")
+        self._base_tree = self._read(job.base).tree
+        self._can_fast_forward = job.base in forks and not self._range("--merges", "-n1")
 
     def assess(self, diffs: Sequence[Diff]) -> Assessment:
         try:
@@ -114,7 +115,7 @@ class _Merge:
             equal=equal,
             gone=gone,
             can_fast_forward=self._can_fast_forward,
-            ownership=owners.of_change(self._objects.git, self._base, changes),
+            ownership=owners.of_change(self._objects.git, self._job, changes),
         )
 
     def covered(self, assessment: Assessment, tip: str | None) -> Assessment:
@@ -122,7 +123,7 @@ class _Merge:
         that enter the base's history. A squash has none but its own."""
         coverage = Coverage(self._objects, self._base, assessment.tree)
         if tip and assessment.ownership.file:
-            undone = owners.of_change(self._objects.git, self._base, partial(coverage.undone, tip))
+            undone = owners.of_change(self._objects.git, self._job, partial(coverage.undone, tip))
             assessment = replace(assessment, undone=undone)
         displaced = []
         outgrown = []

@@ -40,7 +40,7 @@ def _answer(git: Git, job: PullJob) -> PullResult:
     if job.operation == "outline":
         return PullResult(outline=owners.outline(git, job.oid))
     if job.operation == "owners":
-        return PullResult(ownership=owners.of_change(git, job.base, lambda: _diff(git, job)))
+        return PullResult(ownership=owners.of_change(git, job, lambda: _diff(git, job)))
 
     forks = tuple(map(Oid, merge_bases(git, job.base, job.oid)))
     fork = forks[0] if forks else ""

@@ -4,6 +4,8 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from itertools import islice
 
+from msgspec.structs import replace
+
 from node.pulls.owners import file
 from node.pulls.owners.file import BYTES_MAX, PLACES, Line
 from node.pulls.owners.ownership import PROBLEMS_MAX, Outline, Ownership, Problem
@@ -11,15 +13,28 @@ from node.pulls.owners.paths import Changed, ownership
 from node.workers.charsets import decode, diff_charset, text_of, visible
 from node.workers.git import LINK, SUBMODULE, Git, TooMuch
 from node.workers.objects.checkout import Changes
+from node.workers.pulls.jobs import PullJob
 
 OWNERS_MAX = 3000
 """How many different owners an outline has."""
 _FOLDER_LIKE = {LINK.encode(), SUBMODULE.encode()}
 
 
-def of_change(git: Git, base: str, changes: Callable[[], Changes]) -> Ownership:
-    """Only the file of ``base`` counts. ``changes`` must list both names of a renamed file."""
-    path, lines = _read(git, base)
+def of_change(git: Git, job: PullJob, changes: Callable[[], Changes]) -> Ownership:
+    """``changes`` must list both names of a renamed file.
+
+    The file of the job's base counts. If the base has none, that of the default branch does,
+    because a writer could otherwise avoid all owners by beginning a branch at an older commit.
+    """
+    path, lines = _read(git, job.base)
+    if path or job.default_tip in ("", job.base):
+        return _ownership(path, lines, changes)
+    path, lines = _read(git, job.default_tip)
+    found = _ownership(path, lines, changes)
+    return replace(found, file=path and f"{path} on the default branch")
+
+
+def _ownership(path: str, lines: list[Line], changes: Callable[[], Changes]) -> Ownership:
     if not lines:
         return Ownership(path)
     try:

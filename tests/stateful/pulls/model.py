@@ -339,16 +339,15 @@ class Model:
         return Judgment(surely, possibly, tuple(situations))
 
     def _is_owned(self, request, *, with_commits):
-        """The base's file decides, whatever the request does to it."""
+        """The base's file decides, or else that of ``main``, whatever the request does to it."""
         base = self.tips[self.base_of(request)]
         head = self.tips[request.head]
         changed = self.git.change([base], self.git.merged(base, head)).paths
         for commit in self.git.between(base, head) if with_commits else ():
             parents = self.git.git("rev-parse", f"{commit}^@").split()
             changed |= self.git.change(parents, commit).paths
-        return CODEOWNERS in self.git.files(base) and any(
-            each.startswith((OWNED, CODEOWNERS)) for each in changed
-        )
+        has_file = any(CODEOWNERS in self.git.files(each) for each in (base, self.tips[MAIN]))
+        return has_file and any(each.startswith((OWNED, CODEOWNERS)) for each in changed)
 
     def _owners(self, request):
         """Returns whose approval possibly satisfies the owned paths, and whose surely does."""

@@ -105,6 +105,32 @@ async def test_nothing_in_a_pull_request_avoids_an_owner(tmp_path):
         assert "@dave for prod/a" in await t.refusal(number)
 
 
+async def test_a_branch_from_before_the_file_has_the_owners_of_the_default_branch(tmp_path):
+    async with team(tmp_path) as t:
+        await t.branch("v1")
+        old = await t.tip()
+        await furnish(t, OWNERS + "!/free/ @dave\n")
+        await t.site.edit(
+            {WEB: {"protect": {"refs/heads/v*": {"approvals": 1, "code_owners": True}}}}
+        )
+        await t.site.commit(WEB, {"free/a": "1"}, branch="unusable", onto=old)
+        number = await t.open("unusable", "v1")
+        assert f"line 4 of {FILE} on the default branch" in await t.refusal(number)
+
+        await t.site.commit(WEB, {FILE: ""}, branch="own-file", onto=old)
+        number = await t.open("own-file", "v1")
+        await t.review(number)
+        assert f"@dave for {FILE}" in await t.refusal(number)
+
+        await t.site.commit(WEB, {"prod/deploy": "2"}, branch="fix", onto=old)
+        number = await t.open("fix", "v1")
+        assert await asked(t, number) == ["dave"]
+        await t.review(number)
+        assert "@dave for prod/deploy" in await t.refusal(number)
+        await t.review(number, by=t.dave)
+        await t.merge(number)
+
+
 async def test_commits_that_undo_a_change_need_its_owner_or_a_squash(tmp_path):
     async with team(tmp_path) as t:
         base = await furnish(t)
