@@ -14,7 +14,8 @@ CHECK = "mail"
 def mail_flows(statuses: Reports) -> list[Check]:
     settings = by_answer(statuses, "mail_settings")
     found = _disagreement(settings) + _stuck(statuses)
-    return found or [Check(CHECK, "ok", f"sent through {each}") for each in settings if each]
+    details = (f"no mail is late; the server is {each}" for each in settings if each)
+    return found or [Check(CHECK, "ok", detail) for detail in details]
 
 
 def _disagreement(settings: dict[str, str]) -> list[Check]:

@@ -183,5 +183,5 @@ def test_each_person_gets_exactly_the_mails_of_the_table(tmp_path):
         tested = cluster.cli("mail", "test", "ada@example.org", "--node", "2")
         assert tested.out.startswith("node-2: the mail server accepted the mail")
         doctor = cluster.cli("doctor", ok=False).said
-        assert "sent through smtp://localhost" in doctor
+        assert "no mail is late; the server is smtp://localhost" in doctor
         assert PASSWORD not in doctor + "".join(map(cluster.log, NODES))

@@ -168,7 +168,7 @@ def test_doctor_finds_stuck_mail_and_nodes_that_disagree():
     on = {"mail_settings": "smtp://m:587 as g@x"}
     off = {"mail_settings": ""}
     assert checked(off, off, None) == []
-    assert checked(on, on) == [("ok", "sent through smtp://m:587 as g@x")]
+    assert checked(on, on) == [("ok", "no mail is late; the server is smtp://m:587 as g@x")]
     assert checked(on, off) == [
         ("problem", "the settings differ: node-1: smtp://m:587 as g@x; node-2: no mail")
     ]
