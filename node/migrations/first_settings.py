@@ -37,7 +37,7 @@ Either set tls_certificate and tls_key and use https:// in members, or, on a pri
     plaintext = true
 If clients use host names that are not in members or public_url:
     host_names = ["git.example.org"]
-For details, see: gitquorum manual run/older-releases#from-c5eb477"""
+For details, see: gitquorum manual run/upgrading#steps-for-older-releases"""
 
 
 def journal_format(config_path: Path) -> int | None:

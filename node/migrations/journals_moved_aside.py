@@ -15,7 +15,7 @@ from node.storage.journal.schema import FOLDER_NAME
 from node.storage.journal.startup.recovery import moved_aside
 from node.storage.journal.tables.epochs import read_member_record
 
-WAY_BACK = "see: gitquorum manual run/older-releases#a-sound-journal-was-moved-aside"
+WAY_BACK = "see: gitquorum manual run/upgrading#a-sound-journal-was-moved-aside"
 _UNREADABLE = (OSError, StorageError, sqlite3.Error, ValueError, TypeError)
 
 

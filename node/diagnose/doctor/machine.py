@@ -21,7 +21,7 @@ from node.ports.packing import GIT_VERSION_MIN
 from node.storage.environment import Requirement, requirements
 from node.storage.git.process import version_of
 
-MANUAL = "see: gitquorum manual run/older-releases#replace-the-systemd-unit"
+MANUAL = "see: gitquorum manual run/upgrading#replace-the-systemd-unit"
 
 _KILL_MODES = ("", "control-group", "mixed", "process", "none")
 """systemd ignores an assignment of any other value."""
