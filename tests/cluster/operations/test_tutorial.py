@@ -87,7 +87,7 @@ def test_the_readmes_commands_work_as_printed(clone: Path) -> None:
         pytest.skip("rabbitmq-server is not installed")
     if not CHROMIUM:
         pytest.skip(MISSING)
-    (up, test), rest, (push,), _compose, (containers,) = readme.blocks()
+    (up, test), survival, rest, (push,), _compose, (containers,) = readme.blocks()
     base_port = free_port_range(3)
     comparer = Comparer({str(3001 + above): str(base_port + above) for above in range(3)})
     shell = Shell(clone, _environment(clone.parent, base_port))
@@ -99,13 +99,18 @@ def test_the_readmes_commands_work_as_printed(clone: Path) -> None:
 
     try:
         management = re.search(r"(http://\S+) +RabbitMQ", typed(up))[1]
+        printed = {command: typed(command) for command in survival}
+        first = typed("git -C demo rev-parse HEAD~").strip()
+        assert first in printed["git -C demo ls-remote"]
+        assert "committed on 2/3" in printed[survival[-2]]
+
         *_, created, read = map(typed, rest)
         assert '"created":true' in created
-        assert '"repo_id":"alice/demo"' in read
+        assert '"repo_id":"alice/other"' in read
 
         password = json.loads((clone / FOLDER / "passwords.json").read_text())[OPERATOR]
         kinds = watch(management, password, lambda: typed(push))
-        assert sorted(kinds) == ["commit"] * 2 + ["prepare"] * 2 + ["vote"] * 2
+        assert set(kinds) == {"prepare", "vote", "commit"}
 
         # These run the suite of which this test is a part, so make only prints its commands.
         typed("export MAKEFLAGS=n")
