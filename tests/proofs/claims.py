@@ -1,11 +1,12 @@
 """The claims, in the order of the page.
-The sizes are chosen so that all proofs take under four hours on two cores."""
+The sizes are chosen so that all proofs take about four hours on two cores."""
 
 from tests.proofs.proof import Proof
 
 _SCHEDULES = (r"^(\d+) schedules from seed",)
 _WRITES = r"^acknowledged +(\d+)"
 _READS = r"^reads +(\d+)"
+_PASSED = r"\b(\d+) passed(?:, \d+ deselected)? in "
 _ALONE = "longruns.nemesis.standalone"
 _FARM = "GITQUORUM_TEST_FARM=1.2"
 
@@ -97,17 +98,20 @@ FAULTS = [
     ),
     Proof(
         "reviews",
-        "No review or intent is lost, no merge passes a veto, and only what has passed lands",
+        "No review, intent or mail is lost, no merge passes a veto, and only what has passed lands",
         f'make test-nemesis MINUTES=15 ARGS="--pulls --pace 5" {_FARM}',
         18,
         "No violation in {} acknowledged reviews and {} merges. A veto stopped {} more. "
-        "Of {} acknowledged intents, {} landed, and the others ended with a reason",
+        "Of {} acknowledged intents, {} landed, and the others ended with a reason. "
+        "All {} mails arrived, through {} outages of the mail server",
         (
             r"^pulls .*'acknowledged reviews': (\d+)",
             r"^pulls .*'merged': (\d+)",
             r"^pulls .*'merges stopped by a veto': (\d+)",
             r"^pulls .*'intents acknowledged': (\d+)",
             r"^pulls .*'intents landed': (\d+)",
+            r"^pulls .*'mails': (\d+)",
+            r"^pulls .*'outages of the mail server': (\d+)",
         ),
     ),
     Proof(
@@ -336,6 +340,32 @@ OPERATIONS = [
         cores=2,
     ),
     Proof(
+        "conversion",
+        "The data of every release opens whole",
+        "make test-slow TESTS=\"tests/compatibility/test_data.py -k 'stopped or converted'\"",
+        7,
+        "All {} recorded clusters of the nine releases kept their data, and accepted writes",
+        (_PASSED,),
+    ),
+    Proof(
+        "interrupted",
+        "A conversion can be interrupted",
+        'make test-all TESTS="tests/compatibility/test_journal_conversion.py '
+        'tests/unit/migrations"',
+        3,
+        "A kill or a full disk at any write left the old journal or the new one. "
+        "A crash at any write only delayed the list of repositories",
+    ),
+    Proof(
+        "neighbors",
+        "Busy readers hold up nobody else",
+        'make bench-pulls ARGS="--only neighbors"',
+        3,
+        "Beside costly queries and a loop of edits, every push and merge succeeded, "
+        "and their median times at most doubled",
+        cores=2,  # it compares times
+    ),
+    Proof(
         "farm",
         "A cluster keeps its pace under a build farm",
         "make test-farm MINUTES=30",
@@ -407,7 +437,7 @@ OPERATIONS = [
         "make test-slow TESTS=tests/longruns/mesh",
         3,
         "In {} configurations, a kill lost no push, and a rolling restart failed no request",
-        (r"\b(\d+) passed in ",),
+        (_PASSED,),
     ),
     Proof(
         "migration",
@@ -444,7 +474,7 @@ OPERATIONS = [
     ),
     Proof(
         "private-names",
-        "Private names do not leak",
+        "Private names do not leak, also in links and mails",
         "longruns.private_pages 500",
         8,
         "None in {} responses. Small timing differences cannot be excluded",
@@ -470,9 +500,9 @@ OPERATIONS = [
         "ci",
         "The manual's recipes for CI work",
         "make test-slow TESTS=tests/cluster/clients/test_ci.py",
-        2,
-        "Buildbot let only a green commit reach `main`, and only a green request be merged, "
-        "with a node killed. GoReleaser published a release",
+        3,
+        "With a node killed, Buildbot let only green commits and pull requests reach `main`. "
+        "It also built the merge queue's candidates. GoReleaser published a release",
     ),
     Proof(
         "browser-review",
@@ -482,25 +512,51 @@ OPERATIONS = [
         "In Chromium, three accounts took a change from a veto to its merge. axe found nothing",
     ),
     Proof(
+        "merge-queue",
+        "The merge queue builds each pull request once",
+        "make bench-merge_queue",
+        1,
+        "Ten pull requests landed with {} builds, within 20 s",
+        (r"^builds for 10 pull requests +(\d+)\.",),
+        cores=2,  # it checks how soon they land
+    ),
+    Proof(
+        "code-owners",
+        "An author cannot avoid a code owner",
+        'make test-all TESTS="tests/unit/node/test_code_owners.py '
+        'tests/integration/api/github/test_code_owners.py"',
+        1.5,
+        "Each path waited for an owner. "
+        "Random files gave the same owners as in an independent implementation",
+    ),
+    Proof(
+        "mail",
+        "Each person gets exactly the intended mails",
+        "make test-slow TESTS=tests/cluster/clients/test_mailpit.py",
+        1.5,
+        "They did in Mailpit, over TLS, from the request for a review to the merge",
+    ),
+    Proof(
         "gh",
         "`gh pr` works unchanged",
         "make test-slow TESTS=tests/integration/api/github/test_gh_pr.py",
         2,
-        "The current gh opened, reviewed and merged requests, also through a node without a copy",
+        "The current gh opened, reviewed, merged and queued pull requests, "
+        "also through a node without a copy",
     ),
     Proof(
         "renovate",
         "Renovate works unchanged",
         "make test-slow TESTS=tests/cluster/clients/test_renovate.py",
         4,
-        "It opened, updated, merged, closed and reopened its requests",
+        "It opened, updated, queued, closed and reopened its pull requests",
     ),
     Proof(
         "opentofu",
         "OpenTofu manages settings and rules",
         "make test-slow TESTS=tests/cluster/clients/test_terraform.py",
         2,
-        "It set a rule with approvals, and its second plan was empty",
+        "It set autolinks and a rule with code owners, and its second plan was empty",
     ),
     Proof(
         "octokit",

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from node import __version__
 
-_ROW = re.compile(r"^\| .+? \| `(.+?)` \| (.+) \| ([\d.]*) \|$", re.MULTILINE)
+_ROW = re.compile(r"^\| (.+?) \| `(.+?)` \| (.+) \| ([\d.]*) \|$", re.MULTILINE)
 
 
 class Row(NamedTuple):
@@ -19,10 +19,12 @@ class Row(NamedTuple):
 
 
 def rows_of(proofs, results, page):
-    """Returns each proof's row. One that has not run on this machine keeps its row in ``page``."""
-    shown = {command: Row(*rest) for command, *rest in _ROW.findall(page)}
+    """Returns each proof's row. One that has not run on this machine keeps its row in ``page``,
+    unless its claim or its command has changed."""
+    shown = {(claim, command): Row(*rest) for claim, command, *rest in _ROW.findall(page)}
+    not_run = Row("**Not run**")
     return {
-        proof: _row_of(proof, results) or shown.get(proof.command, Row("**Not run**"))
+        proof: _row_of(proof, results) or shown.get((proof.claim, proof.command), not_run)
         for proof in proofs
     }
 

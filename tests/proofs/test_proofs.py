@@ -51,6 +51,12 @@ def test_a_row_keeps_its_result_and_release_until_the_proof_runs_again(results):
     assert not earlier.is_proven
 
 
+def test_a_changed_claim_does_not_keep_the_earlier_result(results):
+    page = table([GOOD], {GOOD: Row("It held", "0.3.0")})
+    wider = replace(GOOD, claim="It holds everywhere")
+    assert rows_of([wider], results, page) == {wider: Row("**Not run**")}
+
+
 def test_a_result_does_not_count_for_another_command(results):
     run_all([GOOD], results, 1, lambda _: None)
     assert Results(results.folder).has_passed(GOOD)
