@@ -66,8 +66,8 @@ def rotate_ca(step: Annotated[Step, From(Step)]) -> None:
 
 
 def rotate_hook(step: Annotated[Step, From(Step)]) -> None:
-    """Generate a new webhook key, and print each hook's new secret. Events are signed with both
-    keys until you run it with --finish.
+    """Generate a new webhook key, and print each hook's new secret. Until you run it with --finish,
+    webhook-signature has a signature for each key, and GitHub's headers use only the old key.
 
     Run it on a node's machine. It is safe to run again."""
     step.run(
