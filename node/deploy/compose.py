@@ -299,7 +299,7 @@ class _Project:
                 if there != wanted and self._options.broker_cluster:
                     raise CommandError(
                         f"{self._home.folder} was made for a single broker; to change that, "
-                        "see: gitquorum manual run/deploy"
+                        "see: gitquorum manual reference/deployment#three-brokers"
                     )
                 return "quorum" if there == "quorum" else "classic"
         return wanted

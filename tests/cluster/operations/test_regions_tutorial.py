@@ -1,5 +1,4 @@
-"""Runs the transcript in docs/start/two-regions.md verbatim, except that the cluster gets free
-ports."""
+"""Runs the transcript in docs/run/regions.md verbatim, except that the cluster gets free ports."""
 
 import os
 import sys
@@ -23,7 +22,7 @@ NODES = 5
 @pytest.mark.long
 def test_the_regions_tutorial_prints_the_documented_output(tmp_path):
     base_port = free_port_range(NODES)
-    found = steps((ROOT / "docs/start/two-regions.md").read_text())
+    found = steps((ROOT / "docs/run/regions.md").read_text())
     assert "gitquorum up --regions us,eu --delay 80ms" in [step.command for step in found]
     (tmp_path / ".gitconfig").write_text(GITCONFIG)
     environment = {

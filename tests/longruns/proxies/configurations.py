@@ -98,8 +98,8 @@ def traefik(site: Site, folder: Path, *, manual: bool) -> list[str]:
         "http": {"routers": {"git": router}, "services": {"gitquorum": {"loadBalancer": balancer}}}
     }
     if manual:
-        (sentence,) = re.findall(r"Traefik needs .*?\.\s", DEPLOY.read_text(), re.DOTALL)
-        of_service, of_entry = map(tomllib.loads, re.findall("`(.*?)`", sentence))
+        (row,) = re.findall(r"(?m)^\| Traefik \|.*", DEPLOY.read_text())
+        of_service, of_entry = map(tomllib.loads, re.findall("`(.*?)`", row))
         balancer |= of_service
         entry["transport"] = of_entry
         router["tls"] = {}

@@ -366,7 +366,7 @@ def test_a_broker_cluster_is_configured_with_quorum_queues_and_all_broker_addres
 def test_switching_from_one_broker_to_a_broker_cluster_is_refused(project: Path) -> None:
     made(project)
     before = everything(project)
-    with pytest.raises(CommandError, match=r"single broker.*manual run/deploy"):
+    with pytest.raises(CommandError, match=r"single broker.*deployment#three-brokers"):
         made(project, broker_cluster=True)
     assert everything(project) == before
 

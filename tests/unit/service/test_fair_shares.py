@@ -98,7 +98,7 @@ POOLS = {
     ("anonymous pages", "node"): [],
     ("anonymous REST requests", "node"): [],
 }
-"""How the callers of each limiter use it. A new limiter also needs a row in ``limits.md``."""
+"""How the callers of each limiter use it."""
 
 
 @pytest.mark.slow
