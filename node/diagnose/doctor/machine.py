@@ -27,6 +27,8 @@ _KILL_MODES = ("", "control-group", "mixed", "process", "none")
 """systemd ignores an assignment of any other value."""
 _HIDDEN = (("home",), ("root",), ("tmp",))
 """The unit hides these top-level folders from the node."""
+_GIT_FOR_MERGES = (2, 38)
+"""Older git versions lack ``merge-tree --write-tree``."""
 
 
 def environment() -> list[Check]:
@@ -36,14 +38,12 @@ def environment() -> list[Check]:
 def _check_of(requirement: Requirement) -> Check:
     name, found, fix = requirement
     git = version_of(found)
-    if git and git < GIT_VERSION_MIN:
-        wanted = ".".join(map(str, GIT_VERSION_MIN))
-        return Check(
-            name,
-            "note",
-            f"{found} is older than {wanted}: repositories are not repacked",
-            "apt-get install git",
-        )
+    if git and git < _GIT_FOR_MERGES:
+        wanted = ".".join(map(str, _GIT_FOR_MERGES))
+        detail = f"{found} is too old: diverged branches cannot be merged"
+        if git < GIT_VERSION_MIN:
+            detail += ", and repositories are not repacked"
+        return Check(name, "note", detail, f"install git {wanted} or newer, and restart the node")
     return Check(name, "problem" if fix else "ok", found, fix)
 
 

@@ -149,7 +149,8 @@ def command_names(group, before=""):
     ("said", "state"),
     [
         ("git version 2.39.5", "ok"),
-        ("git version 2.34.0 (Apple Git-1)", "ok"),
+        ("git version 2.38.0 (Apple Git-1)", "ok"),
+        ("git version 2.37.7", "note"),
         ("git version 2.31.0", "note"),
         ("git version 2.30.2", "problem"),
         ("git version 1.8", "problem"),
