@@ -28,7 +28,7 @@ def _fix(name, rule, removes, *patches):
 
 
 def _of_mirrors(name, rule, removes, *patches):
-    return Mutation(name, "docs/reference/mirrors.md", removes, patches, scenario=rule)
+    return Mutation(name, "docs/use/mirrors.md", removes, patches, scenario=rule)
 
 
 def _of_backups(name, rule, removes, *patches):

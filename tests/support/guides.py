@@ -33,12 +33,10 @@ REPLACED = {
 }
 
 SKIPPED = {
-    ("access.md", "git push origin main"): "Bob runs it, and the next block does so with his token",
     ("company-login.md", "gitquorum user link"): "It needs an issuer",
     ("company-login.md", "git config"): "It needs an issuer",
     ("company-login.md", "gitquorum repo job"): "It needs GitHub Actions",
     ("webhooks.md", "POST /git-events"): "It shows an event",
-    ("webhooks.md", "build acme/web"): "It shows the receiver's output",
     ("ci.md", ""): "tests/cluster/clients/test_ci.py runs the page",
     ("review.md", ""): "It needs two people, and tools that may run only in a network namespace",
     ("merge-queue.md", ""): "tests/cluster/clients/test_ci.py and test_gh_pr.py run its commands",

@@ -5,7 +5,8 @@ writes is therefore at least as new as what it has seen there, and each write ha
 value that it has seen. A sender that is overtaken by another loses its leases.
 
 A lease cannot tell whether a ref has returned to its value in the meantime. An update looks for
-that case when it has written, and then writes the newer value at once.
+that case when it has written, and then writes the newer value at once. If the sender dies before
+that, the next update reports a conflict.
 
 The default branch can overtake a slow update. It takes the same steps, but moves no cursor.
 """
@@ -64,7 +65,8 @@ REMEMBERED_MAX = 1000
 """The number of unfinished updates whose progress a node remembers."""
 SHARED_BYTES_MAX = 4096
 """The size of the largest progress that becomes part of a cursor. Only the sender knows a larger
-one."""
+one. If that node restarts, the next update can undo a deletion or a reset at the target, but it
+never discards a commit that only the target has."""
 
 Download = Callable[[LargeFile, int], AsyncGenerator[bytes | Stored, None]]
 
