@@ -50,7 +50,7 @@ test-all: test-tools ## install more programs, run every test
 	$(PYTEST) $(TESTS)
 
 # The proofs run side by side, so their programs are installed first.
-proofs: test-tools network-tools .venv/kubernetes/chart .venv/proxies/bin/traefik .venv/seaweedfs/bin/weed ## every check of verification.md, in under four hours; resumes, and writes the tables (root, Docker); ARGS=--help
+proofs: test-tools network-tools .venv/kubernetes/chart .venv/proxies/bin/traefik .venv/seaweedfs/bin/weed ## every check of verification.md, in about four hours; resumes, and writes the tables (root, Docker); ARGS=--help
 	$(PY) -m tests.proofs $(ARGS)
 
 SCHEDULES = 100000

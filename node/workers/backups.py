@@ -2,6 +2,10 @@
 
 The job goes through a pipe, so its secrets are in no command line and no environment. The child
 ends when that pipe closes, and therefore does not outlive the node.
+
+A scheduled backup is a client of the cluster, with an operator's rights. So it is started as a
+program, which the import contracts do not see. The two sides exchange only the types in
+``node/ports/backups.py``.
 """
 
 import asyncio

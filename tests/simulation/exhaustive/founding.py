@@ -8,6 +8,9 @@ The search runs the product's own code: ``recall``, ``ClusterIdentity``, ``found
 step here, because other searches explore their details. A heartbeat may arrive at any time or
 never, and a node may act on an outdated heartbeat. To keep the state space small, only the nodes
 that vote on a push observe its writes.
+
+The search checks that a cluster acknowledges one history, that no intact directory is fenced, and
+that writable keys allow no second founding. Vouchers are tested on running nodes instead.
 """
 
 import sys

@@ -9,4 +9,24 @@
 
 The oracle, the model and their git share no code with the product. One node runs in this process,
 with real workers, and the test reaches it through smart HTTP and GitHub's API.
+
+The branches ``main`` and ``develop`` are protected. People push, rebase, rename files, hide changes
+in merge commits, and give tags the names of branches. They change the base, the rights and the
+rules, also between a reviewer's reading and the approval. Besides the oracle's promise, these hold
+after each step:
+
+- A merge has landed git's own tree, and only with enough approvals by people who have the right,
+  and no veto.
+- A merge that meets every requirement has succeeded, and the pull request lists those that it does
+  not meet.
+- A protected branch has moved in no other way, except with an exemption.
+
+Other steps demand that any two writers can land a change, and can promote ``develop`` to ``main``.
+Even seeds add automatic merges, failing builds and code owners. The test takes each step of the
+merge queue itself, so people act between any two.
+
+A finding prints its last requests, and the command that repeats it. Commits have the real time, so
+their IDs differ between runs. The test assumes that a reviewer who approves a commit twice has read
+it again, and that an approval without ``commit_id`` follows its reading at once. It has no SSH
+keys, CI jobs, outposts, concurrent requests or node faults.
 """

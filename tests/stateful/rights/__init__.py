@@ -13,4 +13,21 @@
     fixes.py      the bug fixes that ``--without`` can remove
 
 The model and its decisions import nothing from the product.
+
+Rules run the commands as the operator or as any credential, often with former names. These hold
+after each step:
+
+- The cluster's records equal the model, and each command has succeeded exactly if its caller had
+  the right.
+- The rights have changed by exactly what a preview and a result list. A hand-over gives only what
+  the manual names.
+- A sample of real requests agrees with the model. It prefers decisions that the step has changed.
+- A command that gets a former name follows the rename, or prints the present name.
+- No answer, page, log, export or departure report has a push mirror's token.
+
+Two commands also run at once through different nodes. Their exit codes and the records must match
+one of the two orders. ``--without FIX`` succeeds if a step fails without that fix.
+
+The model has no SSH keys, CI jobs, webhooks, locks, expiry or node faults, and changes no settings
+through the web UI or GitHub's API.
 """
