@@ -26,8 +26,9 @@ REFUSED_NAMESPACES = {
         "it is local to one clone",
     ),
     "original": "it holds the history that git filter-branch removed",
+    "pull": "it is reserved for pull requests",
     **dict.fromkeys(
-        ("pull", "merge-requests", "changes", "for"), "it belongs to another server's code review"
+        ("merge-requests", "changes", "for"), "it belongs to another server's code review"
     ),
     **dict.fromkeys(("home", "conflicts"), "it is reserved for gitquorum"),
 }

@@ -155,6 +155,11 @@ def test_refs_outside_the_writable_namespaces_are_refused(text: str) -> None:
         check_writable_ref(text)
 
 
+def test_the_refusal_of_refs_pull_does_not_blame_another_server() -> None:
+    with pytest.raises(BadRefName, match="it is reserved for pull requests"):
+        check_writable_ref("refs/pull/1/head")
+
+
 @pytest.mark.parametrize("check", [check_node_id, check_txn_id, check_oid, check_digest])
 @pytest.mark.parametrize("text", ["", " ", "a\n", "x" * 200, "/", "A" * 40 + "\n"])
 def test_invalid_identifiers_are_refused(check: object, text: str) -> None:
