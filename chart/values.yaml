@@ -44,7 +44,7 @@ rabbitmq:
   existingSecret: ""
   queueType: classic
 
-# A Secret whose key "credentials" is the lfs_credentials_file (docs/reference/large-files.md). Changing it needs no restart.
+# A Secret whose key "credentials" is the lfs_credentials_file (docs/use/large-files.md). Changing it needs no restart.
 bucketSecret: ""
 
 # none, istio or linkerd. With a mesh, nodes speak plain HTTP and its proxies encrypt.

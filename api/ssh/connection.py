@@ -27,7 +27,7 @@ SIGNED_IN_MAX = 128
 
 _CROWDED = (
     f"this node has too many SSH connections (at most {SIGNED_IN_MAX}): try again in a moment, "
-    "or ask another node"
+    "ask another node, or share one connection with ssh's option ControlMaster"
 )
 
 log = structlog.get_logger(__name__)

@@ -164,7 +164,7 @@ def large_files(statuses: Reports) -> list[Check]:
 def bucket_works(statuses: Reports) -> list[Check]:
     fix = (
         "check lfs_endpoint, the node's credentials for the bucket, and the bucket's policy; "
-        "see: gitquorum manual reference/large-files"
+        "see: gitquorum manual use/large-files#a-bucket"
     )
     problems = by_answer(statuses, "lfs_store_problem")
     return [

@@ -1,4 +1,4 @@
-"""The failure of an operation. Scripts may rely on its code (``docs/reference/command.md``)."""
+"""The failure of an operation. Scripts may rely on its code (``docs/use/laptops.md``)."""
 
 from enum import IntEnum
 

@@ -1,7 +1,7 @@
 """The output of a command: progress on stderr, the result on stdout (as JSON on request), one line
 per error, and an exit code.
 
-Scripts may rely on the exit codes (``docs/reference/command.md``) and on the JSON; the text for
+Scripts may rely on the exit codes (``docs/use/laptops.md``) and on the JSON; the text for
 people may change.
 """
 

@@ -203,7 +203,7 @@ class Report:
         if self.lacking:
             raise CommandError(
                 f"the backup lacks {counted(self.lacking, 'large file')}; "
-                "see: gitquorum manual reference/large-files#lost-files"
+                "see: gitquorum manual use/large-files#lost-files"
             )
         if self.incomplete:
             advice = (

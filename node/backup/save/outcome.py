@@ -96,7 +96,7 @@ class BackupOutcome:
             )
         if self.incomplete:
             problem = f"{name} lacks large files of {some(self.incomplete)}"
-            raise CommandError(f"{problem}; see: gitquorum manual reference/large-files#lost-files")
+            raise CommandError(f"{problem}; see: gitquorum manual use/large-files#lost-files")
         if self.unsearched:
             problem = f"git cannot read {some(self.unsearched)} in {name}"
             raise CommandError(f"{problem}; run: gitquorum backup verify {folder}")

@@ -1,7 +1,7 @@
 """Makes ``git archive`` produce the same bytes on every node, because build tools pin checksums.
 
 ``process.py`` already fixes the time zone and the locale, and hides the machine's configuration and
-attributes. ``docs/reference/web-ui.md`` lists what can still change an archive.
+attributes. ``docs/use/web-ui.md`` lists what can still change an archive.
 """
 
 import secrets

@@ -44,7 +44,7 @@ IGNORED = (
     "zeroPaddedFilemode",
 )
 """The ignored fsck checks, which cover authors, dates and the format of file modes. All other
-checks keep git's severity; see docs/reference/git.md for the full table. git fails on an unknown
+checks keep git's severity; ``test_fsck_messages.py`` has the full table. git fails on an unknown
 check name, but git 2.31 supports all of these."""
 
 _STRICT = "--strict=" + ",".join(f"{name}=ignore" for name in IGNORED)

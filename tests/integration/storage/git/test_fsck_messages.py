@@ -1,10 +1,9 @@
-"""Checks the table of accepted and refused objects in docs/reference/git.md. Pushes one object for
-each ``git fsck`` message that a push can trigger, skipping messages unknown to the installed git.
+"""Checks which defective objects a push may contain. Pushes one object for each ``git fsck``
+message that a push can trigger, skipping messages unknown to the installed git.
 """
 
 import re
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -13,7 +12,6 @@ from node.ports.errors import PackRefused
 from node.storage.git.process import GitLimits
 from node.storage.git.receive.index_pack import IGNORED
 from node.storage.git.store import DiskObjects
-from tests import ROOT
 from tests.support.values.git import (
     COMMIT,
     GIT_ENVIRONMENT,
@@ -140,16 +138,68 @@ OBJECTS: dict[str, list[Thing]] = {
     "mailmapSymlink": entry(LINK, b".mailmap"),
 }
 
-
-def documented() -> Iterator[tuple[str, str]]:
-    """Yields (message, outcome) for each message in the table in docs/reference/git.md."""
-    page = (ROOT / "docs/reference/git.md").read_text()
-    _, _, section = page.partition("## Object checks")
-    for line in section.partition("\n## ")[0].splitlines():
-        if line.startswith("| `"):
-            messages, here, why = (cell.strip() for cell in line.strip("|").split(" | "))
-            assert why
-            yield from ((message, here) for message in re.findall(r"`(\w+)`", messages))
+OUTCOMES = (
+    # These affect only what is displayed.
+    (
+        TAKEN,
+        "badName missingNameBeforeEmail missingSpaceBeforeEmail badEmail missingEmail badDate "
+        "badDateOverflow zeroPaddedDate missingSpaceBeforeDate badTimezone",
+    ),
+    # Old tools have written these, and git reads them.
+    (
+        TAKEN,
+        "multipleAuthors missingTaggerEntry badTagName extraHeaderEntry zeroPaddedFilemode "
+        "badFilemode",
+    ),
+    # git ignores these files.
+    (
+        TAKEN,
+        "gitattributesSymlink gitignoreSymlink mailmapSymlink gitmodulesParse",
+    ),
+    # git's own tools fail on these.
+    (
+        REFUSED,
+        "missingAuthor missingCommitter missingTree badTreeSha1 badParentSha1 missingObject "
+        "badObjectSha1 missingTypeEntry badType missingTagEntry badTree nullSha1",
+    ),
+    # Readers can disagree about the content.
+    (
+        REFUSED,
+        "nulInHeader unterminatedHeader nulInCommit duplicateEntries treeNotSorted",
+    ),
+    # A checkout could run a command or write outside the work tree.
+    (
+        REFUSED,
+        "hasDot hasDotdot hasDotgit emptyName fullPathname gitmodulesName gitmodulesPath "
+        "gitmodulesUrl gitmodulesUpdate gitmodulesSymlink",
+    ),
+    # A name exceeds 4,096 bytes (git 2.43 and newer).
+    (
+        REFUSED,
+        "largePathname",
+    ),
+    # The file cannot be checked safely.
+    (
+        REFUSED,
+        "gitmodulesBlob gitmodulesLarge gitmodulesMissing gitattributesBlob gitattributesLarge "
+        "gitattributesLineLength gitattributesMissing",
+    ),
+    # Another check fails first.
+    (
+        NEVER,
+        "missingType missingTag badGpgsig badHeaderContinuation unknownType badTagObject "
+        "missingTreeObject",
+    ),
+    # The node writes ref files itself.
+    (
+        NEVER,
+        "badHeadTarget badPackedRefEntry badPackedRefHeader badRefContent badRefFiletype "
+        "badRefName badRefOid badReferentName badReftableTableName emptyPackedRefsFile "
+        "packedRefEntryNotTerminated packedRefUnsorted refMissingNewline symlinkRef "
+        "symrefTargetIsNotARef trailingRefContent",
+    ),
+)
+"""What a push does with the object behind each fsck message of git 2.31 to 2.55."""
 
 
 def known() -> list[str]:
@@ -161,12 +211,13 @@ def known() -> list[str]:
     return [message for message in found if message != "skipList"]
 
 
-TABLE = dict(documented())
+LISTED = [(message, outcome) for outcome, messages in OUTCOMES for message in messages.split()]
+TABLE = dict(LISTED)
 KNOWN = known()
 
 
-def test_every_relevant_fsck_message_is_documented_and_tested() -> None:
-    assert len(list(documented())) == len(TABLE)
+def test_every_relevant_fsck_message_is_listed_and_tested() -> None:
+    assert len(LISTED) == len(TABLE)
     assert set(KNOWN) - set(TABLE) == set()
     assert set(TABLE.values()) == {TAKEN, REFUSED, NEVER}
     assert {message for message, here in TABLE.items() if here != NEVER} == set(OBJECTS)
@@ -174,7 +225,7 @@ def test_every_relevant_fsck_message_is_documented_and_tested() -> None:
 
 
 @pytest.mark.parametrize("message", [message for message in KNOWN if message in OBJECTS])
-async def test_each_fsck_message_has_the_documented_effect_on_a_push(
+async def test_each_fsck_message_has_the_listed_effect_on_a_push(
     tmp_path: Path, message: str
 ) -> None:
     pack = pack_of(file, root, good, *OBJECTS[message])

@@ -2,7 +2,6 @@
 schemas."""
 
 import json
-import re
 from functools import cache
 from typing import Any
 
@@ -158,9 +157,3 @@ def test_a_request_example_keeps_the_null_that_deletes_a_file() -> None:
     paths = openapi.document(bare_app())["paths"]
     body = paths["/repos/{owner}/{repo}/commits"]["post"]["requestBody"]
     assert body["content"]["application/json"]["schema"]["example"]["files"][-1]["content"] is None
-
-
-def test_the_manual_names_every_route() -> None:
-    page = (ROOT / "docs/reference/rest.md").read_text()
-    shortened = (path.replace("/repos/{owner}/{repo}/", "…/") for path in DOCUMENT["paths"])
-    assert [path for path in shortened if not re.search(f"[` ]{re.escape(path)}[`?]", page)] == []
