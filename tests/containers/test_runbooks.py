@@ -128,7 +128,9 @@ def test_a_cluster_starts_again_from_its_backup_with_the_same_host_keys_and_webh
             "cat > receive.py; systemd-run python3 /root/receive.py", stdin=_RECEIVE.encode()
         )
     hosts[LAPTOP].copy_to(hosts["git1"], "backup")
-    operator.section("recovery", "All data is lost")
+    _from_bucket, _join, *from_folder = blocks("All data is lost", "recovery")
+    for block in from_folder:
+        operator.follow(block)
     operator.assert_healthy()
     assert hosts["git2"].run("gitquorum ssh known-hosts").out == host_keys
 

@@ -286,7 +286,7 @@ def check(site, weed):
         site.hosts[name].reinstall()
     site.give_access_to_bucket()
     site.hosts["git1"].run(f"umask 077; cat > {SECRET_FILE}", stdin=secret.encode())
-    *restore, take_over = blocks("Restore the cluster from a bucket", "backup")
+    *restore, _from_folder, _join, take_over = blocks("All data is lost", "recovery")
     for block in restore:
         site.follow(block)
     site.await_healthy()

@@ -75,7 +75,7 @@ def _incomplete(name: str, command: str) -> Check:
     fix = (
         "unless it is still running, run it again with the same arguments; or give up with: "
         f"gitquorum repo delete {name}; to keep what has arrived, "
-        "see: gitquorum manual reference/backups#large-repositories"
+        "see: gitquorum manual run/backup#large-repositories"
     )
     return Check(
         "incomplete", "note", f"{name} cannot be cloned until '{command}' has finished", fix
