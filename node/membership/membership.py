@@ -546,7 +546,7 @@ class Membership:
         if sources:
             taken = f"it restores everything from {', '.join(sorted(sources))}"
         else:
-            taken = "it starts with nothing"
+            taken = "it continues with its own data, if it has any"
         return (
             f"{me} becomes a member again in a new incarnation; {taken}; "
             "whatever only other nodes held is lost"

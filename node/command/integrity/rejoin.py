@@ -32,7 +32,10 @@ def rejoin(
         typer.Option(
             "--from",
             metavar="NODE,…|none",
-            help="Nodes whose records replace what was lost. With none, the node starts empty.",
+            help=(
+                "Nodes whose records replace what was lost. With none, the node continues with "
+                "its own data, however old that is."
+            ),
         ),
     ],
     output: Output,

@@ -188,7 +188,9 @@ async def test_an_operator_can_recover_from_an_old_copy_of_the_founder_if_all_pe
         old, _ = await grown(cluster)
         await stopped(cluster)
         await restart(cluster[A], old)
-        await cluster[A].runtime.membership.rejoin_from(frozenset())
+        membership = cluster[A].runtime.membership
+        assert "continues with its own data" in membership.plan(frozenset(), accept_loss=True)
+        await membership.rejoin_from(frozenset())
         await until(
             lambda: state(cluster[A]).member_state == "member" and not state(cluster[A]).unrestored,
             60,
