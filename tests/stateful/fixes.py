@@ -32,7 +32,7 @@ def _of_mirrors(name, rule, removes, *patches):
 
 
 def _of_backups(name, rule, removes, *patches):
-    return Mutation(name, "docs/reference/backups.md", removes, patches, scenario=rule)
+    return Mutation(name, "docs/run/backup.md", removes, patches, scenario=rule)
 
 
 _FIXES = (

@@ -206,10 +206,7 @@ class Report:
                 "see: gitquorum manual use/large-files#lost-files"
             )
         if self.incomplete:
-            advice = (
-                "to use what has arrived, "
-                "see: gitquorum manual reference/backups#large-repositories"
-            )
+            advice = "to use what has arrived, see: gitquorum manual run/backup#large-repositories"
             raise CommandError(
                 f"{self.incomplete[0]} was incomplete at the backup, and cannot be cloned; {advice}"
             )
