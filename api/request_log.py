@@ -24,7 +24,11 @@ RequestResult = Literal["ok", "refused", "failed", "unknown", "left"]
 ``left`` means the client disconnected or read too slowly."""
 
 ReadKind = Literal["refs", "negotiation", "clone", "fetch", "bundle", "archive", "unknown"]
-"""What a git client asked for. It is ``unknown`` until the body of the request has been parsed."""
+"""What a git client asked for. It is ``unknown`` until the body of the request has been parsed.
+
+A ``fetch`` names commits that the client has, and a ``clone`` names none, so a partial clone's
+request for missing files is a ``clone`` too. A ``bundle`` has most of a clone, and the rest follows
+as a ``fetch``. A ``negotiation`` asks for no content."""
 
 SLOW_S = 5.0
 """A warning is logged if a response takes longer than this to start."""
