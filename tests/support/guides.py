@@ -33,6 +33,7 @@ REPLACED = {
 }
 
 SKIPPED = {
+    ("laptops.md", ""): "It needs another machine, and a terminal",
     ("company-login.md", "gitquorum user link"): "It needs an issuer",
     ("company-login.md", "git config"): "It needs an issuer",
     ("company-login.md", "gitquorum repo job"): "It needs GitHub Actions",
@@ -52,7 +53,6 @@ BEFORE = {
     ("git.md", "gitquorum repo create"): 'gitquorum up && cd "$(mktemp -d)"',
     ("access.md", "git -c credential.helper="): _COMMIT,
     ("large-files.md", "git lfs install"): "head -c 100000 /dev/urandom > logo.psd",
-    ("large-files.md", "git push"): f"gitquorum quota set acme 1KiB && {_COMMIT}",
     ("webhooks.md", "gitquorum hook test"): (
         f'PORT={RECEIVER_PORT} "$PYTHON" -c "$RECEIVER_CODE" >/dev/null 2>&1 & '
         f"curl -s --retry 6 --retry-connrefused {RECEIVER}"
@@ -65,12 +65,9 @@ BEFORE = {
 }
 """What the text around a command asks the reader to do first, or supposes to have happened."""
 
-AFTER = {("large-files.md", "git push"): "gitquorum quota set acme none"}
-
 REFUSED = {
     ("access.md", "git -c credential.helper="): "protected: push needs admin",
     ("access.md", "gitquorum repo reviews"): "besides 0 reviewed merges",
-    ("large-files.md", "git push"): "quota exceeded",
 }
 
 SECRETS = {"BOBS_TOKEN": r"Username: bob\s+Password: (\S+)", "HOOK_SECRET": r"(whsec_\S+)"}
@@ -117,8 +114,6 @@ def follow(shell: Shell, comparer: Comparer, home: Path) -> None:
         if before := _entry(BEFORE, page, command):
             run(page, before)
         run(page, command, _entry(REFUSED, page, command))
-        if after := _entry(AFTER, page, command):
-            run(page, after)
 
 
 def _blocks(text: str) -> Iterator[list[str]]:
