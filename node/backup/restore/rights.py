@@ -50,6 +50,7 @@ from node.client.patches import possible_of, steps_of
 from node.client.records import Patch, change, records, renames_in
 from node.client.rest import authorization, get
 from node.client.restoration import restoration_at
+from node.common.text.wording import counted
 from node.migrations.hooks import as_migrated
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RESTORE_KEY_PREFIX
@@ -257,7 +258,7 @@ class Rights:
             self._write(step)
 
         said = [
-            f"{len(patch)} records of accounts, groups, settings and hooks restored",
+            f"{counted(len(patch), 'record')} of accounts, groups, settings and hooks restored",
             *self.saved.keys_left_out,
         ]
         if revoked:

@@ -15,7 +15,7 @@ from node.client import renames
 from node.client.patches import steps_of
 from node.client.records import records
 from node.client.rest import get
-from node.common.text.wording import some
+from node.common.text.wording import counted, some
 
 
 def write_back(
@@ -59,7 +59,7 @@ def write_back(
     review(Removal(each.text, not pending) for each in removed_by_all(present, patch))
     for step, basis in with_bases(steps_of(patch, present), present):
         write_step(url, step, basis)
-    said = [f"{len(patch)} records of accounts, groups, settings and hooks overwritten"]
+    said = [f"{counted(len(patch), 'record')} of accounts, groups, settings and hooks overwritten"]
     if patch:
         said[0] += (
             f": {some(sorted(patch))}; access that was revoked there after "

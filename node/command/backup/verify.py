@@ -7,7 +7,7 @@ from node.client.errors import CommandError
 from node.command.backup.destination import BackupFolder
 from node.command.output import Output
 from node.common.text.sizes import decimal_size
-from node.common.text.wording import some
+from node.common.text.wording import counted, some
 
 
 def verify(path: BackupFolder, output: Output) -> None:
@@ -43,7 +43,7 @@ def verify(path: BackupFolder, output: Output) -> None:
     whole = f"no damage found: {check.files} files, {decimal_size(check.size_bytes)}"
     output.result(result, "\n".join(lines if damaged else [*lines, whole]))
     if damaged:
-        raise CommandError(f"{len(damaged)} files in {path} are damaged: {check.advice}")
+        raise CommandError(f"{path} has {counted(len(damaged), 'damaged file')}: {check.advice}")
     if check.incompleteness:
         raise CommandError(f"{check.incompleteness}: make another backup if the cluster still runs")
 

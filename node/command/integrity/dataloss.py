@@ -9,6 +9,7 @@ from rich.console import Group
 from node.client.errors import CommandError
 from node.command.options import WholeCluster
 from node.command.output import Output, table
+from node.common.text.wording import counted
 from node.diagnose.dataloss import SHOWN_MAX, Source, possible_loss
 
 ROWS_MAX = 1000
@@ -29,14 +30,14 @@ def _verdict(result: dict[str, Any], sources: list[Source]) -> str:
     if result["lost"]:
         count = sum(len(repository["lost"]) for repository in result["repositories"])
         parts.append(
-            f"{count} refs would be lost if the cluster continued with the reachable nodes: "
-            "start the others instead"
+            f"{counted(count, 'ref')} would be lost if the cluster continued with the reachable "
+            "nodes: start the others instead"
         )
     if result["undecided"]:
         count = sum(len(repository["undecided"]) for repository in result["repositories"])
         parts.append(
-            f"{count} refs were moved by changes that only an unreachable node has accepted: "
-            "they may have been acknowledged"
+            f"changes that only an unreachable node has accepted have moved "
+            f"{counted(count, 'ref')}: they may have been acknowledged"
         )
     if not result["certain"]:
         blind = ", ".join(
