@@ -132,7 +132,7 @@ def test_a_large_backup_uses_separate_table_files(tmp_path, monkeypatch, capsys)
         assert last.names == {NAME: "acme/new"}
         assert set(folder.files()) == {file_of(saved.snapshot, "snapshot"), *tables}
     (tmp_path / tables[1]).write_bytes(b"")
-    with pytest.raises(CommandError, match="are damaged"):
+    with pytest.raises(CommandError, match="damaged file"):
         verify(tmp_path, Output(as_json=True))
     (damage,) = json.loads(capsys.readouterr().out)["damaged"]
     assert damage["file"] == tables[1]
