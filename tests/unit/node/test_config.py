@@ -60,7 +60,7 @@ def test_an_issuer_url_is_not_normalized(tmp_path: Path) -> None:
     [
         ("quorum = 1", "a quorum of 1 of 3 is not a majority"),
         ('fault_points = ["nonsense"]', "fault_points.0: Input should be"),
-        ("prot = 3", "prot: Extra inputs are not permitted"),
+        ("prot = 3", "prot: this release has no such setting"),
         ('public_url = "git.example.org"', "is not an http:// or https:// URL"),
         ('public_url = "http://user:secret@git.example.org"', "no user, query or fragment"),
         (
