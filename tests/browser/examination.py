@@ -34,7 +34,10 @@ SQUEEZED = """[...document.querySelectorAll("td")].filter((each) => {
 
 # Line numbers are excluded, since a thousand tab stops would make other controls hard to reach. The
 # "l" key selects lines, and the arrow keys reach the buttons that comment on them.
+# The cluster page must not refresh itself between the count and the last press of Tab.
 CONTROLS = """() => {
+    const refreshed = document.getElementById("now");
+    if (refreshed) refreshed.replaceWith = () => {};
     const controls = [...document.querySelectorAll("a[href]:not([data-n]), button:not([name=at]), \
 input, select, textarea, summary")];
     window.unreached = new Set(controls.filter((each) => each.checkVisibility() && !each.disabled));
