@@ -73,6 +73,8 @@ class MergeFacts:
     """Without a method, the one that needs the least is judged."""
     lock: str = ""
     """Why a lock will stop this client's merge. The merge's own push finds that out too."""
+    is_head_protected: bool = False
+    """Whether a rule keeps this writer from pushing to the head branch, and so from updating it."""
 
 
 class Judgment(NamedTuple):
@@ -160,8 +162,7 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
         else:
             unmet += lacking
         if rule.protection.strict and is_behind and rule in binding:
-            reason = f"The branch {pull.head} must contain the tip of {pull.base}: update it"
-            unmet.append(Unmet(Requirement.BEHIND, reason))
+            unmet.append(Unmet(Requirement.BEHIND, _behind(facts)))
     if must_fast_forward and not (method == "rebase" and facts.assessment.can_fast_forward):
         unmet.append(Unmet(Requirement.BEHIND, _only_fast_forward(pull)))
     if facts.lacking_statuses:
@@ -207,6 +208,20 @@ def needs_squash(access: AccessState, who: Who, facts: MergeFacts) -> bool:
     found = facts.assessment
     has_more = bool(found and (found.outgrown or found.undone.owned or found.undone.is_too_large))
     return has_more and is_approved("squash") and not is_approved("merge")
+
+
+def _behind(facts: MergeFacts) -> str:
+    needed = f"The branch {facts.pull.head} must contain the tip of {facts.pull.base}"
+    if facts.is_head_protected:
+        return f"{needed}, but is protected: use the merge queue, or propose an updated copy of it"
+    return f"{needed}: update it"
+
+
+def _on_a_copy(facts: MergeFacts) -> str:
+    """Completes the advice to change the head branch, for a client that cannot push there."""
+    if not facts.is_head_protected:
+        return ""
+    return f". The branch {facts.pull.head} is protected, so do that on a copy, and propose it"
 
 
 def _only_fast_forward(pull: Pull) -> str:
@@ -256,7 +271,8 @@ def _obstacle(facts: MergeFacts) -> Unmet | None:
         )
         return Unmet(Requirement.NOTHING_TO_MERGE, reason)
     if not facts.assessment.tree:
-        return Unmet(Requirement.CONFLICT, facts.assessment.obstacle)
+        advice = _on_a_copy(facts) if facts.assessment.forks else ""
+        return Unmet(Requirement.CONFLICT, facts.assessment.obstacle + advice)
     return None
 
 
@@ -306,7 +322,7 @@ def _flaw(access: AccessState, facts: MergeFacts, approval: Review, method: Meth
         update = "" if facts.base in facts.assessment.forks else "update the branch, and "
         return (
             f"{pull.base} has moved a file, so the merge changes a path that {name} has not seen; "
-            f"{update}ask for a new review"
+            f"{update}ask for a new review{_on_a_copy(facts) if update else ''}"
         )
     if seen in facts.assessment.outgrown and method != "squash":
         return (
@@ -319,6 +335,7 @@ def _flaw(access: AccessState, facts: MergeFacts, approval: Review, method: Meth
         return (
             f"the branches have several merge bases, so the result is not the diff that {name} has "
             f"approved; merge {pull.base} into {pull.head}, and ask for a new review"
+            f"{_on_a_copy(facts)}"
         )
     return f"the result has changed since {name} approved {approval.head[:12]}"
 

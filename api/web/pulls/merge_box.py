@@ -31,6 +31,7 @@ from node.pulls.owners import wording
 from node.pulls.people import may_be_asked
 from node.pulls.records import Method, Pull, Review
 from node.pulls.requirements import (
+    MergeFacts,
     Requirement,
     Unmet,
     is_too_long_to_rebase,
@@ -67,7 +68,7 @@ class Box:
     is_exempt: bool = False
     is_passing: bool = True
     can_update: bool = False
-    """Whether the base has new commits that merge cleanly."""
+    """Whether the base has new commits that merge cleanly, and no rule forbids the update."""
     has_several_forks: bool = False
     """If so, the diff may not be the result, and an approval then counts only after an update."""
     owners: Sequence[wording.Row] = ()
@@ -142,7 +143,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         unmet=auto.awaited if auto.progress else judgment.unmet,
         is_exempt=judgment.is_exempt,
         is_passing=judgment.is_passing,
-        can_update=is_behind and not is_queued,
+        can_update=is_behind and not is_queued and not facts.is_head_protected,
         has_several_forks=len(forks) > 1,
         owners=wording.rows(facts.assessment, judgment.owned),
         lacks_owners_file=judgment.lacks_owners_file,
@@ -150,7 +151,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         must_fast_forward=judgment.must_fast_forward,
         must_squash=needs_squash(req.service.access.state, req.who, facts),
         is_too_long_to_rebase=is_too_long_to_rebase(facts, view.size),
-        commands=_conflict_commands(pull) if has_conflict else "",
+        commands=_conflict_commands(facts) if has_conflict else "",
         auto=auto,
     )
 
@@ -197,10 +198,15 @@ async def _other_base(req: PageRequest, pull: Pull) -> str:
     return next((each for each in bases if each != pull.head and tip_of(req.register, each)), "")
 
 
-def _conflict_commands(pull: Pull) -> str:
+def _conflict_commands(facts: MergeFacts) -> str:
+    pull = facts.pull
+    if facts.is_head_protected:
+        branch = ["--no-track", "-c", f"resolve-{pull.number}", f"origin/{pull.head}"]
+    else:
+        branch = ["--", pull.head] if pull.head.startswith("-") else [pull.head]
     commands = (
         ("git", "fetch", "origin"),
-        ("git", "switch", *(["--"] if pull.head.startswith("-") else []), pull.head),
+        ("git", "switch", *branch),
         ("git", "merge", f"origin/{pull.base}"),
     )
     return "\n".join(map(shlex.join, commands))

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from node.access.actors import Actor
 from node.access.protection.protect import RequiredStatus, Rule, covering, lists_client, required_by
+from node.access.records import Protection
 from node.access.rules import Right, Who, right_of
 from node.peers.identity import ClusterIdentity
 from node.ports.errors import EditRefused, HistorySkipped
@@ -300,7 +301,22 @@ class PullReader:
             is_passing=not assessment or await self._is_passing(register, pull.head_oid),
             makers=await self._makers_in(register, pull) if pull.reviews else {},
             method=method,
+            is_head_protected=self._is_head_protected(register, pull, who),
         )
+
+    def _is_head_protected(self, register: Register, pull: Pull, who: Who) -> bool:
+        state = self._access.state
+        has = right_of(state, who, register.repository)
+        if self._access.open or has < Right.WRITE:
+            return False
+
+        def allows_push(rule: Protection) -> bool:
+            if rule.needs_pull_request and not lists_client(state, who, has, rule.skip_review):
+                return False
+            return lists_client(state, who, has, rule.push)
+
+        rules = covering(state, register.repository, register.head, register.refs, pull.head_ref)
+        return not all(allows_push(rule.protection) for rule in rules)
 
     async def _is_passing(self, register: Register, commit: Oid) -> bool:
         found = (await of_commits(self._metadata, register, [commit]))[commit]
