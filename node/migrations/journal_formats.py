@@ -5,7 +5,8 @@ in one transaction, so a crash or a full disk leaves the journal as it was.
 
 A member goes straight to the highest level. Earlier releases refuse its envelopes from then on, so
 it never votes with them, and never raises their level (U6). A node that is new or rejoining knows
-nothing about its cluster, and takes the level of its peers instead.
+nothing about its cluster, and takes the level of its peers instead. So does an old copy of a disk
+(``old_disks.py``).
 """
 
 import sqlite3
@@ -14,7 +15,7 @@ import structlog
 
 from node.migrations.first_journal import Schema
 from node.ports.errors import StorageError
-from node.protocol.levels import FINAL, INITIAL
+from node.protocol.levels import INITIAL, Levels
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal.levels import BASE_FORMAT, format_of, set_format, write_levels
 from node.storage.journal.tables.epochs import read_member_record
@@ -31,13 +32,13 @@ def old_schema(number: int, base: Schema) -> Schema:
     return [row for row in base if _ADDED_IN.get(str(row[1]), 0) <= number]
 
 
-def convert(db: sqlite3.Connection, base: Schema) -> None:
+def convert(db: sqlite3.Connection, base: Schema, member_levels: Levels) -> None:
     """Does nothing unless the journal has an old format. Raises ``StorageError``."""
     old = format_of(db)
     if old not in OLD_FORMATS:
         return
     is_member = read_member_record(db).state is MemberState.MEMBER
-    levels = FINAL if is_member else INITIAL
+    levels = member_levels if is_member else INITIAL
     try:
         db.execute("BEGIN IMMEDIATE")
         with db:

@@ -8,11 +8,13 @@ from contextlib import closing
 import pytest
 
 from node.migrations.first_journal import stored_format
+from node.migrations.old_disks import converted_levels
 from node.migrations.rolling_upgrade import obstacle
-from node.ports.errors import MembersChanged, StorageError
-from node.protocol.levels import FINAL, INITIAL
+from node.ports.errors import MembersChanged, NoAnswer, StorageError
+from node.protocol.levels import FINAL, INITIAL, Levels
+from node.protocol.messages import Pong
 from node.protocol.model.quorum import VoterSet
-from node.protocol.recovery.epochs import MemberState
+from node.protocol.recovery.epochs import MemberRecord, MemberState
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.levels import format_of
 from node.storage.journal.schema import has_its_tables
@@ -76,6 +78,34 @@ async def test_a_rejoining_node_does_not_choose_its_clusters_level(tmp_path):
     data = data_of(LATEST, "unfinalized", tmp_path)
     assert await reopened(data, lost="a write is missing") == (INITIAL, MemberState.REJOINING)
     assert read(data, has_its_tables)
+
+
+@pytest.mark.parametrize(
+    ("state", "levels", "expected"),
+    [
+        (MemberState.MEMBER, Levels(), INITIAL),
+        (MemberState.MEMBER, INITIAL, INITIAL),
+        (MemberState.MEMBER, FINAL, FINAL),
+        (MemberState.MEMBER, Levels(8, 7, 7, 7), FINAL),
+        (MemberState.REJOINING, INITIAL, FINAL),
+    ],
+)
+async def test_an_old_disk_does_not_finalize_a_cluster_at_the_lowest_level(
+    state, levels, expected, tmp_path
+):
+    asked = []
+
+    async def ask(peer):
+        asked.append(peer)
+        if peer == "node-3":
+            raise NoAnswer("node-3 is down")
+        return Pong("journal", 1, 0, True, member_record=MemberRecord(state), levels=levels)
+
+    data = data_of(LATEST, "unfinalized", tmp_path)
+    chosen = await converted_levels(data, ["node-2", "node-3"], ask)
+    assert await reopened(data, converted_levels=chosen) == (expected, MemberState.MEMBER)
+    await converted_levels(data, ["node-2", "node-3"], ask)
+    assert asked == ["node-2", "node-3"]
 
 
 async def test_a_journal_that_is_refused_keeps_its_format(tmp_path):
