@@ -5,6 +5,26 @@ from typing import NamedTuple
 
 from node.answers.nodes import Health
 from node.checks.check import Check, Reports
+from node.protocol.levels import LOWEST
+
+CONVERSION = "gitquorum manual run/upgrading#convert-an-older-cluster"
+
+
+def too_old(statuses: Reports) -> list[Check]:
+    """Finds the nodes that run a release before the previous one.
+    No other check can read their reports."""
+    reports = {node.id: status["health"] or {} for node, status in statuses.items()}
+    return [
+        Check(
+            "versions",
+            "problem",
+            f"{node} runs {report.get('version', '0.1.0')}, which is too old for this release",
+            f"stop {node}, and start it with this release; first see: {CONVERSION}",
+        )
+        for node, report in reports.items()
+        # Only admins see the details, and the first releases report no level among them.
+        if "peer_count" in report and report.get("supported_level", 0) < LOWEST
+    ]
 
 
 def cluster_level(statuses: Reports) -> list[Check]:

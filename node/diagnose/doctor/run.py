@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from node.checks import backups, health, nodes
+from node.checks import backups, health, nodes, versions
 from node.checks.check import Check, by_answer
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent
@@ -179,7 +179,11 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
     """Runs the checks that query the nodes. The recovery advice depends on the earlier findings."""
     link_down = any(each.check == "link" for each in found)
     statuses = _statuses(home, cluster, link_down=link_down)
-    identity = network.key_accepted(home, statuses) or founding.one_cluster(statuses)
+    identity = (
+        versions.too_old(statuses)
+        or network.key_accepted(home, statuses)
+        or founding.one_cluster(statuses)
+    )
     found += identity
     if any(each.state == "problem" for each in identity):
         return
@@ -249,6 +253,8 @@ def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:
         return {node: found[node.id] for node in cluster.nodes}
 
     statuses = query()
+    if versions.too_old(statuses):
+        return statuses
     unreached = not link_down and any(
         each.state == "problem" for each in network.peers_connected(statuses)
     )

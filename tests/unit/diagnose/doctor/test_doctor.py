@@ -104,3 +104,14 @@ def test_a_webhook_key_altered_by_an_editor_is_reported_with_the_cause(tmp_path,
     file.write_bytes(resaved)
     assert f"changed on node-1 (saved {cause})" in check(plain, plain).detail
     assert check(resaved, resaved).state == "note"
+
+
+@pytest.mark.parametrize("release", [{}, {"version": "0.5.0", "supported_level": 4}])
+def test_a_node_of_an_older_release_is_named_although_its_report_lacks_fields(
+    node, capsys, release
+):
+    peer = {"node_id": "node-1", "url": node.url, "state": "suspected", "reason": ""}
+    node.answer("GET /health", 200, HEALTH | release | {"peer_count": 1, "peers": [peer]})
+    found = problems(node, capsys)
+    assert list(found) == ["versions"]
+    assert "too old" in found["versions"]
