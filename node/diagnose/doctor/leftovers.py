@@ -5,12 +5,13 @@ from contextlib import suppress
 from itertools import islice
 
 from node.answers.names import RenamePage
-from node.answers.offboarding import Leftover, LeftoverPage
+from node.answers.offboarding import Effect, Leftover, LeftoverPage
 from node.checks.check import Check
 from node.client.departures import costs_of
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent, get_pages
 from node.diagnose.doctor.statuses import Statuses
+from node.protocol.features import Feature
 
 PAGES_MAX = 10
 NAMES_SHOWN = 20
@@ -25,8 +26,14 @@ def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
         if url:
             all_pages = get_pages(url, "/-/departures", "", LeftoverPage, "?cursor=")
             pages = list(islice(all_pages, None if every else PAGES_MAX))
-        checks = [_check(each) for page in pages for each in page["removed"]]
-        checks += [_stopped(each) for page in pages for each in page.get("disabled", ())]
+        removed = [each for page in pages for each in page["removed"]]
+        disabled = [each for page in pages for each in page.get("disabled", ())]
+        checks = []
+        if _stops_issued_credentials(statuses):
+            checks += [_locked_out(each, "remove") for each in removed if _issued(each)]
+            checks += [_locked_out(each, "disable") for each in disabled if _issued(each)]
+        checks += map(_check, removed)
+        checks += map(_stopped, disabled)
         found = checks[: None if every else NAMES_SHOWN]
         if len(found) < len(checks) or (pages and pages[-1]["next"]):
             found.append(
@@ -39,6 +46,38 @@ def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
             )
         return found
     return []
+
+
+def _stops_issued_credentials(statuses: Statuses) -> bool:
+    levels = ((state.get("health") or {}).get("level", 0) for state in statuses.values())
+    return any(map(Feature.ISSUED_CREDENTIALS.allowed_at, levels))
+
+
+def _issued(left: Leftover) -> list[Effect]:
+    """Returns the tokens and keys with which other accounts used to sign in."""
+    return [
+        each
+        for each in left["effects"]
+        if each["kind"] in ("token", "key") and "/" not in each["record"] and each["transferable"]
+    ]
+
+
+def _locked_out(left: Leftover, verb: str) -> Check:
+    """Finalizing is refused while it would lock somebody out, but a conversion cannot be."""
+    name = left["name"]
+    issued = _issued(left)
+    named = ", ".join(f"the {each['kind']} {each['name']} of {each['record']}" for each in issued)
+    if len(issued) == len(left["effects"]) < left["count"]:
+        named += ", and perhaps more"
+    command = f"gitquorum user {verb} {name}"
+    fix = (
+        f"let them work again, although {name} may know them: "
+        f"{command} --hand-over {left['cluster_admin'] or 'ACCOUNT'}; "
+        f"or run {command} --revoke, and then for each account: "
+        "gitquorum token create NAME --user ACCOUNT --may all"
+    )
+    detail = f"these have stopped, because {name} has issued them and has left: {named}"
+    return Check("credentials", "problem", detail, fix)
 
 
 def _stopped(left: Leftover) -> Check:

@@ -1,12 +1,16 @@
 """The departure of the cluster admin who has added everybody locks nobody else out unawares."""
 
+import asyncio
 import io
 import json
 import re
+from collections import namedtuple
+from types import SimpleNamespace
 
 import pytest
 
 from node.catalog.backup_schedules import BUCKET_KEY, Plan
+from node.client.rest import acting_with
 from node.diagnose.doctor import leftovers
 from node.protocol.levels import HIGHEST, Levels
 from tests.support.in_process.credential_probes import Company
@@ -72,6 +76,25 @@ async def test_an_upgrade_waits_for_the_choice_about_the_tokens_that_she_issued(
     await it.run("upgrade finalize --yes", token=it.carol)
     assert it.web.service.access.state.level == HIGHEST
     assert await it.works(it.dan)
+
+
+@pytest.mark.parametrize("patch", [{"disabled": True}, None])
+async def test_doctor_names_the_tokens_that_a_conversion_has_stopped(it, patch):
+    async def problems(level):
+        node = namedtuple("Node", "url")(it.shell.url)
+        statuses = {node: {"ready": True, "health": {"level": level}}}
+        with acting_with(SimpleNamespace(secret=lambda url: it.shell.token)):
+            found = await asyncio.to_thread(leftovers.left_behind, statuses, every=False)
+        return [each for each in found if each.state == "problem"]
+
+    await it.shell.rest("PATCH", "/access?settle_later=true", {"ada": patch})
+    assert not await it.works(it.dan)
+    assert await problems(8) == []
+    (problem,) = await problems(HIGHEST)
+    assert problem.detail.endswith("the token first of carol, the token first of dan")
+    await it.run(printed(problem.fix, "user").partition(";")[0] + " --yes")
+    assert await it.works(it.dan)
+    assert await problems(HIGHEST) == []
 
 
 async def test_doctor_offers_no_command_that_locks_others_out(it):
