@@ -1,58 +1,90 @@
-"""Divides the ``long`` tests into shares of about equal cost, so that each CI run can afford one of
-them.
+"""Divides the ``long`` tests into shares of about equal cost, so that each CI run can afford some
+of them.
+
+A run takes one share of the brief tests, and one of the costly tests. The brief tests have few
+shares, so each of them runs often.
 
 ``long_seconds.txt`` has the mean duration of each test function's cases. ``make test-long``
 measures and rewrites it.
 """
 
 from collections import defaultdict
+from math import ceil
 from pathlib import Path
 from statistics import mean
 
 SECONDS_FILE = Path(__file__).with_name("long_seconds.txt")
-SHARE_S = 240
-"""The most that the tests of a share may take together, in seconds of one worker.
-A longer test is in no share."""
-UNMEASURED_S = 60
+BRIEF_S = 25
+"""The most that a brief test takes."""
+BRIEF_SHARE_S = 400
+"""The most that the shares of brief tests take on average, in seconds of one worker.
+No share exceeds it by more than one test."""
+COSTLY_SHARE_S = 240
+"""The most that a share of costly tests may take. A test that costs more is in no share, and one
+without a recorded duration fills a share."""
 WORKERS = 4
-"""A test that is marked ``alone`` keeps this many workers waiting, so it may need a share of its
-own."""
+"""A test that is marked ``alone`` keeps this many workers waiting."""
 
 
 def shares(items, seconds):
-    """Returns the tests in shares.
-    Neighbors stay together, because they often use the same cluster."""
+    """Returns the shares of the brief tests and those of the costly tests."""
+    brief = {}
+    costly = {}
+    for item in sorted(items, key=lambda item: item.nodeid):
+        workers = WORKERS if item.get_closest_marker("alone") else 1
+        duration_s = seconds.get(function_of(item.nodeid))
+        cost_s = COSTLY_SHARE_S if duration_s is None else duration_s * workers
+        # The duration of a container test leaves out the containers that it shares.
+        if cost_s <= BRIEF_S and not item.get_closest_marker("container"):
+            brief[item] = cost_s
+        elif cost_s <= COSTLY_SHARE_S:
+            costly[item] = cost_s
+    return _spread(brief), _packed(costly)
+
+
+def _spread(costs):
+    """Separates neighbors, so that each share covers many parts of the product."""
+    found = [[] for _ in range(ceil(sum(costs.values()) / BRIEF_SHARE_S))]
+    totals = [0] * len(found)
+    for item, cost_s in costs.items():
+        lightest = totals.index(min(totals))
+        found[lightest].append(item)
+        totals[lightest] += cost_s
+    return found
+
+
+def _packed(costs):
+    """Keeps neighbors together, because they often use the same cluster."""
     found = []
     room_s = 0
-    for item in sorted(items, key=lambda item: item.nodeid):
-        duration_s = seconds.get(function_of(item.nodeid), UNMEASURED_S)
-        if duration_s > SHARE_S:
-            continue
-        cost_s = duration_s * (WORKERS if item.get_closest_marker("alone") else 1)
-        if cost_s > room_s or not found:
+    for item, cost_s in costs.items():
+        if cost_s > room_s:
             found.append([])
-            room_s = SHARE_S
+            room_s = COSTLY_SHARE_S
         found[-1].append(item)
         room_s -= cost_s
     return found
 
 
 def keep_share(items, commit):
-    """Removes from ``items`` the long tests outside the commit's share.
-    Returns lines that name the tests of that share."""
-    every = shares([item for item in items if item.get_closest_marker("long")], read_seconds())
-    if not every:
-        return []
-    number = int(commit, 16) % len(every)
-    chosen = set(every[number])
+    """Removes from ``items`` the long tests outside the commit's shares.
+    Returns lines that name these shares, and the costly tests among them."""
+    long = [item for item in items if item.get_closest_marker("long")]
+    brief, costly = shares(long, read_seconds())
+    chosen = set()
+    lines = []
+    for kind, every in ("brief", brief), ("costly", costly):
+        if not every:
+            continue
+        number = int(commit, 16) % len(every)
+        chosen.update(every[number])
+        lines.append(f"long tests: share {number + 1} of {len(every)} of the {kind} ones")
+        if every is costly:
+            lines += [f"  {item.nodeid}" for item in every[number]]
     items[:] = [item for item in items if item in chosen or not item.get_closest_marker("long")]
-    return [
-        (
-            f"long tests: share {number + 1} of {len(every)}; to repeat it: "
-            f".venv/bin/pytest -m long --long-share {commit}"
-        ),
-        *(f"  {item.nodeid}" for item in every[number]),
-    ]
+    if lines:
+        lines.append(f"to repeat the long tests: .venv/bin/pytest -m long --long-share {commit}")
+    return lines
 
 
 def read_seconds():
