@@ -20,6 +20,7 @@ from hypothesis import HealthCheck, settings
 # Failed assertions in the shared helpers then show their values. This must precede their import.
 pytest.register_assert_rewrite("tests.support")
 
+from tests import ROOT  # noqa: E402
 from tests.support import long_shares, namespace  # noqa: E402
 from tests.support.route_fields import sharing_route_fields  # noqa: E402
 
@@ -27,6 +28,8 @@ from tests.support.route_fields import sharing_route_fields  # noqa: E402
 # that slow.
 settings.register_profile("any speed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("any speed")
+
+ONLY_SLOW = {ROOT / "tests/browser", ROOT / "tests/integration"}
 
 _notes: dict[str, None] = {}
 """Notes about test collection for the summary. Every process produces the same notes."""
@@ -42,7 +45,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--long-share",
         metavar="COMMIT",
-        help="of the long tests, run only the share that this commit ID chooses",
+        help="of the long tests, run only the shares that this commit ID chooses",
     )
     parser.addoption(namespace.INSIDE, action="store_true", help="set by the mark loopback_only")
     parser.addoption(
@@ -142,12 +145,22 @@ def pytest_scan_constants_in_turn() -> Iterator[None]:
         return (yield)
 
 
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Saves each worker of ``make test`` the import of folders that have only slow tests."""
+    if config.getoption("markexpr") != "not slow" or collection_path not in ONLY_SLOW:
+        return None
+    folder = collection_path.relative_to(ROOT)
+    _notes[f"slow tests left out of {folder}: all; to run them: .venv/bin/pytest {folder}"] = None
+    return True
+
+
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Marks a test as slow if it uses real git, servers or clusters. Smoke tests are exempt."""
+    """Marks a test as slow if it is long, or uses real git, servers or clusters.
+    Smoke tests are exempt."""
     folder = folder_of(item.nodeid)[0]
     in_real_folder = folder.startswith(("tests/integration", "tests/cluster"))
     real = in_real_folder or item.get_closest_marker("cluster")
-    if real and not item.get_closest_marker("smoke"):
+    if (real or item.get_closest_marker("long")) and not item.get_closest_marker("smoke"):
         item.add_marker(pytest.mark.slow)
 
 
