@@ -35,6 +35,7 @@ def dora(scene, tmp_path_factory):
     return person
 
 
+@pytest.mark.long
 def test_a_draft_outlasts_a_lost_answer_and_is_written_once(browser, scene, dora):
     def lose_the_answer(route):
         assert route.fetch(max_redirects=0).status == 303
@@ -62,6 +63,7 @@ def test_a_draft_outlasts_a_lost_answer_and_is_written_once(browser, scene, dora
         assert "and two" not in page.evaluate(STORED)
 
 
+@pytest.mark.long
 def test_a_draft_outlasts_its_session_but_not_a_sign_out_or_another_account(browser, scene, dora):
     def sign_in(cookie):
         page.context.add_cookies([{"name": "gitquorum", "value": cookie, "url": scene.url}])

@@ -169,6 +169,7 @@ def test_state_column_of_the_settings_page_is_wide_enough(
     assert not tabs[0].evaluate(SQUEEZED)
 
 
+@pytest.mark.long
 def test_push_mirrors_show_their_states_and_an_accessible_form(
     tabs: tuple[Page, Page], scene: Scene
 ) -> None:
@@ -184,6 +185,7 @@ def test_push_mirrors_show_their_states_and_an_accessible_form(
     assert "hook" not in page.inner_text(".log")
 
 
+@pytest.mark.long
 def test_form_responses_are_accessible(tabs: tuple[Page, Page], scene: Scene) -> None:
     """Checks the pages that show an error, a new token and a confirmation."""
     page = tabs[0]
@@ -216,6 +218,7 @@ def test_malicious_content_is_shown_as_text(
     visit(tabs[0], scene, VISITS[name])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [name for name in VISITS if name not in MALICIOUS])
 def test_page_works_without_javascript(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
     """Without JavaScript, the page has all its links and forms, and shows no button that would do

@@ -47,6 +47,7 @@ def filled(scene, name, folder):
     scene.ada.push(history.write(folder / "history"), name)
 
 
+@pytest.mark.long
 def test_a_key_named_my_laptop_is_added_and_a_refusal_keeps_it(browser, scene):
     kim = Person.add(scene.cluster, "kim")
     with tab(browser, scene.url, kim.cookie()) as page:
@@ -70,6 +71,7 @@ def test_a_key_named_my_laptop_is_added_and_a_refusal_keeps_it(browser, scene):
         expect(page.get_by_label("Public key")).to_have_value("")
 
 
+@pytest.mark.long
 def test_a_setting_outlasts_the_end_of_the_session(page, scene):
     scene.cluster.create("ada/session")
     page.goto("/ada/session/settings")
@@ -84,6 +86,7 @@ def test_a_setting_outlasts_the_end_of_the_session(page, scene):
     assert record(scene, "ada/session")["about"] == "Typed with care"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "button"), [("one", "Make public"), ("two", "Move to the trash")])
 def test_a_question_is_refused_if_its_name_leads_to_another_repository(page, scene, name, button):
     scene.cluster.create(f"ada/{name}")
@@ -99,6 +102,7 @@ def test_a_question_is_refused_if_its_name_leads_to_another_repository(page, sce
         expect(page.locator(".repository .quiet")).to_have_text("private")
 
 
+@pytest.mark.long
 def test_a_comment_is_not_written_to_the_repository_that_has_taken_the_name(page, scene, tmp_path):
     def propose(folder):
         folder.mkdir()
@@ -116,6 +120,7 @@ def test_a_comment_is_not_written_to_the_repository_that_has_taken_the_name(page
     assert scene.ada.call("GET", "ada/talk/pulls/1")["comments"] == 0
 
 
+@pytest.mark.long
 def test_a_question_is_asked_again_if_a_colleague_has_changed_its_subject(page, scene, tmp_path):
     filled(scene, "ada/heads", tmp_path)
     scene.ada.push(tmp_path / "history", "ada/heads", "main:refs/heads/stable")
@@ -131,6 +136,7 @@ def test_a_question_is_asked_again_if_a_colleague_has_changed_its_subject(page, 
     expect(page.locator("select[name=branch]")).to_have_value("topic")
 
 
+@pytest.mark.long
 def test_a_key_that_has_replaced_the_shown_one_is_not_removed(page, scene):
     edit(scene.cluster, {"lee": {"kind": "user", "keys": {"desk": {"key": new_key()}}}})
     page.goto("/-/admin/accounts/lee")
@@ -141,6 +147,7 @@ def test_a_key_that_has_replaced_the_shown_one_is_not_removed(page, scene):
     assert "desk" in record(scene, "lee")["keys"]
 
 
+@pytest.mark.long
 def test_an_owner_that_does_not_exist_is_questioned(page, scene):
     scene.cluster.create("acme/app")
     page.goto("/acme/app/settings")
@@ -157,6 +164,7 @@ def test_an_owner_that_does_not_exist_is_questioned(page, scene):
     expect(page).to_have_url("/acem/tool")
 
 
+@pytest.mark.long
 def test_a_rule_that_matches_no_branch_gets_a_note(page, scene, tmp_path):
     filled(scene, "ada/rules", tmp_path)
     page.goto("/ada/rules/settings")
@@ -169,6 +177,7 @@ def test_a_rule_that_matches_no_branch_gets_a_note(page, scene, tmp_path):
     expect(page.locator("tr", has_text="matches no branch")).to_contain_text("mian")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "path"), [("otto", "account"), ("olga", "admin/accounts/olga")])
 def test_an_owners_rule_that_matches_no_branch_gets_a_note(browser, scene, tmp_path, name, path):
     owner = Person.add(scene.cluster, name)
@@ -181,6 +190,7 @@ def test_an_owners_rule_that_matches_no_branch_gets_a_note(browser, scene, tmp_p
         expect(page.locator("tr", has_text="matches no branch")).to_contain_text("mian")
 
 
+@pytest.mark.long
 def test_the_report_has_no_finding_for_the_future_or_before_the_creation(page):
     later = datetime.now(UTC).date() + timedelta(days=2)
     page.goto(f"/ada/web/settings/reviews?from={later}")
@@ -199,6 +209,7 @@ def test_the_api_reports_no_time_without_a_rule_in_the_future(scene):
         assert {row["finding"] for row in report["rows"]} == findings
 
 
+@pytest.mark.long
 def test_a_group_cannot_take_the_name_of_an_account(page, scene):
     page.goto("/-/admin/groups")
     page.locator("form[method=post] [name=name]").fill("ada")
@@ -208,6 +219,7 @@ def test_a_group_cannot_take_the_name_of_an_account(page, scene):
     says(page, "ada exists already as an account")
 
 
+@pytest.mark.long
 def test_an_admin_by_a_grant_is_told_that_the_repository_is_in_the_trash(browser, scene):
     gus = Person.add(scene.cluster, "gus")
     scene.cluster.create("ada/granted")
@@ -219,6 +231,7 @@ def test_an_admin_by_a_grant_is_told_that_the_repository_is_in_the_trash(browser
         says(page, "ada/granted is in the trash")
 
 
+@pytest.mark.long
 def test_an_admin_who_gives_up_the_role_is_told_that_it_has_worked(browser, scene):
     with tab(browser, scene.url, Person.add(scene.cluster, "max", admin=True).cookie()) as page:
         page.goto("/-/admin/accounts/max")
@@ -238,6 +251,7 @@ def test_the_first_token_of_an_account_has_all_permissions(page, scene):
     expect(page.get_by_label("Scope")).to_have_value("write")
 
 
+@pytest.mark.long
 def test_offboarding_keeps_the_choices_and_settles_only_what_it_has_listed(page, scene):
     leaver = Person.add(scene.cluster, "leo")
     scene.cluster.create("leo/app")

@@ -38,6 +38,7 @@ def test_the_tab_key_reaches_the_skip_link_first(page: Page) -> None:
     expect(page.locator("main a").first).to_be_focused()
 
 
+@pytest.mark.long
 def test_the_slash_key_starts_a_repository_search(page: Page) -> None:
     page.goto(FILE)
     # The letters "t" and "y" must not trigger their shortcuts in the search box.
@@ -46,6 +47,7 @@ def test_the_slash_key_starts_a_repository_search(page: Page) -> None:
     expect(page.locator("main td a")).to_have_text(["ada/empty"])
 
 
+@pytest.mark.long
 def test_t_key_opens_a_file_finder_that_works_by_keyboard(page: Page) -> None:
     page.goto("/ada/web/files/topic:")
     with page.expect_navigation():
@@ -60,6 +62,7 @@ def test_t_key_opens_a_file_finder_that_works_by_keyboard(page: Page) -> None:
     expect(page).to_have_url("/ada/web/files/topic:src/pkt.py")
 
 
+@pytest.mark.long
 def test_keyboard_shortcuts_highlight_lines_and_create_a_permalink(page: Page) -> None:
     page.goto(FILE)
     page.keyboard.type("l5-3\n")
@@ -98,6 +101,7 @@ def test_shortcuts_can_be_disabled_in_the_help_dialog(page: Page) -> None:
     expect(page.get_by_label("Enable shortcuts")).to_be_visible()
 
 
+@pytest.mark.long
 def test_the_branch_menu_works_by_keyboard(page: Page) -> None:
     page.goto(FILE)
     menu = page.locator(".menu summary")
@@ -112,6 +116,7 @@ def test_the_branch_menu_works_by_keyboard(page: Page) -> None:
     expect(page).to_have_url("/ada/web/files/topic:src/pkt.py")
 
 
+@pytest.mark.long
 def test_copy_button_copies_the_clone_command(page: Page, scene: Scene) -> None:
     page.goto("/ada/web")
     tab_to(page, page.get_by_title("Copy the HTTP command"))
@@ -147,6 +152,7 @@ def test_gitquorum_open_keeps_the_sign_in_secret_out_of_the_browser_history(
         assert not [entry for entry in history if "gqo_" in entry["url"]]
 
 
+@pytest.mark.long
 def test_signing_in_without_javascript_returns_to_the_requested_page(
     browser: Browser, scene: Scene
 ) -> None:
@@ -159,6 +165,7 @@ def test_signing_in_without_javascript_returns_to_the_requested_page(
         expect(page.locator("main")).to_contain_text("git push -u origin")
 
 
+@pytest.mark.long
 def test_cluster_page_refreshes_itself_unless_an_element_is_focused(
     page: Page, scene: Scene
 ) -> None:

@@ -14,6 +14,7 @@ def team(browser, scene, tmp_path_factory):
     return colleagues(browser, scene, tmp_path_factory.mktemp("colleagues"))
 
 
+@pytest.mark.long
 def test_a_carriage_return_has_a_marker(team):
     _, pull = team.propose("cr", {"text": "one\r\ntwo\n", "new.sh": "#!/bin/sh\r\necho\n"})
     with team.tab(team.rob) as page:
@@ -23,6 +24,7 @@ def test_a_carriage_return_has_a_marker(team):
         expect(page.get_by_title("carriage return").first).to_be_visible()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("view", ["files", "blame"])
 def test_the_page_of_a_file_shows_its_carriage_returns(team, view):
     team.push(f"refs/heads/{view}", {"one.sh": "#!/bin/sh\r\necho\n", "all.sh": "a\r\nb\r\n"})
@@ -35,6 +37,7 @@ def test_the_page_of_a_file_shows_its_carriage_returns(team, view):
         expect(page.get_by_title("carriage return")).to_have_count(0)
 
 
+@pytest.mark.long
 def test_a_stacked_pull_request_says_that_its_base_has_landed(team):
     team.push("refs/heads/trunk")
     lower, _ = team.propose("t1", {"t1": "1\n"}, base="trunk")
@@ -53,6 +56,7 @@ def test_a_stacked_pull_request_says_that_its_base_has_landed(team):
     assert team.call(team.pia, "GET", "contents/t2?ref=trunk")["size"] == 2
 
 
+@pytest.mark.long
 def test_the_conversation_says_who_closed_reopened_force_pushed_or_changed_the_base(team):
     number, pull = team.propose("events", {"a": "1\n"})
     team.push("events", {"a": "1\n"}, {"a": "2\n"})
@@ -78,6 +82,7 @@ def test_the_conversation_says_who_closed_reopened_force_pushed_or_changed_the_b
         examine(page)
 
 
+@pytest.mark.long
 def test_a_pusher_is_warned_before_an_approval_and_is_not_asked_again(team):
     _, pull = team.propose("pusher", {"a": "1\n"})
     with team.tab(team.rob) as page:
@@ -102,6 +107,7 @@ def test_the_lists_show_a_conflict(team):
             expect(page.locator("li", has_text="Add conflict")).to_contain_text("Has conflicts")
 
 
+@pytest.mark.long
 def test_a_file_that_is_too_large_has_its_name_its_limit_and_a_way_on(team):
     _, pull = team.propose("large", {"a.bin": b"\0", "lock": "x\n" * 20_000, "z": "last\n"})
     with team.tab(team.rob) as page:
@@ -115,6 +121,7 @@ def test_a_file_that_is_too_large_has_its_name_its_limit_and_a_way_on(team):
         expect(page.locator(".diff ins")).to_have_text("last")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "buttons", [["Restore branch and reopen"], ["Restore branch", "Reopen pull request"]]
 )

@@ -11,7 +11,7 @@ from tests.support.cluster.lab import lab
 from tests.support.slow_git import SlowGit
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_slow_blame_completes_itself_with_and_without_javascript(browser, tmp_path, monkeypatch):
     slow = SlowGit(tmp_path / "bin")
     monkeypatch.setenv("PATH", f"{slow.path}:{os.environ['PATH']}")

@@ -39,6 +39,7 @@ def two_commits(scene, name, folder):
     return folder
 
 
+@pytest.mark.long
 def test_twelve_deleted_branches_are_restored_singly_or_together(page, scene, tmp_path):
     folder = two_commits(scene, "ada/twelve", tmp_path / "twelve")
     names = [f"refs/heads/b{number:02}" for number in range(12)]
@@ -72,6 +73,7 @@ def test_a_force_push_shows_the_commits_that_it_has_removed(page, scene, tmp_pat
     expect(page.locator("h3 + .commits")).to_contain_text("The second step")
 
 
+@pytest.mark.long
 def test_two_tags_are_compared_without_typing_an_address(page, scene, tmp_path):
     two_commits(scene, "ada/tagged", tmp_path / "tagged")
     page.goto("/ada/tagged/refs")
@@ -86,6 +88,7 @@ def test_two_tags_are_compared_without_typing_an_address(page, scene, tmp_path):
     expect(page.locator("main")).not_to_contain_text("git switch")
 
 
+@pytest.mark.long
 def test_links_keep_the_selected_lines_and_the_view(page):
     page.goto(FILE)
     page.click("#L2 > a")
@@ -99,6 +102,7 @@ def test_links_keep_the_selected_lines_and_the_view(page):
         expect(page).to_have_url(re.compile(PINNED.format(kind, re.escape(place))))
 
 
+@pytest.mark.long
 def test_the_selected_lines_outlast_the_sign_in(browser, scene):
     with tab(browser, scene.url) as page:
         page.goto(f"{FILE}#L2-L3")
@@ -110,6 +114,7 @@ def test_the_selected_lines_outlast_the_sign_in(browser, scene):
         expect(page.locator(".marked")).to_have_count(2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_history", [False, True])
 def test_the_commands_of_an_empty_repository_allow_a_plain_push(page, scene, tmp_path, has_history):
     def shell(command):
@@ -130,6 +135,7 @@ def test_the_commands_of_an_empty_repository_allow_a_plain_push(page, scene, tmp
     expect(page.locator(".last")).to_be_visible()
 
 
+@pytest.mark.long
 def test_back_and_a_reload_keep_the_filtered_list_of_files(page):
     def is_filtered():
         expect(page.locator("main input")).to_have_value("pkt")
@@ -147,6 +153,7 @@ def test_back_and_a_reload_keep_the_filtered_list_of_files(page):
     is_filtered()
 
 
+@pytest.mark.long
 def test_the_cluster_page_says_when_a_selection_keeps_it_out_of_date(page, scene):
     page.goto("/-/cluster")
     page.locator(".nodes").select_text()

@@ -21,6 +21,7 @@ def comment_on_line(page, line, text):
     page.keyboard.type(text)
 
 
+@pytest.mark.long
 def test_a_comment_from_another_file_is_sent_after_back(team):
     number, pull = team.propose("back", {"a": "1\n", "b": "2\n"})
     with team.tab(team.rob) as page:
@@ -34,6 +35,7 @@ def test_a_comment_from_another_file_is_sent_after_back(team):
     assert team.texts(f"pulls/{number}/comments") == ["About b"]
 
 
+@pytest.mark.long
 def test_two_tabs_share_their_pending_comments(team):
     number, pull = team.propose("tabs")
     with team.tab(team.rob) as page:
@@ -54,6 +56,7 @@ def test_two_tabs_share_their_pending_comments(team):
     assert team.texts(f"pulls/{number}/comments") == ["First", "Second"]
 
 
+@pytest.mark.long
 def test_a_text_that_is_typed_while_another_is_being_sent_stays(team):
     number, pull = team.propose("meanwhile")
     with team.tab(team.rob) as page:
@@ -73,6 +76,7 @@ def test_a_text_that_is_typed_while_another_is_being_sent_stays(team):
     assert team.texts(f"pulls/{number}/comments") == ["First"]
 
 
+@pytest.mark.long
 def test_a_cancelled_edit_does_not_return(team):
     number, pull = team.propose("cancel", body="Original")
     with team.tab(team.pia) as page:
@@ -88,6 +92,7 @@ def test_a_cancelled_edit_does_not_return(team):
     assert (saved["title"], saved["body"]) == ("Renamed", "By Rob")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("leaves", [False, True], ids=["open", "left"])
 def test_the_second_of_two_editors_is_told(team, leaves):
     number, pull = team.propose(f"editors-{leaves}", body="Original")
@@ -108,6 +113,7 @@ def test_the_second_of_two_editors_is_told(team, leaves):
     assert (saved["title"], saved["body"]) == ("Rob's", "By Pia")
 
 
+@pytest.mark.long
 def test_a_comment_and_a_review_are_written_once_after_back(team):
     number, pull = team.propose("twice")
     with team.tab(team.rob) as page:
@@ -129,6 +135,7 @@ def test_a_comment_and_a_review_are_written_once_after_back(team):
     assert team.texts(f"pulls/{number}/comments") == ["On a line"]
 
 
+@pytest.mark.long
 def test_a_text_from_a_fresh_page_is_repeated_only_on_request(team):
     number, pull = team.propose("again")
     with team.tab(team.rob, java_script_enabled=False) as page:
@@ -143,6 +150,7 @@ def test_a_text_from_a_fresh_page_is_repeated_only_on_request(team):
         expect(page.locator(".prose", has_text="Retest")).to_have_count(2)
 
 
+@pytest.mark.long
 def test_the_choices_for_a_new_pull_request_outlast_a_reload(team):
     team.push("refs/heads/stable")
     team.push("refs/heads/choices", {"choices": "1\n"})
@@ -161,6 +169,7 @@ def test_the_choices_for_a_new_pull_request_outlast_a_reload(team):
         assert page.evaluate("localStorage.length") == 0
 
 
+@pytest.mark.long
 def test_a_draft_follows_a_renamed_repository(team):
     _, pull = team.propose("renamed")
     with team.tab(team.rob) as page:
@@ -175,6 +184,7 @@ def test_a_draft_follows_a_renamed_repository(team):
             team.pia.call("PATCH", "pia/store", {"name": "shop"})
 
 
+@pytest.mark.long
 def test_a_draft_stays_out_of_the_repository_that_takes_the_name(team, scene, tmp_path):
     history = History()
     first = history.commit("Begin", {"a": "1\n"})
@@ -200,6 +210,7 @@ def test_a_draft_stays_out_of_the_repository_that_takes_the_name(team, scene, tm
         expect(box).to_have_value("For the first")
 
 
+@pytest.mark.long
 def test_a_tab_of_the_previous_account_neither_shares_a_draft_nor_writes(team):
     number, pull = team.propose("accounts")
     with team.tab(team.rob) as robs:
@@ -220,6 +231,7 @@ def test_a_tab_of_the_previous_account_neither_shares_a_draft_nor_writes(team):
     assert team.texts(f"issues/{number}/comments") == []
 
 
+@pytest.mark.long
 def test_a_draft_of_the_previous_release_is_shown(team):
     _, pull = team.propose("earlier")
     with team.tab(team.rob) as page:
@@ -245,6 +257,7 @@ def test_a_setting_outlasts_a_reload_until_it_is_sent(team):
     assert team.pia.call("GET", REPOSITORY)["description"] == "The shop"
 
 
+@pytest.mark.long
 def test_a_comment_is_deleted_only_after_a_question(team):
     number, pull = team.propose("delete")
     team.call(team.rob, "POST", f"issues/{number}/comments", {"body": "Long thought"})

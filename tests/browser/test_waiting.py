@@ -9,6 +9,7 @@ from tests.browser.examination import examine
 pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("browser")]
 
 
+@pytest.mark.long
 def test_the_count_appears_after_the_page_and_follows_a_mark(browser, scene, tmp_path):
     team = colleagues(browser, scene, tmp_path)
     number, pull = team.propose("counted")

@@ -16,7 +16,7 @@ from tests.support.cluster.harness import run
 from tools.installer.switch import PROBE
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_rollback_finds_out_whether_the_latest_release_can_open_the_journal(tmp_path):
     reason = checkout.why_unavailable(LATEST)
     if reason:

@@ -50,6 +50,7 @@ def test_the_receiver_is_notified_of_the_start_and_end_of_each_fault(tmp_path: P
     assert night.pushes["ok"] > 0
 
 
+@pytest.mark.long
 def test_every_series_used_by_a_graph_or_rule_exists(cluster: Cluster, tmp_path: Path) -> None:
     # Written by ``gitquorum up``.
     tool("promtool", "check", "config", cluster.home / "prometheus.yml")

@@ -3,6 +3,8 @@
 import base64
 from pathlib import Path
 
+import pytest
+
 from node.deploy.observability.files import Folder
 from node.deploy.observability.receiver import receiver_of
 from tests.observability.programs import alertmanager, installed, tool
@@ -34,6 +36,7 @@ def test_a_mail_is_sent_with_the_configured_user_and_password(tmp_path: Path) ->
     assert any(line.startswith("Subject: [FIRING:1]") and "Test" in line for line in heard)
 
 
+@pytest.mark.long
 def test_a_lost_quorum_suppresses_related_alerts_only_in_the_same_cluster(tmp_path: Path) -> None:
     sent = ["NoWriteQuorum a", "Failing a", "NodeCutOff a", "Watchdog a", "NodeDown a", "Failing b"]
     with webhook() as (to, heard), alertmanager(written(tmp_path, to), tmp_path, times=30) as url:

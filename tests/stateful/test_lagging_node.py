@@ -415,6 +415,7 @@ def wrong_answer_without_peers(write, link):
     return None if is_unavailable(answer) else answer
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "wrong_answer",
     [wrong_answer_with_slow_peers, wrong_answer_without_peers],

@@ -25,6 +25,8 @@ def run(*arguments):
     return done.stdout
 
 
+# Groups start first, so the run does not end by waiting for this test.
+@pytest.mark.xdist_group("models")
 @pytest.mark.timeout(1200)
 def test_the_cluster_keeps_what_users_were_told_is_stored_and_allows_what_the_manual_allows():
     counts = dict(map(reversed, re.findall(r"^ +(\d+) ([a-z_]+)$", run("--quick"), re.MULTILINE)))

@@ -206,6 +206,7 @@ def test_the_cache_serves_over_95_percent_of_clone_traffic(site, tmp_path):
     assert from_nodes < 0.05 * to_clients
 
 
+@pytest.mark.long
 def test_a_clone_from_an_outdated_bundle_includes_later_pushes(site, tmp_path):
     work = site.create("moving", public=True, size=200_000)
     file = site.bundle("moving")
@@ -233,6 +234,7 @@ def test_private_bundle_requires_access_and_is_not_cached(site, tmp_path):
     assert not site.cached("closed")
 
 
+@pytest.mark.long
 def test_every_node_serves_an_identical_bundle(site):
     site.create("same", public=True, size=700_000)
     file = site.bundle("same")
@@ -284,6 +286,7 @@ def test_a_bundle_is_withdrawn_when_its_content_is_removed_or_made_private(site,
     assert revalidation.status == (401 if how == "private" else 404)
 
 
+@pytest.mark.long
 def test_a_small_repository_offers_no_bundle(site, tmp_path):
     site.create("small", public=True, size=10)
     assert [site.listed("small") for _ in range(3)] == [None] * 3

@@ -137,6 +137,7 @@ def test_commands_and_git_use_the_proxy_of_a_login(tmp_path, monkeypatch, reques
         assert set(proxy.requests) == {f"CONNECT {urlsplit(url).netloc}"}, line
 
 
+@pytest.mark.long
 def test_a_login_keeps_its_proxy_until_it_gets_another(node, proxy, shell):
     proxy.upstream_port = urlsplit(node.url).port
     login = f"gitquorum login {node.url}"

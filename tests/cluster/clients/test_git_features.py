@@ -106,6 +106,7 @@ def test_push_clone_and_fetch_work_across_nodes_with_every_protocol(
     assert f"{work.tip('v1^{}')}\trefs/tags/v1^{{}}" in listed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("protocol", ["0", "2"])
 @over("direct", "ssh")
 def test_shallow_clones_can_be_deepened_from_another_node(
@@ -152,6 +153,7 @@ def test_a_clone_without_blobs_fetches_them_later_from_another_node(
     assert copy.git(*version, "cat-file", "-p", "main~2:file").out == "line 2\n"
 
 
+@pytest.mark.long
 @over("direct", "ssh")
 def test_all_nodes_have_the_full_history_after_a_shallow_push(
     cluster: Cluster, pushed: str, tmp_path: Path
@@ -167,6 +169,7 @@ def test_all_nodes_have_the_full_history_after_a_shallow_push(
         git("fsck", "--strict", cwd=cluster.bare(node, pushed))
 
 
+@pytest.mark.long
 @over("direct", "ssh")
 def test_commit_can_be_fetched_by_its_object_id(
     cluster: Cluster, pushed: str, work: Work, tmp_path: Path
@@ -178,6 +181,7 @@ def test_commit_can_be_fetched_by_its_object_id(
         assert one.tip("FETCH_HEAD") == old
 
 
+@pytest.mark.long
 @over("direct", "ssh")
 def test_an_empty_clone_can_push_its_first_commit_through_another_node(
     cluster: Cluster, tmp_path: Path
@@ -194,6 +198,7 @@ def test_an_empty_clone_can_push_its_first_commit_through_another_node(
 # ---------------------------------------------------------------- shapes of pushes
 
 
+@pytest.mark.long
 @over("direct", "ssh")
 def test_an_atomic_push_with_one_bad_ref_changes_nothing_on_any_node(
     cluster: Cluster, pushed: str, work: Work
@@ -244,6 +249,7 @@ def test_server_rejects_a_whole_atomic_push_with_one_stale_ref(
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": new, "refs/heads/good": new}
 
 
+@pytest.mark.long
 @over("direct", "ssh")
 def test_push_options_are_accepted_by_every_node(cluster: Cluster, pushed: str, work: Work) -> None:
     for node in NODES:
@@ -300,6 +306,7 @@ def test_a_force_push_succeeds_unless_its_lease_is_stale(
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": other.tip()}
 
 
+@pytest.mark.long
 def test_a_mirror_push_copies_the_exact_refs_to_every_node(
     cluster: Cluster, pushed: str, work: Work, tmp_path: Path
 ) -> None:
@@ -318,6 +325,7 @@ def test_a_mirror_push_copies_the_exact_refs_to_every_node(
     assert "Everything up-to-date" in work.git("push", "--mirror", cluster.url(1, pushed)).err
 
 
+@pytest.mark.long
 def test_a_push_with_a_small_post_buffer_uses_chunked_encoding(
     cluster: Cluster, pushed: str, work: Work
 ) -> None:
@@ -335,6 +343,7 @@ def test_a_push_with_a_small_post_buffer_uses_chunked_encoding(
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": oid}
 
 
+@pytest.mark.long
 def test_compressed_requests_are_accepted_for_fetch_and_push(
     cluster: Cluster, pushed: str, work: Work, tmp_path: Path
 ) -> None:
@@ -398,6 +407,7 @@ def test_refs_in_reserved_namespaces_cannot_be_pushed(
     assert same_everywhere(cluster, pushed).keys() == {"refs/heads/main", "refs/heads/good"}
 
 
+@pytest.mark.long
 def test_head_points_to_master_if_master_is_pushed_first(
     cluster: Cluster, work: Work, tmp_path: Path
 ) -> None:
@@ -418,6 +428,7 @@ def test_head_points_to_master_if_master_is_pushed_first(
     )
 
 
+@pytest.mark.long
 @over("direct", "ssh")
 def test_any_branch_except_the_default_branch_can_be_deleted(
     cluster: Cluster, pushed: str, work: Work
@@ -428,6 +439,7 @@ def test_any_branch_except_the_default_branch_can_be_deleted(
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": work.tip()}
 
 
+@pytest.mark.long
 @over("direct", "ssh")
 def test_names_that_differ_only_in_case_refer_to_the_same_repository(
     cluster: Cluster, pushed: str, work: Work
@@ -442,6 +454,7 @@ def test_names_that_differ_only_in_case_refer_to_the_same_repository(
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": work.tip()}
 
 
+@pytest.mark.long
 def test_a_ref_name_cannot_be_both_a_ref_and_a_directory_of_refs(
     cluster: Cluster, pushed: str, work: Work
 ) -> None:

@@ -120,6 +120,7 @@ def client(cluster, node, token=None):
     )
 
 
+@pytest.mark.long
 def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
     token = token_of(ssh, "cat")
     with client(ssh, 1, "gqt_wrong") as hub, pytest.raises(BadCredentialsException):
@@ -247,7 +248,7 @@ def test_the_examples_in_the_manual_work(ssh, tmp_path):
     assert (clone.path / "VERSION").read_text() == "1.1\n"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_created_blob_survives_a_crash_of_the_node_that_received_it(direct, tmp_path):
     name = direct.create()
     content = os.urandom(300_000)

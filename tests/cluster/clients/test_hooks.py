@@ -120,7 +120,7 @@ def people(tmp_path: Path) -> Iterator[People]:
         made.cluster.close()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_webhook_can_be_added_used_and_removed(people: People, tmp_path: Path) -> None:
     cluster = people.cluster
     add = f"hook add ci {people.target}/s3cr3t --repos"

@@ -438,7 +438,7 @@ def test_a_hundred_concurrent_pushes_to_one_repository_succeed_despite_bad_clien
     assert rabbitmq.refs(3, name) == {ref: things[-1].oid for ref, things in pushes.items()}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_stalled_readers_do_not_block_a_clone(direct: Cluster, work: Work, tmp_path: Path) -> None:
     """Opens as many clients as there are fetch slots. Each requests a pack and never reads it."""
     name = direct.create(label="slow")

@@ -46,6 +46,7 @@ def test_a_pushed_file_is_still_served_after_one_node_has_died(
     assert [path.read_bytes() for path in tmp_path.glob("mirror.git/lfs/objects/*/*/*")] == [logo]
 
 
+@pytest.mark.long
 def test_a_push_that_lacks_a_large_file_is_refused_by_default(direct: Cluster, work: Work) -> None:
     """Skipping the pre-push hook sends a pointer without its large file, which the node must notice
     (L4)."""
@@ -67,6 +68,7 @@ def test_a_push_that_lacks_a_large_file_is_refused_by_default(direct: Cluster, w
     )
 
 
+@pytest.mark.long
 def test_an_interrupted_download_resumes_and_a_corrupt_copy_is_replaced(
     direct: Cluster, work: Work, tmp_path: Path
 ) -> None:
@@ -88,6 +90,7 @@ def test_an_interrupted_download_resumes_and_a_corrupt_copy_is_replaced(
     assert on_disk(direct, 3, logo).read_bytes() == logo
 
 
+@pytest.mark.long
 def test_verify_repairs_a_corrupt_copy_and_reports_an_unrecoverable_file(
     direct: Cluster, work: Work
 ) -> None:
@@ -128,6 +131,7 @@ def test_verify_repairs_a_corrupt_copy_and_reports_an_unrecoverable_file(
     )
 
 
+@pytest.mark.long
 def test_a_lock_blocks_other_users_until_an_admin_unlocks_the_file(
     ssh: SshCluster, work: Work, tmp_path: Path
 ) -> None:
@@ -162,6 +166,7 @@ def test_exactly_one_of_twenty_concurrent_locks_on_a_path_succeeds(direct: Clust
     assert len({answer.body["lock"]["id"] for answer in answers}) == 1
 
 
+@pytest.mark.long
 def test_refs_precede_their_large_files_only_with_a_push_option(
     direct: Cluster, work: Work, tmp_path: Path
 ) -> None:
@@ -212,6 +217,7 @@ def test_import_and_restore_include_the_large_files(
     assert direct.ls_remote(1, old)["refs/heads/main"] == work.tip()
 
 
+@pytest.mark.long
 def test_a_fork_survives_the_deletion_of_its_parent(
     direct: Cluster, work: Work, tmp_path: Path
 ) -> None:

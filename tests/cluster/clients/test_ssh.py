@@ -133,7 +133,7 @@ def test_plink_clones_fetches_and_pushes(
     check(ssh, name, copy, tip)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_libgit2_clones_fetches_and_pushes(
     ssh: SshCluster, name: str, work: Work, tmp_path: Path
 ) -> None:
@@ -187,7 +187,7 @@ def test_jgit_clones_fetches_and_pushes_with_a_deploy_key(
     check(ssh, name, copy, tip)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_32_openssh_clients_can_connect_concurrently(
     ssh: SshCluster, name: str, tmp_path: Path
 ) -> None:
@@ -227,6 +227,7 @@ def test_32_openssh_clients_can_connect_concurrently(
             assert len(set(listed)) == 1
 
 
+@pytest.mark.long
 def test_keys_are_added_listed_and_removed_through_the_cli(ssh: SshCluster, tmp_path: Path) -> None:
     fingerprint = fingerprint_of_line(new_key(tmp_path / "id"))
     mine = ssh_command(ssh.folder, str(tmp_path / "id"))
@@ -254,7 +255,7 @@ def test_keys_are_added_listed_and_removed_through_the_cli(ssh: SshCluster, tmp_
     assert ssh.cli("key", "remove", "desk", ok=False).code == Exit.NOT_FOUND
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_host_keys_are_rotated_without_disrupting_clients(ssh: SshCluster, tmp_path: Path) -> None:
     """OpenSSH learns new keys only if known_hosts lists all old keys under one host name.
     Other setups need an edit (S8)."""
@@ -309,7 +310,7 @@ def test_host_keys_are_rotated_without_disrupting_clients(ssh: SshCluster, tmp_p
     assert greet(ssh, 3).code == 0
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_killed_node_leaves_no_process_behind(ssh: SshCluster, name: str, work: Work) -> None:
     """One client is signing in, one has stalled during a push, and one has stopped reading during a
     clone."""

@@ -276,6 +276,7 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
         assert restore(site.url, path, output)["restored"] == ["bob/own"]
 
 
+@pytest.mark.long
 def test_later_backups_copy_only_the_missing_packs(
     site: ClosedCluster,
     tmp_path: Path,

@@ -169,7 +169,7 @@ def test_start_and_doctor_name_the_process_that_occupies_a_nodes_port(direct: Cl
 # ---------------------------------------------------------------- kill, start, status, doctor
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_status_and_doctor_commands_notice_when_a_node_dies_and_returns(
     rabbitmq: Cluster, work: Work
 ) -> None:
@@ -220,6 +220,7 @@ def test_status_text_and_json_agree(own_rabbitmq: Cluster) -> None:
     assert json.loads(Path(state["broker"]["passwords"]).read_text())[OPERATOR]
 
 
+@pytest.mark.long
 def test_a_second_server_on_the_same_data_directory_fails_with_a_one_line_error(
     direct: Cluster,
 ) -> None:
@@ -249,7 +250,7 @@ def test_a_second_server_on_the_same_data_directory_fails_with_a_one_line_error(
 # ----------------------------------------------------------- repositories, transactions, exit codes
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_repositories_are_created_listed_shown_and_deleted(rabbitmq: Cluster, work: Work) -> None:
     name = f"command/lifecycle-{time.monotonic_ns()}"
     created = rabbitmq.cli("repo", "create", name, "--node", "2", "--json").json()

@@ -112,7 +112,7 @@ def test_a_node_with_an_untrusted_certificate_is_not_reported_as_down(
     )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_first_node_restored_from_an_old_copy_is_fenced_under_strict_mutual_tls(
     tmp_path, monkeypatch, capsys
 ) -> None:

@@ -18,6 +18,7 @@ CLIENTS_TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 TRACEPARENT = f"00-{CLIENTS_TRACE}-00f067aa0ba902b7-01"
 
 
+@pytest.mark.long
 def test_the_trace_of_an_aborted_push_links_to_the_clients_trace(
     direct: Cluster, work: Work
 ) -> None:

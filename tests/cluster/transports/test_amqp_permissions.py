@@ -232,6 +232,7 @@ def test_a_node_user_can_perform_the_operations_documented_as_allowed(
         broker.purge()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("queue_type", ["classic", "quorum"])
 async def test_dead_lettering_cannot_be_used_to_impersonate_a_node(
     broker: Broker, queue_type: QueueType
@@ -279,6 +280,7 @@ async def test_dead_lettering_cannot_be_used_to_impersonate_a_node(
     await asyncio.to_thread(broker.purge)
 
 
+@pytest.mark.long
 def test_the_operator_can_read_the_inspect_and_dead_letter_queues_but_no_others(
     broker: Broker,
 ) -> None:
@@ -446,6 +448,7 @@ def test_the_live_broker_has_the_limits_defined_in_the_topology(broker: Broker) 
         }
 
 
+@pytest.mark.long
 async def test_deleting_the_inspect_queue_does_not_affect_other_nodes(broker: Broker) -> None:
     """The inspect queue is the only shared resource that a node may delete.
     A node deletes it to apply a new length."""

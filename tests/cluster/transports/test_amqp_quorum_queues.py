@@ -32,6 +32,7 @@ async def cluster(broker: Broker) -> AsyncIterator[AmqpCluster]:
         yield started
 
 
+@pytest.mark.long
 async def test_broker_accepts_every_queue_argument_and_creates_the_declared_queues(
     cluster: AmqpCluster,
 ) -> None:
@@ -61,6 +62,7 @@ async def test_the_transport_works_with_quorum_queues(cluster: AmqpCluster) -> N
         ]
 
 
+@pytest.mark.long
 async def test_the_inspect_queue_can_be_read_repeatedly_without_loss(cluster: AmqpCluster) -> None:
     """By default, RabbitMQ 4 would drop a message after 20 deliveries."""
     one = await cluster.start(ONE)
@@ -80,6 +82,7 @@ async def test_the_inspect_queue_keeps_only_the_latest_messages(cluster: AmqpClu
     assert len(await seen(cluster.broker, INSPECT_QUEUE, lambda messages: len(messages) == 5)) == 5
 
 
+@pytest.mark.long
 async def test_malformed_message_is_dead_lettered(cluster: AmqpCluster) -> None:
     one = await cluster.start(ONE)
     two = await cluster.start(TWO)
@@ -93,6 +96,7 @@ async def test_malformed_message_is_dead_lettered(cluster: AmqpCluster) -> None:
     assert tagged["properties"]["headers"]["x-first-death-reason"] == "rejected"
 
 
+@pytest.mark.long
 async def test_repeatedly_requeued_request_is_eventually_dead_lettered(
     cluster: AmqpCluster,
 ) -> None:
@@ -132,6 +136,7 @@ async def test_repeatedly_requeued_request_is_eventually_dead_lettered(
     )
 
 
+@pytest.mark.long
 async def test_the_error_for_a_queue_of_the_wrong_type_names_the_queue(
     cluster: AmqpCluster,
 ) -> None:

@@ -109,6 +109,7 @@ def of(message: dict[str, Any]) -> tuple[list[dict[str, Any]], str]:
     return envelope["letters"], envelope["sender"]
 
 
+@pytest.mark.long
 async def test_envelope_with_several_messages_has_readable_headers(cluster: AmqpCluster) -> None:
     """The headers count the message kinds, and list the repositories and the answered requests
     (M6)."""
@@ -172,6 +173,7 @@ async def test_message_from_an_older_epoch_is_not_dead_lettered(cluster: AmqpClu
     assert dead_lettered(two) == 0
 
 
+@pytest.mark.long
 async def test_each_node_has_two_connections_with_readable_names(cluster: AmqpCluster) -> None:
     await cluster.start(ONE)
 
@@ -196,6 +198,7 @@ async def test_a_deleted_queue_is_declared_again(cluster: AmqpCluster) -> None:
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
+@pytest.mark.long
 async def test_nodes_declare_the_full_topology_when_they_share_a_user(cluster: AmqpCluster) -> None:
     """When only a broker's URL is configured, no definitions are loaded, so the nodes must declare
     the topology."""
@@ -315,6 +318,7 @@ async def test_valid_deliveries_are_acknowledged_even_when_mixed_with_invalid_on
 LOOK = {"count": 10, "ackmode": "ack_requeue_true", "encoding": "auto"}
 
 
+@pytest.mark.long
 async def test_lost_connection_is_reopened_and_messages_flow_again(cluster: AmqpCluster) -> None:
     one = await cluster.start(ONE)
     two = await cluster.start(TWO)

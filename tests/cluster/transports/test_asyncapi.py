@@ -64,6 +64,7 @@ async def cluster(request: pytest.FixtureRequest, broker: Broker) -> AsyncIterat
         yield started
 
 
+@pytest.mark.long
 async def test_every_message_kind_matches_the_document_through_a_real_broker(
     cluster: AmqpCluster,
 ) -> None:
@@ -103,6 +104,7 @@ async def test_dead_lettering_adds_headers_and_keeps_the_original_ones(
         validator(word, "payload").validate(json.loads(tagged["payload"]))
 
 
+@pytest.mark.long
 def test_messages_of_a_running_cluster_match_the_document(
     own_rabbitmq: Cluster, work: Work
 ) -> None:

@@ -137,7 +137,7 @@ def test_the_inspecting_user_cannot_change_anything_or_read_inboxes(
     wait(own_rabbitmq.ready, 60, "the cluster is unharmed")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_sweep_empties_the_queue_without_disabling_it(
     own_rabbitmq: Cluster, management: Management, work: Work
 ) -> None:

@@ -48,6 +48,7 @@ async def test_a_request_reaches_the_peer_and_its_reply_comes_back(cluster: Any)
     assert two.requests == [(ONE, message)]
 
 
+@pytest.mark.long
 async def test_concurrent_requests_each_receive_their_own_reply(cluster: Any) -> None:
     one = await cluster.start(ONE)
     two = await cluster.start(TWO)
@@ -150,6 +151,7 @@ async def test_a_message_that_is_sent_twice_is_answered_twice(cluster: Any) -> N
     assert two.requests == [(ONE, message)] * 2
 
 
+@pytest.mark.long
 async def test_an_unanswered_request_does_not_block_others(cluster: Any) -> None:
     def handler(sender: NodeId, message: TransportRequest) -> TransportReply | None:
         assert isinstance(message, Claim)

@@ -95,6 +95,7 @@ def test_a_key_listed_in_two_records_is_rejected() -> None:
         assert decide(world, by, NOW, Right.FETCH, RepoId(name)).answer is Ruling.UNIDENTIFIED
 
 
+@pytest.mark.long
 async def test_only_one_of_three_concurrent_additions_of_a_key_succeeds(tmp_path: Path) -> None:
     """The additions change different records, but the key must still have only one holder (S3)."""
     holders = {A: "ada", B: "bob", C: "eve"}

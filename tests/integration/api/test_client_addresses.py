@@ -132,6 +132,7 @@ async def test_failed_sign_ins_reads_and_limits_use_the_clients_address(tmp_path
         assert await status("/repos/ada/web", "2001:db8:1::1") == 401
 
 
+@pytest.mark.long
 async def test_large_files_and_forms_work_at_a_second_address_also_if_the_request_is_forwarded(
     tmp_path,
 ):

@@ -47,6 +47,7 @@ async def reporters(api, commit):
     return sorted((each["context"], each["creator"]["login"]) for each in listed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("node_count", [1, 3])
 async def test_forty_jobs_take_turns(tmp_path, outcomes, unpaced_queries, node_count):
     rejected_max = 0 if node_count == 1 else JOBS // 2
@@ -78,6 +79,7 @@ async def test_forty_jobs_take_turns(tmp_path, outcomes, unpaced_queries, node_c
         assert await reporters(Api(site, token=admins[0]), commit) == expected
 
 
+@pytest.mark.long
 async def test_a_node_writes_by_itself_if_the_first_voter_does_not_accept(tmp_path, monkeypatch):
     monkeypatch.setattr(Races, "keeps_losing", lambda *_: True)
     async with forwarding_site(tmp_path) as site:

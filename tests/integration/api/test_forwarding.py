@@ -129,6 +129,7 @@ async def check_size_limits(site):
         ] == [expected] * 2, target[:20]
 
 
+@pytest.mark.long
 async def test_a_url_without_its_suffix_gets_the_same_answers_and_refusals(site):
     eve = await site.account("eve")
     for service in "git-upload-pack", "git-receive-pack":
@@ -144,6 +145,7 @@ async def test_a_url_without_its_suffix_gets_the_same_answers_and_refusals(site)
     assert site.forwarded
 
 
+@pytest.mark.long
 async def test_rest_requests_web_pages_and_large_files_are_forwarded(site):
     shown = await call(site, "GET", f"/repos/{WEB}")
     assert shown.json["version"] == 2
@@ -202,7 +204,7 @@ async def test_rest_requests_web_pages_and_large_files_are_forwarded(site):
     assert site.forwarded == site.voters[:1]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_github_api_requests_are_forwarded(site):
     one = f"/api/v3/repos/{WEB}"
     assert (
@@ -234,6 +236,7 @@ async def test_github_api_requests_are_forwarded(site):
     ]
 
 
+@pytest.mark.long
 async def test_a_push_on_a_forgotten_connection_reaches_the_same_voter_on_a_new_one(site):
     await call(site, "GET", f"/repos/{WEB}")
     pool = site.ssh_contexts[site.outsider].upstream._connections(fresh=False).connector
@@ -246,6 +249,7 @@ async def test_a_push_on_a_forgotten_connection_reaches_the_same_voter_on_a_new_
     assert "topic" in await branches(site)
 
 
+@pytest.mark.long
 async def test_a_push_is_retried_on_another_node_only_if_its_body_was_not_sent(site, monkeypatch):
     first, second, third = site.voters
     await push(site, [push_body("abandoned")[:-30]], then="hang up")
@@ -290,6 +294,7 @@ async def test_a_push_is_retried_on_another_node_only_if_its_body_was_not_sent(s
     assert (await call(site, "GET", f"/repos/{WEB}")).status == 503, "silence is not absence"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("operation", ["download", "upload"])
 async def test_git_lfs_is_told_to_retry_a_batch_whose_voter_is_lost(site, operation):
     site.faults[site.voters[0]] = dying_before(site, site.voters[0], b"objects")
@@ -302,6 +307,7 @@ async def test_git_lfs_is_told_to_retry_a_batch_whose_voter_is_lost(site, operat
     assert (await batch()).status == 200
 
 
+@pytest.mark.long
 async def test_a_voter_without_heartbeats_is_abandoned_only_when_its_data_stops(site, monkeypatch):
     started = asyncio.Event()
     periods = []
@@ -353,6 +359,7 @@ async def requests_of_every_kind(site, branch, node=None):
     )[0]
 
 
+@pytest.mark.long
 async def test_requests_fail_over_to_another_voter_if_the_first_is_cut_off(site, monkeypatch):
     first, second, _ = site.voters
     cut_off(site, first)
@@ -367,6 +374,7 @@ async def test_requests_fail_over_to_another_voter_if_the_first_is_cut_off(site,
     assert (await call(site, "DELETE", f"/repos/{WEB}")).status == 200
 
 
+@pytest.mark.long
 async def test_a_lone_voter_serves_local_reads_and_explains_why_pushes_fail(site):
     last, *others = site.voters
     site.cluster.network.down.update(others)
@@ -384,6 +392,7 @@ async def test_a_lone_voter_serves_local_reads_and_explains_why_pushes_fail(site
     assert all(f"{node} unreachable".encode() in said for node in others)
 
 
+@pytest.mark.long
 async def test_a_stopping_voter_finishes_a_running_push_and_forwards_new_requests(site):
     first, second, _ = site.voters
     body = push_body("slow")
@@ -418,6 +427,7 @@ async def test_a_stopping_voter_finishes_a_running_push_and_forwards_new_request
     await site.servers[first]
 
 
+@pytest.mark.long
 async def test_a_lagging_voter_catches_up_before_it_advertises_refs_for_a_push(site):
     first, _, behind = site.voters
     network = site.cluster.network
@@ -472,6 +482,7 @@ async def check_waiting_read(site, monkeypatch):
     assert site.forwarded == [second]
 
 
+@pytest.mark.long
 async def test_a_full_voter_forwards_waiting_and_new_requests_and_gets_none_from_other_nodes(
     site, monkeypatch
 ):
@@ -500,6 +511,7 @@ async def test_a_full_voter_forwards_waiting_and_new_requests_and_gets_none_from
     assert not site.forwarded
 
 
+@pytest.mark.long
 async def test_a_client_of_a_full_voter_is_told_to_retry_a_read_whose_stand_in_is_lost(site):
     full, second, third = site.voters
     await fill_disk(site, full)
@@ -521,6 +533,7 @@ async def test_a_client_of_a_full_voter_is_told_to_retry_a_read_whose_stand_in_i
     assert site.forwarded[-1] == third
 
 
+@pytest.mark.long
 async def test_a_full_voter_forwards_the_reads_of_a_backup_unless_they_are_local(site):
     root = await site.account("root", admin=True)
     full = site.voters[0]
@@ -533,6 +546,7 @@ async def test_a_full_voter_forwards_the_reads_of_a_backup_unless_they_are_local
     assert len(site.forwarded) == 1
 
 
+@pytest.mark.long
 async def test_a_degraded_voter_declines_offers_and_serves_its_own_clients_if_all_others_refuse(
     site, monkeypatch
 ):
@@ -554,6 +568,7 @@ async def test_a_degraded_voter_declines_offers_and_serves_its_own_clients_if_al
     ).status == 200
 
 
+@pytest.mark.long
 async def test_a_node_that_builds_its_index_lets_another_node_check_the_rights(site, monkeypatch):
     node = site.voters[0]
     eve = await site.account("eve")
@@ -614,6 +629,7 @@ async def check_signatures(site):
     assert (await call(site, "POST", f"{upstream.PATH}ssh", node=voter)).status == 421
 
 
+@pytest.mark.long
 async def test_forwarding_keeps_the_size_limits_and_needs_a_new_signature_for_each_request(site):
     await check_signatures(site)
     await check_size_limits(site)
@@ -695,7 +711,7 @@ async def test_access_rules_also_apply_to_forwarded_requests(site):
         assert (await call(site, "GET", path)).status == HIDDEN
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_pre_receive_gets_the_options_of_a_forwarded_push_exactly_as_the_hook_of_git_does(
     tmp_path,
 ):
@@ -737,7 +753,7 @@ async def test_pre_receive_gets_the_options_of_a_forwarded_push_exactly_as_the_h
                 assert b"GIT_PUSH_OPTION_COUNT=%d\n" % len(options) in variables[0]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_git_requests_over_http_and_ssh_are_forwarded(site, monkeypatch):
     need("ssh")
     monkeypatch.setattr("api.git.pull_hints.WAIT_S", 60.0)
@@ -783,7 +799,7 @@ async def test_git_requests_over_http_and_ssh_are_forwarded(site, monkeypatch):
             assert voter in await branches(site)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_full_voter_forwards_ssh_commands_or_runs_them_if_all_others_refuse(site):
     need("ssh")
     work = site.folder / "work"

@@ -295,6 +295,7 @@ async def test_at_each_step_of_a_rejoin(staged, seed):
         assert scene.said == {(name, it) for name in scene.readers() for it in (False, True)}
 
 
+@pytest.mark.long
 async def test_a_quick_audit_shows_what_is_downloaded_while_it_runs(staged):
     async with staged(1, 3) as scene:
         await replace_disk(scene, C)

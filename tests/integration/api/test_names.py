@@ -99,6 +99,7 @@ async def test_access_rules_also_apply_to_former_names_and_trashed_repositories(
         assert purged == [404, 403, 200, 403, 401, 401]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("unpaced_queries")
 async def test_the_cli_can_rename_delete_and_undelete_a_repository(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from tests.support.asgi import ask
 from tests.support.cluster.harness import git
 from tests.support.in_process.forwarding import forwarding_site
@@ -39,6 +41,7 @@ async def test_a_forwarded_push_waits_for_the_voters(tmp_path):
         assert "[new branch]" in pushed.err
 
 
+@pytest.mark.long
 async def test_a_user_of_ssh_is_told_what_the_command_waits_for(tmp_path):
     need("ssh")
     async with ssh_site(tmp_path, nodes=(A, B, C), access_max_age_s=60, **QUICK) as here:
@@ -47,6 +50,7 @@ async def test_a_user_of_ssh_is_told_what_the_command_waits_for(tmp_path):
         assert "gitquorum: waiting for node-2 or node-3" in listed.err
 
 
+@pytest.mark.long
 async def test_a_push_that_waits_for_its_home_goes_to_the_outpost_once_that_takes_over(tmp_path):
     async with world(tmp_path, outpost_after_s=3, outage_wait_s=60) as w:
         await w.add_outpost(writes="cut-off")
@@ -58,6 +62,7 @@ async def test_a_push_that_waits_for_its_home_goes_to_the_outpost_once_that_take
         assert w.refs("eu")["refs/heads/main"] == tip
 
 
+@pytest.mark.long
 async def test_a_probe_reports_an_outage_without_waiting_for_it(tmp_path):
     async with forwarding_site(tmp_path, nodes=(A, B, C), **QUICK) as site:
         ada = await site.account("ada")

@@ -55,6 +55,7 @@ async def copied(site, name):
     return replica, next((node for node in FAR if node != replica), None)
 
 
+@pytest.mark.long
 async def test_reads_are_served_locally_and_writes_go_to_the_home_region(tmp_path):
     async with two_regions(tmp_path, access_max_age_s=86_400) as site:
         site.auth = {"Authorization": f"Bearer {(await site.account('ada', admin=True)).token}"}
@@ -118,7 +119,7 @@ async def test_reads_are_served_locally_and_writes_go_to_the_home_region(tmp_pat
             ).status == 400
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_new_cluster_can_be_restored_from_read_replicas_if_the_home_region_is_lost(
     tmp_path, capsys
 ):
@@ -176,7 +177,7 @@ async def test_a_new_cluster_can_be_restored_from_read_replicas_if_the_home_regi
             assert shown.out.split()[0] == tip
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_cluster_recovers_the_repositories_of_a_lost_remote_region(tmp_path, capsys):
     async with two_regions(tmp_path, access="open") as site:
         shell = Terminal(site.url(A), "none", tmp_path, capsys)

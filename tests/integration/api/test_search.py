@@ -3,6 +3,8 @@
 from unittest.mock import Mock
 from urllib.parse import urlencode
 
+import pytest
+
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 
@@ -16,6 +18,7 @@ FILES = {
 }
 
 
+@pytest.mark.long
 async def test_search_finds_lines_at_any_revision(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         first = await here.create("root/web", FILES)

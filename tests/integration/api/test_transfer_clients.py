@@ -229,6 +229,7 @@ async def test_transfers_survive_their_neighbors_resets_and_the_stop_of_their_no
     assert results == dict.fromkeys(results, True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("site", ["https"], indirect=True)
 async def test_a_slow_client_gets_the_whole_answer_of_a_voter_that_has_stopped(site, monkeypatch):
     monkeypatch.setattr(upstream, "SILENT_S", 0.1)

@@ -14,6 +14,7 @@ from tests.integration.backup.rollbacks import operator, reasons
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 async def test_a_protected_backup_that_cannot_be_read_stays_listed_and_stops_no_backup(
     tmp_path, capsys
 ):
@@ -43,6 +44,7 @@ async def test_overwriting_the_accounts_names_them_and_those_that_stay(tmp_path,
         assert told.endswith("not in the backup, and unchanged: ada")
 
 
+@pytest.mark.long
 async def test_a_new_cluster_is_told_of_the_rights_that_a_rollback_had_lost(tmp_path, capsys):
     async with operator(tmp_path, capsys) as op:
         revoked = (await op.site.account("bob")).token
@@ -63,6 +65,7 @@ async def test_a_new_cluster_is_told_of_the_rights_that_a_rollback_had_lost(tmp_
         assert (await new.shell.rest("GET", "/access", token=revoked)).status == 401
 
 
+@pytest.mark.long
 async def test_a_restore_of_the_last_backup_does_not_continue_an_abandoned_one_of_another(
     tmp_path, capsys
 ):

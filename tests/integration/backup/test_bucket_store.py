@@ -110,6 +110,7 @@ def test_an_upload_to_a_bucket_that_has_stopped_reading_ends(server, monkeypatch
     gc.collect()  # a connection that was left open would raise a warning
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells what was delivered")
 def test_a_slow_link_is_not_taken_for_a_silent_one_in_either_direction(server, monkeypatch):
     """The kernel accepts the whole upload at once, and each transfer outlasts the timeout."""
@@ -354,6 +355,7 @@ def reusable(server):
     return where
 
 
+@pytest.mark.long
 def test_a_pruner_at_any_step_of_a_run_takes_no_file_of_its_backup(server, reusable):
     for _ in at_each_request(
         server, lambda: back_up(reusable, 1), lambda: prune_backups(reusable, Keep(1))
@@ -361,6 +363,7 @@ def test_a_pruner_at_any_step_of_a_run_takes_no_file_of_its_backup(server, reusa
         assert sound_backups(reusable)[-1] == "v1"
 
 
+@pytest.mark.long
 def test_a_run_at_any_step_of_a_pruner_loses_no_file(server, reusable):
     for _ in at_each_request(
         server, lambda: prune_backups(reusable, Keep(1)), lambda: back_up(reusable, 1)
@@ -368,6 +371,7 @@ def test_a_run_at_any_step_of_a_pruner_loses_no_file(server, reusable):
         assert sound_backups(reusable)[-1] == "v1"
 
 
+@pytest.mark.long
 def test_a_paused_run_cannot_take_a_number_that_was_used_and_pruned_meanwhile(server, reusable):
     def others():
         back_up(reusable, 3)

@@ -87,6 +87,7 @@ def add_unsure_backup(node):
         folder.add(replace(folder.backup(1), unsure=(WEB,)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("work", "reads"), [(take_token, 2), (run_job, LAST_READ + 1), (rename_and_back, LAST_READ + 1)]
 )
@@ -100,6 +101,7 @@ def test_a_repository_that_keeps_changing_is_saved_with_its_rights(node, tmp_pat
         assert record_at(new) == saved
 
 
+@pytest.mark.long
 def test_a_branch_that_is_deleted_before_its_repository_becomes_public_is_not_saved(node):
     node.do("PATCH", "/access", {WEB: {"public": None}})
     node.git("push", node.remote(WEB), "main:secret", cwd=node.work)
@@ -115,6 +117,7 @@ def test_a_branch_that_is_deleted_before_its_repository_becomes_public_is_not_sa
     assert list(value_of(folder, folder.backup(1), WEB).refs) == ["refs/heads/main"]
 
 
+@pytest.mark.long
 def test_a_repository_that_leaves_the_trash_at_the_last_moment_is_saved(node):
     enable_lists(node)
     node.do("PATCH", "/-/trash", {"days": 7})
@@ -130,6 +133,7 @@ def test_a_repository_that_leaves_the_trash_at_the_last_moment_is_saved(node):
     assert "acme/old" in BackupSet(node.backups).backup(1).repositories
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_lists", [False, True])
 def test_a_backup_fails_if_a_repository_is_replaced_at_the_last_moment(node, has_lists):
     if has_lists:
@@ -153,6 +157,7 @@ def test_a_backup_fails_if_a_repository_is_replaced_at_the_last_moment(node, has
     verify(node.backups, Recorder())
 
 
+@pytest.mark.long
 def test_a_schedule_reports_what_its_backup_lacks(node, monkeypatch):
     pointer = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'a' * 64}\nsize 9\n"
     (node.work / "film").write_text(pointer)
@@ -176,6 +181,7 @@ def test_a_scheduled_verification_reports_unconfirmed_rights(node):
     assert "backup 2 is not complete" in job._verify(Destination.of(node.backups)).warning
 
 
+@pytest.mark.long
 def test_unconfirmed_rights_protect_at_once_and_give_access_only_on_request(node, tmp_path):
     add_unsure_backup(node)
     with operated(tmp_path / "new") as new:
@@ -188,6 +194,7 @@ def test_unconfirmed_rights_protect_at_once_and_give_access_only_on_request(node
         restore(new.url, node.backups, Recorder())
 
 
+@pytest.mark.long
 def test_unconfirmed_rights_do_not_leave_a_restore_unfinished(node, tmp_path):
     add_unsure_backup(node)
     with operated(tmp_path / "new") as new:
@@ -199,12 +206,14 @@ def test_unconfirmed_rights_do_not_leave_a_restore_unfinished(node, tmp_path):
         assert restore(new.url, tmp_path / "later", Recorder())["restored"] == [WEB]
 
 
+@pytest.mark.long
 def test_a_single_repository_with_unconfirmed_rights_returns_protected(node):
     add_unsure_backup(node)
     restore(node.url, node.backups, Recorder(), only=[WEB], as_="acme/copy")
     assert node.do("GET", "/access")["records"]["acme/copy"] == RULES
 
 
+@pytest.mark.long
 def test_writing_the_accounts_back_fails_if_it_skips_unconfirmed_rights(node):
     add_unsure_backup(node)
     node.do("PATCH", "/access", {WEB: None})

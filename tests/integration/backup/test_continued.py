@@ -98,6 +98,7 @@ def test_stricter_settings_spare_a_restore_and_nothing_else(saved, tmp_path, mon
             upload(node, tmp_path, b"new", restores=True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", ["_one", "_upload"])
 def test_a_rerun_adds_the_missing_rights_and_keeps_what_has_changed_since(saved, tmp_path, step):
     folder, expected = saved
@@ -120,6 +121,7 @@ def test_a_rerun_adds_the_missing_rights_and_keeps_what_has_changed_since(saved,
         assert records(node.url) == before | added
 
 
+@pytest.mark.long
 def test_a_rerun_adds_no_credential_once_everybodys_were_revoked(saved, tmp_path):
     folder, expected = saved
     with operated(tmp_path / "node") as node:
@@ -130,6 +132,7 @@ def test_a_rerun_adds_no_credential_once_everybodys_were_revoked(saved, tmp_path
         assert records(node.url) == expected | {"bob": {"kind": "user"}}
 
 
+@pytest.mark.long
 def test_an_account_that_took_a_saved_name_gets_its_rights_only_on_request(saved, tmp_path):
     folder, expected = saved
     with operated(tmp_path / "node") as node:
@@ -147,6 +150,7 @@ def test_an_account_that_took_a_saved_name_gets_its_rights_only_on_request(saved
         restore(node.url, folder, Recorder())
 
 
+@pytest.mark.long
 def test_a_cluster_that_was_not_new_gives_its_owners_no_saved_repository(saved, tmp_path):
     output = Recorder()
     with operated(tmp_path / "node") as node:
@@ -156,6 +160,7 @@ def test_a_cluster_that_was_not_new_gives_its_owners_no_saved_repository(saved, 
     assert "existing acme would gain access" in output.said[-1]
 
 
+@pytest.mark.long
 def test_an_admin_continues_a_restore_although_the_saved_quota_is_back(saved, tmp_path):
     folder, _ = saved
     with operated(tmp_path / "node") as node:

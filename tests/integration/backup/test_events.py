@@ -22,6 +22,7 @@ def event_of_a_push(node, name):
     return taken[-1]
 
 
+@pytest.mark.long
 def test_a_repository_that_is_made_again_after_a_restore_has_new_events(tmp_path):
     """The backup knows nothing of it, so it has the same ID and the same versions as before."""
     with operated(tmp_path / "old", hook_targets=(TARGET,)) as node:

@@ -96,6 +96,7 @@ def test_an_encrypted_backup_shows_nothing_and_restores_everything(node, server,
     assert server.objects.items() <= stored.items()
 
 
+@pytest.mark.long
 def test_a_run_and_its_pruning_make_no_request_for_an_unchanged_repository(node, server):
     def requests_after_one_change():
         backup(node.url, destination(server), 1, Recorder())
@@ -116,6 +117,7 @@ def test_a_run_and_its_pruning_make_no_request_for_an_unchanged_repository(node,
     assert len(lacking) == 6
 
 
+@pytest.mark.long
 def test_a_file_that_has_disappeared_from_the_bucket_is_copied_again(node, server):
     backup(node.url, destination(server), None, Recorder())
     for kind in (".snapshot", ".pack", ".lfs"):
@@ -125,6 +127,7 @@ def test_a_file_that_has_disappeared_from_the_bucket_is_copied_again(node, serve
         verify(destination(server), Recorder())
 
 
+@pytest.mark.long
 def test_a_run_that_is_overtaken_saves_what_the_other_run_has_seen(node, server):
     where = destination(server)
 
@@ -141,6 +144,7 @@ def test_a_run_that_is_overtaken_saves_what_the_other_run_has_seen(node, server)
     verify(where, Recorder())
 
 
+@pytest.mark.long
 def test_a_backup_that_may_not_prune_is_reported_as_complete_and_fails(node, server):
     said = Recorder()
     with refused(Exit.FAILED, "backup 1 is complete, but no old backup was removed: .*may not"):
@@ -148,6 +152,7 @@ def test_a_backup_that_may_not_prune_is_reported_as_complete_and_fails(node, ser
     assert len(verify_backups(destination(server), said).backups) == 1
 
 
+@pytest.mark.long
 def test_a_restored_cluster_writes_into_the_old_backups_only_once_it_takes_over(
     node, server, tmp_path
 ):
@@ -173,6 +178,7 @@ def damage(objects, kind):
         objects[path] = objects[path][:-1] + bytes([objects[path][-1] ^ 1])
 
 
+@pytest.mark.long
 def test_noted_damage_is_replaced_once_with_a_key_that_cannot_overwrite(node, server):
     where = destination(server, access_key=APPENDER)
     backup(node.url, where, None, Recorder())
@@ -206,6 +212,7 @@ def test_a_folder_is_backed_up_and_pruned_during_its_verification(node, tmp_path
     assert not verified.damages
 
 
+@pytest.mark.long
 def test_a_takeover_keeps_only_the_newer_backups_even_if_tables_are_damaged(node, server, tmp_path):
     where = destination(server)
     backup(node.url, where, None, Recorder())
@@ -225,6 +232,7 @@ def test_a_takeover_keeps_only_the_newer_backups_even_if_tables_are_damaged(node
         assert backup(new.url, where, None, Recorder())["only_copies"] == superseded
 
 
+@pytest.mark.long
 def test_a_superseded_backup_outlasts_a_backup_that_does_not_list_it(node, server, tmp_path):
     where = destination(server)
     for _ in range(2):
@@ -242,6 +250,7 @@ def test_a_superseded_backup_outlasts_a_backup_that_does_not_list_it(node, serve
         assert later["removed"] == [4]
 
 
+@pytest.mark.long
 def test_of_two_clusters_that_have_taken_over_only_one_keeps_the_folder(node, tmp_path):
     folder = tmp_path / "backups"
     backup(node.url, folder, None, Recorder())
@@ -259,6 +268,7 @@ def test_of_two_clusters_that_have_taken_over_only_one_keeps_the_folder(node, tm
         assert kept == [{"number": 2, "repository": "", "reason": "superseded"}]
 
 
+@pytest.mark.long
 def test_a_cluster_continues_the_bucket_although_its_predecessor_never_wrote_there(
     node, server, tmp_path
 ):
@@ -280,6 +290,7 @@ def test_a_cluster_continues_the_bucket_although_its_predecessor_never_wrote_the
             assert {"number": 2, "repository": "", "reason": "superseded"} in kept
 
 
+@pytest.mark.long
 def test_an_earlier_backup_in_a_folder_restores_the_last_key_of_the_schedule(server, tmp_path):
     where = destination(server)
     folder = tmp_path / "backups"
@@ -305,6 +316,7 @@ def test_an_earlier_backup_in_a_folder_restores_the_last_key_of_the_schedule(ser
     assert [box, *fallbacks] == boxes[::-1]
 
 
+@pytest.mark.long
 def test_a_restored_schedule_keeps_what_either_plan_keeps_and_fits_large_cas(server, tmp_path):
     where = destination(server)
     keys = [new_hook_key()]
@@ -338,6 +350,7 @@ def test_a_restored_schedule_keeps_what_either_plan_keeps_and_fits_large_cas(ser
     assert "keep the last 5 backups, 2 monthly, 30 daily" in said
 
 
+@pytest.mark.long
 def test_a_repository_that_was_not_restored_protects_its_backup(node, tmp_path):
     folder = tmp_path / "backups"
     backup(node.url, folder, None, Recorder())
@@ -355,6 +368,7 @@ def test_a_repository_that_was_not_restored_protects_its_backup(node, tmp_path):
         assert backup(new.url, folder, 1, Recorder())["only_copies"] == []
 
 
+@pytest.mark.long
 def test_verification_fails_if_the_saved_keys_are_altered_or_missing(node, tmp_path):
     folder = tmp_path / "backups"
     backup(node.url, folder, None, Recorder(), KEYS)
@@ -373,6 +387,7 @@ def test_verification_fails_if_the_saved_keys_are_altered_or_missing(node, tmp_p
     assert flaws() == ["is missing"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fault", "code"),
     [(Error(403, "InvalidObjectState"), Exit.FAILED), ("overloaded", Exit.UNAVAILABLE)],
@@ -399,6 +414,7 @@ def test_an_unreadable_object_holds_back_only_its_repository(node, server, tmp_p
         assert records(new.url)[WEB]["grants"] == {"bob": "write"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("done", [1, 2])
 def test_a_rerun_after_a_takeover_and_a_new_backup_restores_all_grants(
     node, server, tmp_path, done
@@ -430,6 +446,7 @@ def test_a_rerun_after_a_takeover_and_a_new_backup_restores_all_grants(
         assert records(new.url) == revoked
 
 
+@pytest.mark.long
 def test_a_rerun_after_a_takeover_restores_the_grants_that_follow_the_accounts(
     node, server, tmp_path
 ):
@@ -455,6 +472,7 @@ def test_a_rerun_after_a_takeover_restores_the_grants_that_follow_the_accounts(
         assert records(new.url)[WEB]["grants"] == {"bob": "write"}
 
 
+@pytest.mark.long
 def test_backups_continue_if_the_takeover_preceded_the_restore(node, tmp_path):
     folder = tmp_path / "backups"
     backup(node.url, folder, None, Recorder())
@@ -465,6 +483,7 @@ def test_backups_continue_if_the_takeover_preceded_the_restore(node, tmp_path):
         assert backup(new.url, folder, None, Recorder())["only_copies"] == []
 
 
+@pytest.mark.long
 def test_a_restore_names_a_pack_that_the_bucket_cannot_deliver_and_continues_later(
     node, server, tmp_path
 ):

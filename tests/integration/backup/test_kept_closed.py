@@ -117,12 +117,14 @@ def test_what_was_closed_stays_closed_until_the_operator_opens_it(node, folder, 
     assert records(node.url) == before
 
 
+@pytest.mark.long
 def test_reopen_restores_the_backup_as_it_is(node, folder, saved):
     result = restore(node.url, folder, Recorder(), number=1, reopen=True)
     assert result["kept_closed"] == []
     assert records(node.url) == saved[1]
 
 
+@pytest.mark.long
 def test_a_second_run_fails_for_access_that_was_closed_since_the_first(
     node, folder, tmp_path, capsys
 ):
@@ -141,11 +143,13 @@ def test_a_second_run_fails_for_access_that_was_closed_since_the_first(
     assert restore(node.url, folder, Recorder(), number=1)["surplus_rights"] == []
 
 
+@pytest.mark.long
 def test_the_operators_own_account_may_be_that_of_a_former_admin(node, folder):
     node.do("PATCH", "/access", {"carol": user("new", admin=True)})
     assert restore(node.url, folder, Recorder(), number=1)["surplus_rights"] == []
 
 
+@pytest.mark.long
 def test_overwriting_the_accounts_opens_nothing_either(node, folder):
     restore(node.url, folder, Recorder(), number=1)
     found = records(node.url)
@@ -154,6 +158,7 @@ def test_overwriting_the_accounts_opens_nothing_either(node, folder):
     assert "acme/site: public access" in result["kept_closed"]
 
 
+@pytest.mark.long
 def test_the_backups_of_a_successor_count_and_so_do_those_that_it_has_left_behind(folder, tmp_path):
     with new_cluster(tmp_path, "second", hook_targets=(TARGET,)) as node:
         restore(node.url, folder, Recorder(), number=1, reopen=True)
@@ -168,6 +173,7 @@ def test_the_backups_of_a_successor_count_and_so_do_those_that_it_has_left_behin
     assert found["acme/old"]["public"]
 
 
+@pytest.mark.long
 def test_a_damaged_later_backup_is_named_and_stops_nothing(node, folder, saved):
     (folder / "backups" / "000002.json").write_text("damaged")
     output = Recorder()
@@ -176,6 +182,7 @@ def test_a_damaged_later_backup_is_named_and_stops_nothing(node, folder, saved):
     assert sum("only backup 2 records as closed" in each for each in output.said) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["legal/app", "acme/app"])
 def test_the_operator_chooses_the_owner_of_a_transferred_repository(tmp_path, name):
     folder = tmp_path / "backups"

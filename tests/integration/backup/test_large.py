@@ -48,6 +48,7 @@ def push_file(node, name, content, ref="refs/heads/main"):
     node.git("push", "-o", "missing-files", node.remote(BIG), f"HEAD:{ref}", "v1", cwd=node.work)
 
 
+@pytest.mark.long
 def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, tmp_path):
     for number in range(4):
         push_file(node, f"noise-{number}", random.Random(number).randbytes(60_000))

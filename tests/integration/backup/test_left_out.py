@@ -75,7 +75,7 @@ def test_every_field_of_an_access_record_is_listed_unless_it_was_restored(name, 
     assert list(omissions(saved, saved, ["acme/web"], accounts=True)) == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_restore_into_another_cluster_restores_or_lists_everything(
     tmp_path, capsys, monkeypatch
 ):

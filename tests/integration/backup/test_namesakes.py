@@ -25,7 +25,7 @@ async def tip_of(shell, name, folder):
     ).out.partition("\t")[0]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_restore_suggests_a_working_command_if_a_name_is_taken(tmp_path, capsys):
     folder = tmp_path / "my backups"
     async with site(tmp_path / "old") as here, terminal(here, capsys) as shell:

@@ -33,6 +33,7 @@ def test_an_access_record_is_refused_if_the_repository_name_ends_in_a_dot(node):
     node.do("PATCH", "/access", {"inc./web": {"public": True}})
 
 
+@pytest.mark.long
 def test_repositories_with_legacy_names_are_restored(node, tmp_path):
     def refs():
         return [node.do("GET", f"/repos/{name}/refs")["refs"] for name in NAMES]
@@ -45,6 +46,7 @@ def test_repositories_with_legacy_names_are_restored(node, tmp_path):
     assert refs() == before
 
 
+@pytest.mark.long
 def test_only_a_restore_by_a_cluster_admin_can_create_a_legacy_name(node):
     assert request(node.url, "POST", "/repos", body={"repo_id": "ada/new."}).status == 422
     token = node.do("POST", "/tokens", {"for": "ada", "name": "t", "may": "all"})["token"]

@@ -47,6 +47,7 @@ def records(node):
     return node.do("GET", "/access")["records"]
 
 
+@pytest.mark.long
 def test_a_partial_restore_keeps_protection_rules_but_omits_grants(node):
     node.do("DELETE", f"/repos/{WEB}")
     result = restore(node.url, node.backup, Recorder(), only=[WEB])
@@ -67,6 +68,7 @@ def interrupt_restore(node, folder, step):
             restore(node.url, folder, Recorder(), only=[WEB])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_marked", [True, False])
 @pytest.mark.parametrize("step", ["rebuild.Sender", "rebuild.upload_all"])
 def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(
@@ -83,6 +85,7 @@ def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(
     assert records(node)[WEB] == KEPT
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "step", ["protection.Protections.begin", "rebuild.upload_all", "rebuild.Sender"]
 )
@@ -95,6 +98,7 @@ def test_the_rerun_restores_the_rules_after_an_admin_has_edited_the_description(
     assert f"{WEB}: description" in result["left_out"]
 
 
+@pytest.mark.long
 def test_a_new_cluster_gets_the_accounts_after_an_admin_has_edited_the_description(node, tmp_path):
     with operated(tmp_path) as new:
         interrupt_restore(new, node.backup, "rebuild.upload_all")
@@ -103,6 +107,7 @@ def test_a_new_cluster_gets_the_accounts_after_an_admin_has_edited_the_descripti
         assert "ada" in records(new)
 
 
+@pytest.mark.long
 def test_a_rerun_does_not_replace_the_interim_rules_of_another_restore(node):
     node.do("DELETE", f"/repos/{WEB}")
     interrupt_restore(node, node.backup, "protection.Protections.finish")
@@ -123,6 +128,7 @@ def test_a_rerun_sends_nothing_to_a_repository_that_an_import_has_begun_to_fill(
     assert node.do("GET", f"/repos/{WEB}/refs")["refs"] == []
 
 
+@pytest.mark.long
 def test_a_restore_fails_if_one_from_another_folder_has_not_written_the_settings(node, tmp_path):
     node.do("DELETE", f"/repos/{WEB}")
     interrupt_restore(node, node.backup, "protection.Protections.finish")
@@ -135,6 +141,7 @@ def test_a_restore_fails_if_one_from_another_folder_has_not_written_the_settings
     assert records(node)[WEB] == KEPT
 
 
+@pytest.mark.long
 def test_a_restored_rule_grants_nothing_to_a_different_user_with_the_same_name(node, tmp_path):
     with operated(tmp_path) as other:
         other.do("PATCH", "/access", {"ada": {"kind": "user"}, "eve": {"kind": "user"}})
@@ -153,6 +160,7 @@ def test_a_restored_rule_grants_nothing_to_a_different_user_with_the_same_name(n
         assert result["restored"] == ["gitquorum/notes"]
 
 
+@pytest.mark.long
 def test_a_full_restore_adds_the_rights_that_a_partial_restore_omitted(node, tmp_path):
     with operated(tmp_path) as new:
         restore(new.url, node.backup, Recorder(), only=[WEB])
@@ -160,6 +168,7 @@ def test_a_full_restore_adds_the_rights_that_a_partial_restore_omitted(node, tmp
         assert records(new)[WEB].items() >= (KEPT | GIVEN).items()
 
 
+@pytest.mark.long
 def test_a_restore_brings_back_refs_that_are_older_than_the_rules_of_their_owner(tmp_path):
     checks = {"statuses": ["ci"], "strict": True, "bypass": ["ada"]}
     rules = {
@@ -190,6 +199,7 @@ def test_a_restore_brings_back_refs_that_are_older_than_the_rules_of_their_owner
         }
 
 
+@pytest.mark.long
 def test_a_restore_knows_the_rules_of_an_owner_that_was_renamed_after_the_backup(tmp_path):
     with operated(tmp_path / "node") as node:
         node.do("PATCH", "/access", {"acme": {"kind": "group"}})

@@ -105,6 +105,7 @@ async def test_requests_survive_a_rename_the_trash_and_a_restore(
         assert [row["request"] for row in await proof(shell) if row["approvers"]] == [1, 2]
 
 
+@pytest.mark.long
 @in_both_hashes
 async def test_requests_survive_a_recovery_and_the_move_to_other_nodes(
     tmp_path, capsys, object_format
@@ -143,6 +144,7 @@ async def test_requests_survive_a_recovery_and_the_move_to_other_nodes(
             assert merge["pushers"] == ["bob"]
 
 
+@pytest.mark.long
 @in_both_hashes
 async def test_a_collection_keeps_requests_and_removes_deleted_texts_and_replaced_heads(
     tmp_path, capsys, object_format
@@ -174,6 +176,7 @@ async def test_a_collection_keeps_requests_and_removes_deleted_texts_and_replace
         await t.merge(2)
 
 
+@pytest.mark.long
 async def test_an_export_has_requests_as_json_and_forks_and_clones_have_none(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         t = await reviewed(here, shell)
@@ -208,6 +211,7 @@ async def test_an_export_has_requests_as_json_and_forks_and_clones_have_none(tmp
         assert not any(ref.startswith(PULLS_PREFIX) for ref in fork.refs)
 
 
+@pytest.mark.long
 async def test_an_export_keeps_a_request_whose_number_is_used_again(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         await reviewed(here, shell)
@@ -226,6 +230,7 @@ async def test_an_export_keeps_a_request_whose_number_is_used_again(tmp_path, ca
         assert json.loads(path.read_text())["title"] == "Add two"
 
 
+@pytest.mark.long
 async def test_an_outpost_gets_the_branches_but_not_the_requests(tmp_path):
     async with world(tmp_path) as w:
         await propose(w.site, w.tokens["ada"])
@@ -235,6 +240,7 @@ async def test_an_outpost_gets_the_branches_but_not_the_requests(tmp_path):
         assert not any(ref.startswith(PULLS_PREFIX) for ref in w.register("eu").refs)
 
 
+@pytest.mark.long
 async def test_an_outposts_node_reads_and_writes_the_requests_at_home(tmp_path):
     async with world(tmp_path) as w:
         t = Team(w.site, w.tokens)

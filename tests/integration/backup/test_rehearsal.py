@@ -52,6 +52,7 @@ async def restored_findings(shell):
     return [each for each in findings if each["check"] == "restored"]
 
 
+@pytest.mark.long
 async def test_a_rehearsal_waits_for_the_takeover_and_then_reports_only_new_pushes(
     tmp_path, capsys
 ):
@@ -124,6 +125,7 @@ async def test_a_repository_that_returns_to_its_own_cluster_is_announced_without
             assert await git.wait() == code
 
 
+@pytest.mark.long
 async def test_a_plain_restore_holds_a_new_cluster_back(tmp_path, capsys):
     backups = tmp_path / "backups"
     async with site(tmp_path / "old") as old, terminal(old, capsys) as shell:
@@ -134,6 +136,7 @@ async def test_a_plain_restore_holds_a_new_cluster_back(tmp_path, capsys):
     assert json.loads(printed.out)["awaits_takeover"]
 
 
+@pytest.mark.long
 async def test_a_hook_returns_to_its_repository_after_a_rollback_across_a_rename(tmp_path, capsys):
     async with operator(tmp_path, capsys, hook_targets=(TARGET,)) as op:
         await op.site.create(WEB, {"a": "1"})

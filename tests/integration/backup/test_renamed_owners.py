@@ -10,6 +10,7 @@ from tests.support.values.access import group, user
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 async def test_restored_rights_go_to_the_renamed_account(tmp_path, capsys):
     async def check(name):
         assert (await op.shell.rest("GET", "/whoami", token="bob-all")).body["account"] == name
@@ -39,6 +40,7 @@ async def test_restored_rights_go_to_the_renamed_account(tmp_path, capsys):
         await check("bo")
 
 
+@pytest.mark.long
 async def test_a_return_to_a_former_name_is_repeated_only_if_a_rollback_has_undone_it(
     tmp_path, capsys
 ):
@@ -61,6 +63,7 @@ async def test_a_return_to_a_former_name_is_repeated_only_if_a_rollback_has_undo
         assert await name() == "bob"
 
 
+@pytest.mark.long
 async def test_a_repository_returns_under_the_present_name_of_its_owner(tmp_path, capsys):
     async def lose(name):
         await op.shell.run(f"repo delete {name} --permanent --yes")
@@ -114,6 +117,7 @@ async def test_a_repository_returns_under_the_present_name_of_its_owner(tmp_path
         assert await names() == ["corp/site"]
 
 
+@pytest.mark.long
 async def test_a_repository_is_restored_so_that_a_rename_can_be_repeated_after_a_rollback(
     tmp_path, capsys
 ):

@@ -122,6 +122,7 @@ async def test_lost_pushes_are_reported_protected_and_restored(tmp_path, capsys)
         assert last["last_copies"] == ["acme/erased"]
 
 
+@pytest.mark.long
 async def test_a_loss_that_an_earlier_version_has_backed_up_over_is_found(tmp_path, capsys):
     async with operator(tmp_path, capsys) as op:
         await op.site.create("acme/web", {"file": "1"})
@@ -154,6 +155,7 @@ async def test_a_loss_that_an_earlier_version_has_backed_up_over_is_found(tmp_pa
         assert [file.name for file in op.backups.glob("backups/*")] == ["000006.json"]
 
 
+@pytest.mark.long
 async def test_an_earlier_version_s_backup_is_recognized_if_all_of_it_was_rolled_back(
     tmp_path, capsys
 ):
@@ -173,6 +175,7 @@ async def test_an_earlier_version_s_backup_is_recognized_if_all_of_it_was_rolled
         assert (await op.run("backup", "--keep 1"))["removed"] == [1, 2]
 
 
+@pytest.mark.long
 async def test_pushes_that_a_recovery_has_given_up_are_protected_and_restored(tmp_path, capsys):
     async with operator(tmp_path, capsys) as op:
         await op.site.create("acme/web", {"file": "1"})
@@ -196,6 +199,7 @@ async def test_pushes_that_a_recovery_has_given_up_are_protected_and_restored(tm
         assert (await op.run("backup", "--keep 1"))["removed"] == [1, 2]
 
 
+@pytest.mark.long
 async def test_a_large_file_that_only_an_old_backup_has_is_protected_and_uploaded_again(
     tmp_path, capsys
 ):
@@ -217,6 +221,7 @@ async def test_a_large_file_that_only_an_old_backup_has_is_protected_and_uploade
         assert (await op.run("backup", "--keep 1"))["removed"] == [1, 3]
 
 
+@pytest.mark.long
 async def test_a_restore_replaces_a_large_file_that_is_listed_but_lost(tmp_path, capsys):
     async def lose_and_restore(name):
         (path,) = tmp_path.glob(f"**/.lfs/??/{file_of(b'logo').sha256}")
@@ -234,6 +239,7 @@ async def test_a_restore_replaces_a_large_file_that_is_listed_but_lost(tmp_path,
         await lose_and_restore("acme/site")
 
 
+@pytest.mark.long
 async def test_rights_that_a_rollback_has_lost_are_reported_and_written_back(tmp_path, capsys):
     async def records():
         return (await op.shell.rest("GET", "/access")).body["records"]
@@ -276,6 +282,7 @@ async def test_rights_that_a_rollback_has_lost_are_reported_and_written_back(tmp
         assert [file.name for file in op.backups.glob("backups/*")] == ["000003.json"]
 
 
+@pytest.mark.long
 async def test_lost_settings_follow_a_repository_that_has_another_name_than_in_the_backup(
     tmp_path, capsys
 ):
@@ -301,6 +308,7 @@ async def test_lost_settings_follow_a_repository_that_has_another_name_than_in_t
         assert (await op.run("restore"))["failed"] == {}
 
 
+@pytest.mark.long
 async def test_a_renamed_repository_keeps_its_credentials_if_a_copy_gets_the_saved_name(
     tmp_path, capsys
 ):
@@ -334,6 +342,7 @@ async def test_a_renamed_repository_keeps_its_credentials_if_a_copy_gets_the_sav
         assert present["acme/site"] == about
 
 
+@pytest.mark.long
 async def test_a_suggested_name_is_not_one_that_the_same_restore_brings_back(tmp_path, capsys):
     async with operator(tmp_path, capsys) as op:
         await op.site.create("acme/web", {"name": "web"})

@@ -81,6 +81,7 @@ def restore_without_web(node, folder):
         restore(node.url, folder, Recorder())
 
 
+@pytest.mark.long
 def test_a_rerun_finishes_the_same_backup_and_mentions_the_newer_one(node, folders):
     first, both = folders
     restore_without_web(node, first)
@@ -94,6 +95,7 @@ def test_a_rerun_finishes_the_same_backup_and_mentions_the_newer_one(node, folde
         restore(node.url, both, Recorder())
 
 
+@pytest.mark.long
 def test_the_rights_that_another_backup_lacks_are_named_until_they_are_withdrawn(
     node, folders, is_recorded
 ):
@@ -109,6 +111,7 @@ def test_the_rights_that_another_backup_lacks_are_named_until_they_are_withdrawn
     assert APP not in records(node.url)
 
 
+@pytest.mark.long
 def test_after_a_takeover_such_rights_are_only_named(node, folders):
     first, both = folders
     restore(node.url, first, Recorder())
@@ -120,6 +123,7 @@ def test_after_a_takeover_such_rights_are_only_named(node, folders):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("new", "grants"), [("acme/shop", {"bob": "write"}), ("legal/app", None)])
 def test_a_repository_that_has_moved_gets_its_rights_and_no_second_copy(
     node, folders, is_recorded, new, grants
@@ -144,6 +148,7 @@ def test_a_copy_does_not_stand_for_the_saved_repository(node, folders):
     assert "acme/kept" not in records(node.url)
 
 
+@pytest.mark.long
 def test_a_repository_that_takes_a_saved_name_does_not_get_its_settings(node, folders):
     first, _ = folders
     with outage_in(Rebuild, "_one", lambda name, _: name == "acme/draft"):
@@ -155,6 +160,7 @@ def test_a_repository_that_takes_a_saved_name_does_not_get_its_settings(node, fo
     assert records(node.url)[APP] == {"about": "web"}
 
 
+@pytest.mark.long
 def test_an_account_that_only_looks_like_the_saved_one_is_not_taken_for_it(node, folders):
     first, _ = folders
     with outage_in(Rights, "_write"):
@@ -164,6 +170,7 @@ def test_an_account_that_only_looks_like_the_saved_one_is_not_taken_for_it(node,
         restore(node.url, first, Recorder())
 
 
+@pytest.mark.long
 def test_a_restore_that_began_without_a_run_is_finished(node, folders):
     first, _ = folders
     with patch.object(progress, "Run", no_run):
@@ -172,6 +179,7 @@ def test_a_restore_that_began_without_a_run_is_finished(node, folders):
     assert "run" not in restoration_at(node.url)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("permanent", ["false", "true"])
 def test_a_repository_that_was_deleted_between_two_runs_returns_only_on_request(
     node, folders, permanent
@@ -189,6 +197,7 @@ def test_a_repository_that_was_deleted_between_two_runs_returns_only_on_request(
     assert restore(node.url, first, Recorder(), only=[APP])["restored"] == [APP]
 
 
+@pytest.mark.long
 def test_a_repository_that_replaces_an_erased_one_is_left_alone(node, folders):
     first, _ = folders
     with outage_in(Rights, "_write"):
@@ -199,6 +208,7 @@ def test_a_repository_that_replaces_an_erased_one_is_left_alone(node, folders):
     assert not {APP, "hook:ci"} & records(node.url).keys()
 
 
+@pytest.mark.long
 def test_a_finished_restore_brings_a_deleted_repository_back(node, folders):
     first, _ = folders
     restore(node.url, first, Recorder())
@@ -206,6 +216,7 @@ def test_a_finished_restore_brings_a_deleted_repository_back(node, folders):
     assert restore(node.url, first, Recorder())["restored"] == [APP]
 
 
+@pytest.mark.long
 def test_a_hook_waits_for_its_repository(node, folders):
     first, _ = folders
     with outage_in(Rebuild, "_one", lambda name, _: name == "acme/draft"):

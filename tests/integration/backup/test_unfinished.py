@@ -61,6 +61,7 @@ def remove_notes(folder):
     note.unlink()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", ["rebuild.Rebuild._create", "rebuild.upload_all"])
 def test_the_rerun_finishes_the_restore_from_the_backup_that_it_began_with(node, tmp_path, step):
     folder = tmp_path / "backups"
@@ -71,6 +72,7 @@ def test_the_rerun_finishes_the_restore_from_the_backup_that_it_began_with(node,
     assert backup(node.url, folder, 1, Recorder())["removed"] == [1, 2]
 
 
+@pytest.mark.long
 def test_the_rerun_lists_what_a_restore_has_left_out_if_it_died_before_its_report(node, tmp_path):
     saved = tmp_path / "public"
     shutil.copytree(node.first, saved)
@@ -84,6 +86,7 @@ def test_the_rerun_lists_what_a_restore_has_left_out_if_it_died_before_its_repor
     assert "acme/web: public access" in restore(node.url, folder, Recorder())["left_out"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", ["protection.Protections.begin", "protection.Protections.finish"])
 def test_a_half_restored_repository_is_recognized_without_a_note(node, tmp_path, step):
     folder = tmp_path / "backups"
@@ -111,6 +114,7 @@ def state_of_first(node):
     return refs, node.do("GET", "/access")["records"][NAMES[0]]["about"]
 
 
+@pytest.mark.long
 def test_a_new_cluster_gets_the_complete_copy_of_a_half_restored_repository(node, tmp_path):
     folder = tmp_path / "backups"
     interrupt(node, folder, "rebuild.upload_all")

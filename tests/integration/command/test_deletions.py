@@ -5,6 +5,8 @@ import json
 import re
 from contextlib import asynccontextmanager
 
+import pytest
+
 from node.client.errors import Exit
 from node.protocol.model.names import RepositoryName
 from node.service import sweeps
@@ -35,6 +37,7 @@ async def shown(shell):
     return (await shell.rest("GET", f"/repos/{APP}")).body
 
 
+@pytest.mark.long
 async def test_a_sweep_lists_orphans_and_deletes_them_only_when_asked(tmp_path, capsys):
     async with store(tmp_path, capsys) as shell:
         before = await shown(shell)
@@ -107,6 +110,7 @@ async def test_delete_and_purge_show_what_goes_with_a_repository(tmp_path, capsy
         assert (await shown(shell))["large_files"] == 1
 
 
+@pytest.mark.long
 async def test_delete_advises_only_an_undelete_that_works(tmp_path, capsys):
     async with store(tmp_path, capsys) as shell:
         said = await shell.run(f"repo delete {APP} --yes", token="kim-all")

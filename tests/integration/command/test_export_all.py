@@ -93,6 +93,7 @@ def downloaded(monkeypatch):
     return hashes
 
 
+@pytest.mark.long
 async def test_everything_is_saved_and_a_rerun_fetches_only_what_is_missing(
     tmp_path, capsys, downloaded
 ):
@@ -169,6 +170,7 @@ async def test_a_mirror_has_every_release_under_a_safe_name_of_its_own(
         assert "--id leaves out the notes" in ran.err
 
 
+@pytest.mark.long
 async def test_renames_and_deletions_between_runs_lose_nothing(tmp_path, capsys):
     async with leaving(tmp_path, capsys) as user:
         renamed = await user.here.create("acme/a", {"a": "renamed"})
@@ -210,6 +212,7 @@ async def test_a_user_gets_what_the_role_allows_and_is_told_the_rest(tmp_path, c
         await user.save("--missing-files", token=token)
 
 
+@pytest.mark.long
 async def test_failures_are_named_and_a_rerun_completes_the_folder(tmp_path, capsys, monkeypatch):
     def fill_disk(*_):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))

@@ -14,6 +14,7 @@ pytestmark = pytest.mark.slow
 WEB = "acme/web"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_from_0_9", [False, True])
 async def test_the_mirror_of_a_deleted_repository_keeps_its_refs(tmp_path, capsys, is_from_0_9):
     mirror = tmp_path / "web.git"

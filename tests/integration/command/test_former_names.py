@@ -199,7 +199,7 @@ def test_every_route_of_a_repository_has_its_name_resolved_by_the_authorizer():
     assert others == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_commands_follow_a_rename_or_say_that_there_was_one(tmp_path, capsys):
     async with renamed(tmp_path, capsys) as (_, shell):
         for line in lines_of(READS):
@@ -237,7 +237,7 @@ async def test_commands_follow_a_rename_or_say_that_there_was_one(tmp_path, caps
         assert "removed" not in said.out, "the last command is no transfer"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_routes_and_pages_answer_alike_under_a_former_name(tmp_path, capsys):
     def rest_paths():
         document = json.loads((Path(__file__).parents[3] / "docs/openapi.json").read_text())

@@ -101,7 +101,7 @@ def test_a_single_secret_is_not_staged(work, command):
     assert staged(work) == [".gitignore", "a1 "]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_backups_and_exports_are_not_staged(work, tmp_path, capsys):
     lines = ("repo export acme/web", "repo export --all saved", "backup kept")
     async with site(tmp_path / "site") as here, terminal(here, capsys) as shell:

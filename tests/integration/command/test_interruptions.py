@@ -61,6 +61,7 @@ def test_user_add_refuses_an_existing_account_that_has_rights(node):
         users.add(node.url, "bob", Recorder(), admin=False)
 
 
+@pytest.mark.long
 def test_rerunning_an_interrupted_repo_import_finishes_it(node, monkeypatch):
     """Only requests count as steps, because the import's git processes change nothing in the
     cluster."""
@@ -85,6 +86,7 @@ def test_a_repeated_import_does_not_restore_deleted_refs(node):
     assert "refs/tags/v1" not in refs(node, "acme/used")
 
 
+@pytest.mark.long
 def test_fork_rename_and_delete_are_atomic_even_if_interrupted(node):
     """Each command is a single request, which the node finishes even if the client dies."""
 
@@ -128,6 +130,7 @@ def test_rerunning_an_interrupted_access_import_finishes_it(node, tmp_path, monk
         assert records.records(node.url) == json.loads(file.read_text())
 
 
+@pytest.mark.long
 def test_rerunning_an_interrupted_backup_finishes_it(tmp_path, monkeypatch):
     folder = tmp_path / "backups"
     earlier = tmp_path / "earlier"

@@ -53,6 +53,7 @@ def _no_logs():
         yield
 
 
+@pytest.mark.long
 async def test_every_interface_paginates_a_repository_list_stored_on_disk(
     tmp_path, capsys, monkeypatch
 ):

@@ -110,6 +110,7 @@ def test_the_pages_of_a_repositorys_roles_add_up_to_the_whole_list(node):
     ] == [[whole[440]], []]
 
 
+@pytest.mark.long
 async def test_githubs_lists_can_be_read_by_link_and_by_page_number(tmp_path):
     lists = {
         f"repos/{WEB}/collaborators?": [*PEOPLE[:440], PEOPLE[449], "root"],
@@ -143,6 +144,7 @@ async def test_githubs_lists_can_be_read_by_link_and_by_page_number(tmp_path):
             assert linked == expected
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("short_requests")
 def test_the_commands_list_every_member_and_role(node, capsys):
     groups.show_list(node.url, None, Output())
@@ -153,6 +155,7 @@ def test_the_commands_list_every_member_and_role(node, capsys):
     assert len(json.loads(printed(capsys))["access"]) == 551
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("short_requests")
 def test_an_export_can_be_imported_in_several_requests(node, tmp_path, capsys):
     transfer.export(node.url)
@@ -171,6 +174,7 @@ def test_an_export_can_be_imported_in_several_requests(node, tmp_path, capsys):
     assert records.records(node.url) == RECORDS
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("short_requests")
 def test_a_restore_that_is_interrupted_within_a_long_record_finishes_it_when_run_again(
     node, tmp_path, monkeypatch

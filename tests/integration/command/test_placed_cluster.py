@@ -88,6 +88,7 @@ async def test_a_backup_is_complete_and_can_be_restored_by_repository_name(
             await check(rescue, name)
 
 
+@pytest.mark.long
 async def test_maintenance_commands_contact_the_voters_of_the_repository(placed):
     here, shell, tips = placed
     outsider, voters = await here.places("acme/site")

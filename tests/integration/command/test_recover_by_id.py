@@ -27,6 +27,7 @@ async def tip_of(where, folder):
     return ran.out.split()[0]
 
 
+@pytest.mark.long
 async def test_a_trashed_repository_can_be_recovered_by_id(tmp_path, capsys):
     with capture_logs():
         async with forwarding_site(tmp_path, node_ids(5)) as here:

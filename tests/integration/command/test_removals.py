@@ -3,6 +3,8 @@
 import io
 import sys
 
+import pytest
+
 from node.config import Issuer
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
@@ -68,6 +70,7 @@ NAMED = (
 )
 
 
+@pytest.mark.long
 async def test_a_script_needs_consent_only_for_what_it_does_not_name(tmp_path, capsys):
     issuer = Issuer(name="corp", url="https://login.example.org", audience="gitquorum")
     saved = tmp_path / "saved"

@@ -33,6 +33,7 @@ def diagnose(shell):
         return leftovers.unfinished_renames({node: {"ready": True}})
 
 
+@pytest.mark.long
 async def test_an_interrupted_rename_shows_in_doctor_and_keeps_everything_working(
     tmp_path, capsys, monkeypatch
 ):

@@ -73,6 +73,7 @@ def test_a_branch_returns_to_its_value_at_a_time(node, repo, monkeypatch):
         repo.restore("topic", at="1970-01-01 03:00", before=3)
 
 
+@pytest.mark.long
 def test_a_deleted_branch_and_tag_are_restored_by_an_ordinary_push(node, repo):
     repo.push("v1")
     before = repo.refs()

@@ -22,7 +22,7 @@ def bodies(world):
     return [json.loads(posted.body) for posted in world.receiver.taken]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_githubkit_accepts_the_ping_event_and_all_push_events(tmp_path, capsys, monkeypatch):
     monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
     monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
@@ -106,6 +106,7 @@ async def test_githubkit_accepts_the_ping_event_and_all_push_events(tmp_path, ca
         assert (await event()).deleted
 
 
+@pytest.mark.long
 @simulated
 async def test_a_github_webhook_receives_each_ref_change_once_after_an_outage(monkeypatch):
     monkeypatch.setattr(events, "CHANGES_MAX", 3)

@@ -3,6 +3,7 @@
 from datetime import UTC, datetime
 from unittest.mock import Mock
 
+import pytest
 from githubkit.webhooks import verify
 from standardwebhooks import Webhook
 
@@ -16,6 +17,7 @@ from tests.support.in_process.operated import operated
 from tests.unit.hooks.hook_cluster import TARGET, URL
 
 
+@pytest.mark.long
 def test_the_old_secret_is_valid_only_until_the_rotation_ends(tmp_path):
     new = new_key("hook", [SharedKey("", KEY)])
     with operated(tmp_path, hook_targets=(TARGET,)) as node:

@@ -95,6 +95,7 @@ async def report(t, commit, state, context="ci"):
     await t.dave("POST", f"statuses/{commit}", {"context": context, "state": state}, 201)
 
 
+@pytest.mark.long
 async def test_each_event_tells_the_people_of_the_table_once(tmp_path, capsys):
     async with mailing(tmp_path) as (t, post):
         await t.protect(approvals=1, statuses=["ci", "lint"])
@@ -148,6 +149,7 @@ async def test_each_event_tells_the_people_of_the_table_once(tmp_path, capsys):
         assert [each["Subject"] for each in post.sink.mails] == ["A test mail from gitquorum"]
 
 
+@pytest.mark.long
 async def test_a_group_is_asked_and_an_automatic_merge_reports_its_end(tmp_path):
     async with mailing(tmp_path) as (t, post):
         members = dict.fromkeys(("bob", "carol", "dave", "rita"), "read")
@@ -173,6 +175,7 @@ async def test_a_group_is_asked_and_an_automatic_merge_reports_its_end(tmp_path)
         ]
 
 
+@pytest.mark.long
 async def test_rights_choices_and_texts_count_as_they_are_when_a_mail_is_sent(
     tmp_path, monkeypatch
 ):
@@ -259,6 +262,7 @@ async def test_turning_mail_off_and_on_again_sends_nothing_about_the_pause(tmp_p
         assert [text_of(each).split("\n")[2] for each in post.last] == ["> After"]
 
 
+@pytest.mark.long
 async def test_a_restored_cluster_sends_nothing_until_it_takes_over(tmp_path, capsys):
     async with mailing(tmp_path) as (t, post), terminal(t.site, capsys) as shell:
         await t.propose("topic")

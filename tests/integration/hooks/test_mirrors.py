@@ -90,6 +90,7 @@ async def pair(tmp_path, capsys, monkeypatch):
         yield Pair(here, shell, there, other, monkeypatch)
 
 
+@pytest.mark.long
 async def test_a_history_arrives_in_pieces_after_its_large_files(tmp_path, capsys, monkeypatch):
     monkeypatch.setattr("node.hooks.mirrors.failures.PIECE_BYTES", 25_000)
     async with pair(tmp_path, capsys, monkeypatch) as both:
@@ -114,6 +115,7 @@ async def test_a_history_arrives_in_pieces_after_its_large_files(tmp_path, capsy
         assert len((await register(both.there)).files) == 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("case", ["reported", "loss-accepted", "lfs-url"])
 async def test_a_large_file_that_is_uploaded_after_its_pointer_follows(
     tmp_path, capsys, monkeypatch, case
@@ -144,6 +146,7 @@ async def test_a_large_file_that_is_uploaded_after_its_pointer_follows(
         assert [each.size_bytes for each in uploads] == [4]
 
 
+@pytest.mark.long
 async def test_each_state_is_named_with_a_cure_that_works(tmp_path, capsys, monkeypatch):
     async with pair(tmp_path, capsys, monkeypatch) as both:
         here, there, shell = both.here, both.there, both.shell
@@ -196,6 +199,7 @@ async def test_each_state_is_named_with_a_cure_that_works(tmp_path, capsys, monk
         assert len((await register(there)).refs) == 2
 
 
+@pytest.mark.long
 async def test_a_tag_with_the_full_name_of_a_branch_does_not_stop_it(tmp_path, capsys, monkeypatch):
     async with pair(tmp_path, capsys, monkeypatch) as both:
         first = await both.here.commit("acme/web", {"a": "1"})
@@ -210,6 +214,7 @@ async def test_a_tag_with_the_full_name_of_a_branch_does_not_stop_it(tmp_path, c
         assert list(theirs.refs) == ["refs/heads/main"]
 
 
+@pytest.mark.long
 async def test_patterns_that_match_nothing_cause_a_warning(tmp_path, capsys, monkeypatch):
     async with pair(tmp_path, capsys, monkeypatch) as both:
         await both.here.commit("acme/web", {"a": "1"})
@@ -223,6 +228,7 @@ async def test_patterns_that_match_nothing_cause_a_warning(tmp_path, capsys, mon
         await both.assert_equal()
 
 
+@pytest.mark.long
 async def test_an_admin_manages_a_mirror_on_the_settings_page(tmp_path, capsys, monkeypatch):
     async with pair(tmp_path, capsys, monkeypatch) as both:
         here = both.here
@@ -276,6 +282,7 @@ def has_requests(folder, register):
     return b"Confidential" in objects or any(ref.startswith(PULLS_PREFIX) for ref in register.refs)
 
 
+@pytest.mark.long
 async def test_a_push_mirror_gets_the_branches_but_not_the_requests(tmp_path, capsys, monkeypatch):
     async with pair(tmp_path, capsys, monkeypatch) as both:
         await both.here.commit(WEB, {"text": "1\n"})
@@ -289,6 +296,7 @@ async def test_a_push_mirror_gets_the_branches_but_not_the_requests(tmp_path, ca
             assert has_requests(each.cluster[A].store.path(WEB), replica.register) is expected
 
 
+@pytest.mark.long
 async def test_a_tag_that_would_hide_a_protected_branch_is_not_sent(tmp_path, capsys, monkeypatch):
     async with pair(tmp_path, capsys, monkeypatch) as both:
         here = both.here

@@ -141,6 +141,7 @@ STORY = [
 ]
 
 
+@pytest.mark.long
 async def test_every_act_is_announced_in_each_format_and_only_to_hooks_that_ask(tmp_path):
     async with watched(tmp_path) as (t, hooks):
         await hooks.add("github", repos=["*"])
@@ -192,6 +193,7 @@ async def test_every_act_is_announced_in_each_format_and_only_to_hooks_that_ask(
         assert hooks.actions("side") == [("opened", 1)]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("short_delays")
 async def test_a_backlog_outlasts_garbage_collection_and_brings_back_no_removed_text(
     tmp_path, capsys, monkeypatch
@@ -245,6 +247,7 @@ async def test_a_backlog_outlasts_garbage_collection_and_brings_back_no_removed_
         assert "hunter2" not in repr(await t.site.cluster[A].journal.history(WEB, 0, 1000))
 
 
+@pytest.mark.long
 async def test_a_refused_event_holds_up_only_its_own_request(tmp_path):
     async with watched(tmp_path) as (t, hooks):
         await hooks.add("github", events=EVENTS)
@@ -269,6 +272,7 @@ async def test_a_refused_event_holds_up_only_its_own_request(tmp_path):
         assert len(set(map(str, hooks.bodies("own")))) == len(hooks.posts("own"))
 
 
+@pytest.mark.long
 async def test_a_push_to_a_stacked_request_is_announced_with_its_new_base(tmp_path):
     async with watched(tmp_path) as (t, hooks):
         await hooks.add("ci", events=["pull_request"], refs=["refs/heads/main"])
@@ -286,6 +290,7 @@ async def test_a_push_to_a_stacked_request_is_announced_with_its_new_base(tmp_pa
         assert {each["pull_request"]["base"]["ref"] for each in hooks.bodies("ci")} == {"main"}
 
 
+@pytest.mark.long
 async def test_a_push_looks_up_only_the_pull_requests_of_its_branch(tmp_path, monkeypatch):
     async with watched(tmp_path) as (t, hooks):
         await t.propose("one")
@@ -311,6 +316,7 @@ async def test_a_push_looks_up_only_the_pull_requests_of_its_branch(tmp_path, mo
         assert sorted(hooks.actions("ci")) == [("synchronize", 1), ("synchronize", 2)]
 
 
+@pytest.mark.long
 async def test_a_hook_learns_nothing_from_before_it_asked_or_after_it_lost_its_rights(
     tmp_path, monkeypatch
 ):
@@ -342,6 +348,7 @@ async def test_a_hook_learns_nothing_from_before_it_asked_or_after_it_lost_its_r
         assert texts("daves") == ["Public enough"]
 
 
+@pytest.mark.long
 async def test_a_restore_and_a_fork_announce_no_request(tmp_path, capsys):
     saved = tmp_path / "saved"
     async with watched(tmp_path / "old") as (t, _), terminal(t.site, capsys) as shell:
@@ -403,6 +410,7 @@ async def test_the_command_and_the_form_choose_events(tmp_path, capsys, monkeypa
         assert listed[1]["events"] == ["pull_request"]
 
 
+@pytest.mark.long
 async def test_hooks_learn_why_an_entry_has_left_the_queue(tmp_path):
     async with watched(tmp_path) as (t, hooks):
         await t.protect(**STRICT)

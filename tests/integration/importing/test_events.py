@@ -36,6 +36,7 @@ def decline(question):
     raise CommandError("canceled")
 
 
+@pytest.mark.long
 def test_an_import_names_the_hooks_that_get_many_tags_and_can_be_declined(tmp_path):
     def run(**options):
         output = Warnings()

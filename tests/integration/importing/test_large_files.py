@@ -73,6 +73,7 @@ def test_a_failed_import_lists_the_large_files_that_it_could_not_fetch(
     assert get(node.address, "/repos/team/lacking").status == 404
 
 
+@pytest.mark.long
 def test_large_files_are_imported_despite_misleading_lfs_settings(node, old, tmp_path, monkeypatch):
     (tmp_path / "config").write_text(
         f"[lfs]\nfetchexclude = *\nskipdownloaderrors = true\nstorage = {tmp_path}/elsewhere\n"
@@ -86,6 +87,7 @@ def test_large_files_are_imported_despite_misleading_lfs_settings(node, old, tmp
     assert "git config --file .lfsconfig --unset-all lfs.url" in output.said[-1]
 
 
+@pytest.mark.long
 def test_a_missing_large_file_does_not_prevent_copying_the_other_files(
     node, tmp_path, monkeypatch, capsys
 ):

@@ -32,6 +32,7 @@ def test_the_digest_of_a_source_url_ignores_its_protocol_and_credentials():
     assert source_in("ada secret") is None
 
 
+@pytest.mark.long
 def test_an_import_cannot_be_updated_or_resumed_from_an_unrelated_source(tmp_path, monkeypatch):
     def new_root(path, message):
         tree = node.git("rev-parse", "HEAD^{tree}", cwd=path).out.strip()

@@ -10,6 +10,7 @@ from tests.support.fakes.source_host import migration
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 async def test_a_repeated_import_copies_only_the_remaining_repositories(
     tmp_path, capsys, monkeypatch
 ):
@@ -46,6 +47,7 @@ async def test_a_repeated_import_copies_only_the_remaining_repositories(
         }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("product", ["gitea", "github", "gitlab"])
 async def test_nothing_becomes_public_unless_that_is_asked_for(
     tmp_path, capsys, monkeypatch, product
@@ -61,6 +63,7 @@ async def test_nothing_becomes_public_unless_that_is_asked_for(
             assert "repo edit acme/open --public" in "\n".join(move.found["open"]["notes"])
 
 
+@pytest.mark.long
 async def test_an_update_keeps_the_settings_that_were_changed_here(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         for name in ("edited", "following"):
@@ -83,6 +86,7 @@ async def test_an_update_keeps_the_settings_that_were_changed_here(tmp_path, cap
         assert (await move.records())["acme/edited"] == {"about": "second"}
 
 
+@pytest.mark.long
 async def test_an_update_makes_repositories_private_but_never_public(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         closing = move.add("closing", anonymous=True)
@@ -97,6 +101,7 @@ async def test_an_update_makes_repositories_private_but_never_public(tmp_path, c
         assert not any(record.get("public") for record in (await move.records()).values())
 
 
+@pytest.mark.long
 async def test_an_internal_repository_becomes_private_if_only_members_may_read_its_source(
     tmp_path, capsys, monkeypatch
 ):
@@ -111,6 +116,7 @@ async def test_an_internal_repository_becomes_private_if_only_members_may_read_i
             assert any(role["who"] == "all" for role in roles) is is_internal
 
 
+@pytest.mark.long
 async def test_other_repositories_of_the_same_name_are_left_alone(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         await move.here.create("acme/closed", {"a": "b"}, about="ours")
@@ -145,6 +151,7 @@ async def test_the_final_comparison_detects_a_changed_source(tmp_path, capsys, m
         assert "--update" in move.found["busy"]["problem"]
 
 
+@pytest.mark.long
 async def test_the_final_comparison_detects_a_changed_list(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         move.add("leaving")
@@ -187,6 +194,7 @@ STATES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("product", STATES)
 async def test_every_state_is_reported_and_a_last_run_can_succeed(
     tmp_path, capsys, monkeypatch, product
@@ -210,6 +218,7 @@ async def test_every_state_is_reported_and_a_last_run_can_succeed(
         assert results == expected | dict.fromkeys(failed, "excluded") | {"empty": "unchanged"}
 
 
+@pytest.mark.long
 async def test_an_import_that_has_left_the_list_is_explained_and_made_private(
     tmp_path, capsys, monkeypatch
 ):
@@ -236,6 +245,7 @@ async def test_an_import_that_has_left_the_list_is_explained_and_made_private(
         assert public == {"acme/kept", "acme/missed", "acme/ours"}
 
 
+@pytest.mark.long
 async def test_a_wiki_with_pages_becomes_a_repository_that_is_no_more_visible(
     tmp_path, capsys, monkeypatch
 ):
@@ -268,6 +278,7 @@ async def test_a_wiki_with_pages_becomes_a_repository_that_is_no_more_visible(
         assert (await move.run("--update --exclude denied.wiki"))["open.wiki"] == "updated"
 
 
+@pytest.mark.long
 async def test_a_gitea_wiki_that_sends_no_refs_is_absent_only_if_the_api_knows_no_pages(
     tmp_path, capsys, monkeypatch
 ):
@@ -292,6 +303,7 @@ async def test_a_gitea_wiki_that_sends_no_refs_is_absent_only_if_the_api_knows_n
         assert sum("unused.wiki" in each.path for each in move.host.asked) == 2
 
 
+@pytest.mark.long
 async def test_topics_are_added_and_only_pruning_removes_them(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         move.add("web", topics=["Node.js", "c++", "日本語"], archived=True)

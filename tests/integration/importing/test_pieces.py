@@ -46,6 +46,7 @@ def send(node, path, name):
     return refs
 
 
+@pytest.mark.long
 def test_large_histories_commits_and_trees_are_imported_completely(node):
     path = history(node, "whole", [9000], [9000], [9000] * 4, [9000] * 3)
     node.git("tag", "-a", "-m", "a tree", "tree", "HEAD^{tree}", cwd=path)

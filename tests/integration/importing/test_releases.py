@@ -79,6 +79,7 @@ class GitHub:
         return (await self.api.get(f"/repos/{WEB}"))["version"]
 
 
+@pytest.mark.long
 async def test_releases_arrive_with_their_dates_authors_and_files_and_follow_the_source(
     tmp_path, capsys, monkeypatch
 ):
@@ -156,6 +157,7 @@ async def test_releases_arrive_with_their_dates_authors_and_files_and_follow_the
         assert (await move.records())[WEB] == {"archived": True}
 
 
+@pytest.mark.long
 async def test_only_pruning_overwrites_what_was_made_or_edited_here(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch, "github") as move:
         hub = GitHub(move, "v1", "v2", "ours", permissions={"push": True})
@@ -184,6 +186,7 @@ async def test_only_pruning_overwrites_what_was_made_or_edited_here(tmp_path, ca
         assert (await hub.here()).keys() == {"v1", "v2", "shown", "ours"}
 
 
+@pytest.mark.long
 async def test_a_file_that_cannot_be_copied_is_an_error_and_nothing_is_lost(
     tmp_path, capsys, monkeypatch
 ):
@@ -212,6 +215,7 @@ async def test_a_file_that_cannot_be_copied_is_an_error_and_nothing_is_lost(
         assert await hub.files() == {"v1/app": b"new"}
 
 
+@pytest.mark.long
 async def test_if_the_source_lists_only_its_newest_releases_they_are_copied_and_none_is_pruned(
     tmp_path, capsys, monkeypatch
 ):
@@ -231,6 +235,7 @@ async def test_if_the_source_lists_only_its_newest_releases_they_are_copied_and_
         assert (await hub.here()).keys() == {"v1", "v2"}
 
 
+@pytest.mark.long
 async def test_the_final_comparison_detects_a_new_release(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch, "github") as move:
         hub = GitHub(move, "v1")
@@ -244,6 +249,7 @@ async def test_the_final_comparison_detects_a_new_release(tmp_path, capsys, monk
         assert move.found["web"]["comparison"]["release_files"]["differing"] == ["v1/app"]
 
 
+@pytest.mark.long
 async def test_only_an_admin_states_an_origin_and_a_wrong_digest_replaces_nothing(
     tmp_path, capsys, monkeypatch
 ):
@@ -272,6 +278,7 @@ async def test_only_an_admin_states_an_origin_and_a_wrong_digest_replaces_nothin
         assert "mona (imported)" in await ada.reads(f"/{WEB}/releases")
 
 
+@pytest.mark.long
 async def test_only_links_to_the_files_of_the_same_gitlab_project_are_fetched(
     tmp_path, capsys, monkeypatch
 ):
@@ -340,6 +347,7 @@ async def test_only_links_to_the_files_of_the_same_gitlab_project_are_fetched(
         assert not (await move.records()).get(WEB, {}).get("public")
 
 
+@pytest.mark.long
 async def test_a_gitlab_project_stays_private_if_a_job_hides_its_artifacts(
     tmp_path, capsys, monkeypatch
 ):

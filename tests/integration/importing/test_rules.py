@@ -37,6 +37,7 @@ def missing(move):
     return move.found["web"]["import"]["missing_rules"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("level", [9, 1000])
 async def test_an_update_moves_the_branches_that_the_import_has_protected(
     hosted, monkeypatch, level
@@ -73,6 +74,7 @@ async def test_an_update_moves_the_branches_that_the_import_has_protected(
         assert await rules(move) == brought
 
 
+@pytest.mark.long
 async def test_an_update_edits_no_rule_that_is_not_in_its_way(hosted):
     async with hosted() as move:
         work = move.add("web")
@@ -84,6 +86,7 @@ async def test_an_update_edits_no_rule_that_is_not_in_its_way(hosted):
         assert (await move.shell.rest("GET", "/access/log")).body["changes"] == before
 
 
+@pytest.mark.long
 async def test_an_imported_rule_follows_the_source_and_is_never_deleted(hosted):
     async with hosted() as move:
         work = move.add("web")
@@ -99,6 +102,7 @@ async def test_an_imported_rule_follows_the_source_and_is_never_deleted(hosted):
         assert await rules(move) == {MAIN: REVIEWED}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("change", [{"approvals": 1}, None])
 async def test_a_rule_that_an_admin_has_weakened_stays_so(hosted, change):
     async with hosted() as move:
@@ -118,6 +122,7 @@ async def test_a_rule_that_an_admin_has_weakened_stays_so(hosted, change):
         assert await rules(move) == chosen
 
 
+@pytest.mark.long
 async def test_an_update_does_not_pass_a_rule_that_an_admin_has_changed(hosted):
     async with hosted() as move:
         work = move.add("web")
@@ -131,6 +136,7 @@ async def test_an_update_does_not_pass_a_rule_that_an_admin_has_changed(hosted):
         assert await rules(move) == {MAIN: REVIEWED | {"push": []}}
 
 
+@pytest.mark.long
 async def test_a_rule_that_an_admin_has_removed_stays_removed_after_a_restore(hosted, tmp_path):
     async with hosted() as move:
         move.add("web")
@@ -144,6 +150,7 @@ async def test_a_rule_that_an_admin_has_removed_stays_removed_after_a_restore(ho
         assert await rules(move) == {}
 
 
+@pytest.mark.long
 async def test_no_exemption_outlasts_a_failure_or_the_run_after_a_kill(hosted, monkeypatch):
     async with hosted() as move:
         work = move.add("web")
@@ -164,6 +171,7 @@ async def test_no_exemption_outlasts_a_failure_or_the_run_after_a_kill(hosted, m
         assert await rules(move) == {MAIN: REVIEWED}
 
 
+@pytest.mark.long
 async def test_what_cannot_be_enforced_is_named_and_fails_until_it_is_accepted(hosted):
     async with hosted() as move:
         move.add("web")
@@ -181,6 +189,7 @@ async def test_what_cannot_be_enforced_is_named_and_fails_until_it_is_accepted(h
         assert move.found["web"]["notes"][:2] == [f"left out: {each}" for each in missing(move)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("product", "refused", "status", "branches"),
     [
@@ -201,6 +210,7 @@ async def test_a_branch_whose_rule_the_token_may_not_read_is_reserved_for_admins
         assert await rules(move) == {MAIN: {"push": ["admin"]}}
 
 
+@pytest.mark.long
 async def test_a_better_token_replaces_a_stand_in_and_a_worse_one_keeps_the_rule(hosted):
     async with hosted() as move:
         move.add("web")
@@ -216,6 +226,7 @@ async def test_a_better_token_replaces_a_stand_in_and_a_worse_one_keeps_the_rule
             assert await rules(move) == {MAIN: REVIEWED}
 
 
+@pytest.mark.long
 async def test_github_has_classic_rules_with_patterns_and_rulesets(hosted):
     async with hosted("github") as move:
         move.add("web", default_branch="main").git("branch", "release/1")
@@ -269,6 +280,7 @@ async def test_a_plan_of_github_without_protection_fails_no_import(hosted):
         assert await move.run() == {"web": "imported"}
 
 
+@pytest.mark.long
 async def test_gitlab_separates_pushing_from_merging(hosted):
     def levels(push, merge):
         return {

@@ -46,6 +46,7 @@ def recorded(node):
     return node.do("GET", "/access")["records"].get(WEB, {}).get("unfinished")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", [BEFORE_CONTENT, BEFORE_SETTINGS])
 def test_only_the_recorded_source_finishes_an_import_into_an_empty_repository(node, step):
     node.do("POST", "/repos", {"repo_id": WEB})
@@ -71,6 +72,7 @@ def test_a_repository_that_lacks_only_its_settings_is_not_marked_as_incomplete_a
     assert refs_of(node.url, WEB)[MAIN] == newest
 
 
+@pytest.mark.long
 def test_an_import_that_began_without_a_record_is_finished(node, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(RunRecord, "write", lambda _: None)

@@ -63,7 +63,7 @@ def test_refs_are_overwritten_or_deleted_only_with_the_prune_option(there, here,
     assert plan(there, here, prune=True, **checks) == pruned
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_update_overwrites_diverged_branches_only_with_the_prune_option(node, monkeypatch):
     path = node.server.work("source", commits=3)
     counts = []
@@ -126,7 +126,7 @@ def test_an_update_deletes_nothing_if_the_source_is_missing_or_empty(node, monke
     assert refs_of(node.url, job.name) == before
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_interrupted_import_reuses_its_download_even_if_the_source_has_changed(
     node, monkeypatch
 ):
@@ -210,7 +210,7 @@ def test_a_failed_update_does_not_leave_an_empty_repository_marked_as_incomplete
     assert node.git("ls-remote", node.remote("team/empty")).out == ""
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_import_succeeds_even_if_a_hook_refuses_to_create_or_delete_the_marker_ref(
     tmp_path, monkeypatch
 ):
@@ -243,7 +243,7 @@ def test_two_imports_cannot_use_the_same_folder_at_once():
         import_("", "source", "team/web", Recorder(), prune=True)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_mirror_follows_changes_to_the_repository_name_and_description(tmp_path):
     with operated(tmp_path / "node", replicas=3) as node:
         path = node.server.work(commits=1)

@@ -119,6 +119,7 @@ def watch_hiding(cluster: InProcessCluster, folder: Path) -> list[set[str]]:
     return indexed
 
 
+@pytest.mark.long
 async def test_a_restart_does_not_extend_the_retention_of_swept_packs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -149,6 +150,7 @@ async def test_a_restart_does_not_extend_the_retention_of_swept_packs(
         )
 
 
+@pytest.mark.long
 async def test_a_hanging_bitmap_build_does_not_block_the_deletion_of_swept_packs(
     tmp_path: Path,
 ) -> None:

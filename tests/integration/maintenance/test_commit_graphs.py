@@ -117,6 +117,7 @@ async def test_the_graph_is_extended_by_a_layer_with_changed_paths(tmp_path: Pat
         git("-C", folder, "commit-graph", "verify")
 
 
+@pytest.mark.long
 async def test_a_node_that_catches_up_builds_its_own_indexes(tmp_path: Path) -> None:
     async with one_repository(disks=tmp_path, **LARGE) as cluster:
         await cluster[A].release().stop()

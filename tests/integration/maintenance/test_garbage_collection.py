@@ -65,6 +65,7 @@ from tests.support.waiting import until
 DAY_MS = 86_400_000
 
 
+@pytest.mark.long
 async def test_every_node_removes_exactly_the_unreachable_objects(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
@@ -82,6 +83,7 @@ async def test_every_node_removes_exactly_the_unreachable_objects(tmp_path: Path
         assert {each.kind for each in activity.pushes} == {ChangeKind.CREATE, ChangeKind.UPDATE}
 
 
+@pytest.mark.long
 async def test_a_rejoining_node_hides_downloaded_packs_that_a_sweep_has_replaced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -167,6 +169,7 @@ async def test_a_small_push_cannot_depend_on_objects_that_a_sweep_removed(tmp_pa
             await create(cluster, A, AGAIN, new[-1], *new)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [10, LARGE_BYTES])
 async def test_a_push_is_checked_again_if_a_sweep_begins_before_it_commits(
     tmp_path: Path, size: int
@@ -205,6 +208,7 @@ async def test_a_push_blames_a_deletion_and_not_the_garbage_collection_that_it_i
             await pushing
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lie", ["loses an object", "keeps one too many"])
 async def test_another_node_sweeps_if_the_first_node_has_a_faulty_git(
     tmp_path: Path, lie: str
@@ -238,6 +242,7 @@ async def test_another_node_sweeps_if_the_first_node_has_a_faulty_git(
         assert await swept(cluster) == names(*main)
 
 
+@pytest.mark.long
 async def test_a_node_cancels_its_slow_sweep_when_a_peer_finishes_first(tmp_path: Path) -> None:
     """A node runs one maintenance git process at a time, so its own sweep would delay its check of
     the peer's pack."""
@@ -267,6 +272,7 @@ async def test_a_node_cancels_its_slow_sweep_when_a_peer_finishes_first(tmp_path
         )
 
 
+@pytest.mark.long
 async def test_a_node_whose_sweep_is_rejected_backs_off_longer_than_its_peer(
     tmp_path: Path,
 ) -> None:
@@ -339,6 +345,7 @@ async def test_the_staged_pack_expires_if_a_sweep_is_cancelled_late(tmp_path: Pa
         assert [left_s < 900 for left_s in staged(cluster, A).values()] == [True]
 
 
+@pytest.mark.long
 async def test_a_repack_during_a_sweep_combines_only_unmarked_packs(tmp_path: Path) -> None:
     async with InProcessCluster(
         disks=tmp_path, join_packs=4, join_quiet_s=400.0, **SOON
@@ -359,6 +366,7 @@ async def test_a_repack_during_a_sweep_combines_only_unmarked_packs(tmp_path: Pa
         assert await swept(cluster) == names(*main)
 
 
+@pytest.mark.long
 async def test_a_node_that_was_down_during_the_sweep_removes_the_objects_too(
     tmp_path: Path,
 ) -> None:
@@ -444,6 +452,7 @@ async def test_access_rights_are_never_swept(tmp_path: Path) -> None:
         )
 
 
+@pytest.mark.long
 async def test_a_slow_repair_does_not_bring_back_a_pack_that_a_sweep_removed(
     tmp_path: Path,
 ) -> None:
@@ -486,6 +495,7 @@ def staged(cluster: InProcessCluster, node: NodeId) -> dict[str, int]:
     }
 
 
+@pytest.mark.long
 async def test_a_pack_is_unstaged_within_15_minutes_after_a_late_download(tmp_path: Path) -> None:
     async with one_repository(disks=tmp_path, **SOON) as cluster:
         main = history(1)
@@ -527,6 +537,7 @@ async def test_looking_up_a_pack_for_a_promise_does_not_keep_it_staged(tmp_path:
         assert len(staged(cluster, A)) == 1
 
 
+@pytest.mark.long
 async def test_a_repaired_pack_is_unstaged_within_15_minutes(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await with_garbage(cluster)
@@ -544,6 +555,7 @@ async def test_a_repaired_pack_is_unstaged_within_15_minutes(tmp_path: Path) -> 
         assert all(s < 900 for s in staged(cluster, B).values()), staged(cluster, B)
 
 
+@pytest.mark.long
 async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, replaced_packs_keep_s=2.0) as cluster:
         await with_garbage(cluster)
@@ -559,6 +571,7 @@ async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> 
         await until(lambda: pack_files(folder) == files_of(register), every_s=0.02)
 
 
+@pytest.mark.long
 async def test_a_superseded_sweep_releases_its_staged_pack_within_15_minutes(
     tmp_path: Path,
 ) -> None:

@@ -50,6 +50,7 @@ async def filled(cluster: InProcessCluster) -> list[Thing]:
     return main
 
 
+@pytest.mark.long
 async def test_a_sweep_keeps_its_finished_pieces_after_a_restart(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main = await filled(cluster)
@@ -86,6 +87,7 @@ async def test_a_sweep_keeps_its_finished_pieces_after_a_restart(tmp_path: Path)
         assert after.pack_bytes < 320_000
 
 
+@pytest.mark.long
 async def test_a_second_node_can_finish_a_sweep_after_a_concurrent_push_and_repack(
     tmp_path: Path,
 ) -> None:

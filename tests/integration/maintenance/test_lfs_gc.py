@@ -73,6 +73,7 @@ def test_pointers_are_recognized_as_git_lfs_recognizes_them(change: object, is_o
     assert file_named_by(change(pointer(b"logo"))) == (file_of(b"logo").sha256 if is_one else None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("padding", [0, 70, 1200], ids=["tiny", "small", "large"])
 async def test_a_new_pointer_needs_its_file(tmp_path: Path, padding: int) -> None:
     async with one_repository(disks=tmp_path) as cluster:
@@ -96,6 +97,7 @@ async def test_a_new_pointer_needs_its_file(tmp_path: Path, padding: int) -> Non
         ).kind is OutcomeKind.COMMITTED, "no news"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("padding", [0, 70, 1200], ids=["tiny", "small", "large"])
 async def test_git_does_not_search_a_push_without_pointers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, padding: int
@@ -111,6 +113,7 @@ async def test_git_does_not_search_a_push_without_pointers(
         assert searches.call_count > 0
 
 
+@pytest.mark.long
 async def test_a_sweep_drops_only_old_unreferenced_files(tmp_path: Path) -> None:
     """A recent upload is kept by default, because the push that refers to it may still arrive
     (L5)."""
@@ -130,6 +133,7 @@ async def test_a_sweep_drops_only_old_unreferenced_files(tmp_path: Path) -> None
         )
 
 
+@pytest.mark.long
 async def test_a_file_that_outlives_its_pointer_is_dropped_only_as_an_orphan(tmp_path, monkeypatch):
     async with one_repository(disks=tmp_path) as cluster:
         await upload(cluster, A, b"draft")

@@ -83,6 +83,7 @@ def test_a_delta_that_names_its_base_by_id_is_unsafe_only_before_it(tmp_path, ba
         assert opened.has_delta_before_its_base() == base_comes_last
 
 
+@pytest.mark.long
 def test_a_thin_pack_is_not_reused(tmp_path: Path) -> None:
     """After a force push from a shallow clone, the largest pack has a delta against an unreachable
     blob."""
@@ -114,6 +115,7 @@ def test_a_thin_pack_is_not_reused(tmp_path: Path) -> None:
         assert "unresolved delta" in ran.err
 
 
+@pytest.mark.long
 def test_clones_are_exact_after_force_pushes_repacks_collections_and_forks(tmp_path: Path) -> None:
     chance = random.Random(1)
     with serve(tmp_path, join_packs=4, **LARGE) as server:

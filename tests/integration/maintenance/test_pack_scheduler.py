@@ -88,6 +88,7 @@ async def tidy(cluster: InProcessCluster, count: int) -> Register:
     return replica.register
 
 
+@pytest.mark.long
 async def test_the_coordinator_repacks_and_every_node_deletes_the_old_packs(tmp_path: Path) -> None:
     def readings(node):
         return {(each.name, *each.labels): each.value for each in cluster[node].runtime.readings()}
@@ -115,6 +116,7 @@ async def test_the_coordinator_repacks_and_every_node_deletes_the_old_packs(tmp_
         assert ChangeKind.PACK not in {each.kind for each in activity.pushes}
 
 
+@pytest.mark.long
 async def test_another_node_repacks_if_the_first_node_stalls(tmp_path: Path) -> None:
     async with InProcessCluster(
         disks=tmp_path, join_quiet_packs=2, join_quiet_s=0.5, replaced_packs_keep_s=0.05
@@ -130,6 +132,7 @@ async def test_another_node_repacks_if_the_first_node_stalls(tmp_path: Path) -> 
         assert [change.requests[0].node for change in await joins(cluster, B)] in ([B], [C])
 
 
+@pytest.mark.long
 async def test_no_node_starts_a_second_repack_while_the_first_is_being_copied(tmp_path) -> None:
     settings = SOON | {"join_quiet_packs": 2, "join_quiet_s": 0.5}
     async with InProcessCluster(disks=tmp_path, **settings) as cluster:
@@ -218,6 +221,7 @@ async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path
         assert name in (await tidy(cluster, 2)).packs
 
 
+@pytest.mark.long
 async def test_the_pack_of_an_accepted_change_is_kept(tmp_path: Path) -> None:
     """A restart drops the staging area's reference to the pack, so that reference cannot protect
     the pack (K4)."""
@@ -300,6 +304,7 @@ async def test_a_repack_yields_to_queued_pushes_for_a_limited_time(
         await tidy(cluster, 1)
 
 
+@pytest.mark.long
 async def test_a_node_catches_up_after_missing_the_deletion_of_packs(tmp_path: Path) -> None:
     async with one_repository(disks=tmp_path, **SOON) as cluster:
         tip = await pushes(cluster, (A, A))
@@ -352,7 +357,7 @@ def test_a_repack_appears_in_the_audit_but_not_in_events_or_data_loss_reports() 
     ] == [("packs", "2 joined")]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_only_the_new_voters_take_part_in_a_repack_after_a_move(tmp_path, monkeypatch):
     monkeypatch.setattr(handovers, "KEEP_S", 0.1)
     monkeypatch.setattr(rebalancer, "PASS_S", 0.05)
@@ -381,6 +386,7 @@ async def test_only_the_new_voters_take_part_in_a_repack_after_a_move(tmp_path, 
         )
 
 
+@pytest.mark.long
 async def test_a_low_push_size_limit_does_not_stop_repacks(tmp_path: Path) -> None:
     async with one_repository(disks=tmp_path, pack_bytes_max=1024, **SOON) as cluster:
         await pushes(cluster, (A,) * 4)

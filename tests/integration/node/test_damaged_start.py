@@ -166,6 +166,7 @@ async def test_f4_startup_repairs_the_pack_of_an_undecided_change_after_a_power_
         await node.stop()
 
 
+@pytest.mark.long
 async def test_a_deletion_is_synced_before_the_journal_records_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -4,6 +4,8 @@ import os
 from hashlib import sha256
 from unittest.mock import patch
 
+import pytest
+
 from node.outposts import reconciler
 from node.outposts.carrier import Carrier
 from node.outposts.large_files import FileSync
@@ -18,6 +20,7 @@ async def no_files(*_):
     return False
 
 
+@pytest.mark.long
 async def test_a_backlog_is_transferred_in_pieces_and_resumes_after_an_interruption(
     tmp_path, monkeypatch
 ):
@@ -60,6 +63,7 @@ async def test_a_backlog_is_transferred_in_pieces_and_resumes_after_an_interrupt
         assert w.register().pack_bytes < 3 * 50_000
 
 
+@pytest.mark.long
 async def test_an_outpost_is_marked_as_incomplete_until_it_has_all_refs(tmp_path, monkeypatch):
     push = Carrier.push
     order = []

@@ -26,6 +26,7 @@ def gauges(w):
     }
 
 
+@pytest.mark.long
 async def test_conflicting_pushes_made_during_a_partition_can_be_merged(tmp_path, capsys):
     async with world(tmp_path, ("us", "eu", "eu")) as w:
         shell = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys)
@@ -102,6 +103,7 @@ async def test_conflicting_pushes_made_during_a_partition_can_be_merged(tmp_path
         assert w.register().refs.keys() == {MAIN, "refs/heads/topic"}
 
 
+@pytest.mark.long
 async def test_rest_responses_name_the_outpost_that_served_the_request(tmp_path, capsys):
     async with world(tmp_path) as w:
         shell = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys)
@@ -158,7 +160,7 @@ async def test_rest_responses_name_the_outpost_that_served_the_request(tmp_path,
         assert await w.equal() == {MAIN: made.json["commit"]}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_node_without_a_replica_forwards_ssh_clients_to_the_outpost(tmp_path):
     need("ssh")
     async with world(
@@ -184,7 +186,7 @@ async def test_a_node_without_a_replica_forwards_ssh_clients_to_the_outpost(tmp_
         assert await w.equal() == {MAIN: tip}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_restoring_a_backup_brings_back_conflict_refs_and_unsent_outpost_pushes(
     tmp_path, capsys
 ):

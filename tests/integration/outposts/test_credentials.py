@@ -177,6 +177,7 @@ async def test_a_revoked_credential_cannot_write_after_its_name_is_reused(tmp_pa
         assert await arrived(w) == (set(new), set(old))
 
 
+@pytest.mark.long
 async def test_renaming_an_account_and_a_group_is_not_a_revocation(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()

@@ -7,6 +7,8 @@ from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import patch
 
+import pytest
+
 from node.access.credentials import operators
 from node.client.rest import acting_with
 from node.deploy.local.home import ClusterNode
@@ -81,6 +83,7 @@ async def test_doctor_reports_a_stuck_backlog_until_the_cause_is_fixed(tmp_path)
         assert found.fix.endswith(f"gitquorum repo conflicts {WEB}")
 
 
+@pytest.mark.long
 async def test_the_suggested_command_unblocks_a_removal_after_a_region_is_lost(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost()

@@ -39,6 +39,7 @@ def refs_of(w, name):
     }
 
 
+@pytest.mark.long
 async def test_conflict_refs_survive_mirror_pushes_and_imports_but_can_be_deleted_by_name(
     tmp_path, capsys
 ):

@@ -1,10 +1,13 @@
 """An outpost sends several pushes home as one, and none of their pushers can approve them."""
 
+import pytest
+
 from tests.support.github import WEB
 from tests.support.in_process.outposts import MAIN, world
 from tests.support.pulls import Team
 
 
+@pytest.mark.long
 async def test_pushes_that_an_outpost_sends_as_one_keep_their_pushers(tmp_path):
     async with world(tmp_path) as w:
         await w.site.edit({WEB: {"protect": {MAIN: {"approvals": 1}}}})

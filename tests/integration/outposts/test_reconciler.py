@@ -66,6 +66,7 @@ async def test_the_home_region_rechecks_outpost_pushes_against_its_current_rules
         )
 
 
+@pytest.mark.long
 async def test_large_files_are_copied_between_home_and_outpost_in_both_directions(tmp_path):
     """Large files are copied before refs are updated, so that no LFS pointer refers to a missing
     file (H9)."""
@@ -109,6 +110,7 @@ async def test_large_files_are_copied_between_home_and_outpost_in_both_direction
         assert w.register().files.keys() == {old}
 
 
+@pytest.mark.long
 async def test_the_later_push_wins_regardless_of_the_order_of_reconciliation(tmp_path):
     """Under last-writer-wins, the time of the push decides, not the order of arrival (H10)."""
     async with world(tmp_path, ("us", "eu", "asia")) as w:
@@ -131,6 +133,7 @@ async def test_the_later_push_wins_regardless_of_the_order_of_reconciliation(tmp
         }
 
 
+@pytest.mark.long
 async def test_the_manual_policy_blocks_pushes_to_a_branch_until_its_conflict_is_merged(
     tmp_path, capsys
 ):
@@ -154,6 +157,7 @@ async def test_the_manual_policy_blocks_pushes_to_a_branch_until_its_conflict_is
         assert await w.equal() == {MAIN: (await bob.git("rev-parse", "HEAD")).out.strip()}
 
 
+@pytest.mark.long
 async def test_home_and_outpost_converge_despite_ref_name_clashes_and_a_lost_reply(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
@@ -208,6 +212,7 @@ async def test_home_and_outpost_converge_despite_ref_name_clashes_and_a_lost_rep
         assert w.register("eu").head == "refs/heads/trunk"
 
 
+@pytest.mark.long
 async def test_a_ref_refused_by_the_home_region_does_not_delay_other_refs(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
@@ -231,6 +236,7 @@ async def test_a_ref_refused_by_the_home_region_does_not_delay_other_refs(tmp_pa
         assert "refs/heads/large" in await w.equal()
 
 
+@pytest.mark.long
 async def test_an_outpost_serves_reads_from_its_local_copy(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
@@ -258,6 +264,7 @@ async def test_an_outpost_serves_reads_from_its_local_copy(tmp_path):
             assert await w.site.service.quotas.count("acme") > 20_000
 
 
+@pytest.mark.long
 async def test_a_push_to_a_trashed_repository_moves_no_branch(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()

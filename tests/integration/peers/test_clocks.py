@@ -52,6 +52,7 @@ async def sweep(cluster, node=C):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("at_push", "at_sweep", "down", "kept"),
     [
@@ -86,6 +87,7 @@ async def test_a_sweep_computes_ages_from_the_clocks_of_a_majority(
         assert bool(replica.register.files) is kept
 
 
+@pytest.mark.long
 async def test_a_wrong_clock_is_not_confirmed_by_a_copy_of_its_own_timestamp(tmp_path, monkeypatch):
     async with InProcessCluster(disks=tmp_path) as cluster:
         set_clocks(cluster, 0, 0, -30)

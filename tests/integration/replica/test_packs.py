@@ -334,6 +334,7 @@ async def test_an_unreferenced_staged_pack_expires(stage: DiskStage) -> None:
     await stage.close()
 
 
+@pytest.mark.long
 async def test_a_staged_pack_referenced_by_a_change_is_kept(stage: DiskStage) -> None:
     from tests.support.values.git import change_of, register
 

@@ -25,6 +25,7 @@ def advised(text):
     return line.partition(": gitquorum ")[2].strip()
 
 
+@pytest.mark.long
 async def test_every_interface_warns_and_an_admin_can_follow_the_advice(tmp_path, capsys):
     need("ssh")
     async with ssh_site(tmp_path) as here, terminal(here.site, capsys) as shell:

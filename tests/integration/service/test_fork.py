@@ -36,6 +36,7 @@ async def fork(cluster: InProcessCluster, node: NodeId = B, name: RepositoryName
     return await cluster[node].service.forks.fork(NAME, name, by=Credential(), key=None)
 
 
+@pytest.mark.long
 async def test_forks_created_during_pushes_and_repacks_are_self_contained(tmp_path: Path) -> None:
     async with one_repository(disks=tmp_path, join_packs=3, replaced_packs_keep_s=0.2) as cluster:
         things = history(30)
@@ -131,6 +132,7 @@ async def test_a_fork_does_not_write_into_someone_elses_empty_repository() -> No
         assert not (await cluster.read(A, FORK)).refs
 
 
+@pytest.mark.long
 @simulated
 async def test_a_fork_is_not_reported_as_complete_after_a_concurrent_push() -> None:
     async with one_repository() as cluster:

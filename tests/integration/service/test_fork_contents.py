@@ -74,6 +74,7 @@ async def collected(here, name):
     await until(lambda: len(list(folder.glob("*.pack"))) == len(replica.register.packs), 60, 0.02)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("in_one_pack", [False, True])
 async def test_a_new_fork_has_no_record_on_any_node(tmp_path, in_one_pack):
     async with parent_with_secrets(tmp_path, (A, B, C)) as them:
@@ -92,6 +93,7 @@ async def test_a_new_fork_has_no_record_on_any_node(tmp_path, in_one_pack):
         assert set(register.packs).isdisjoint(parent.packs) is in_one_pack
 
 
+@pytest.mark.long
 async def test_a_node_cleans_an_old_fork_when_it_starts_and_keeps_its_reflog(tmp_path, monkeypatch):
     async with parent_with_secrets(tmp_path) as them:
         here = them.site
@@ -109,6 +111,7 @@ async def test_a_node_cleans_an_old_fork_when_it_starts_and_keeps_its_reflog(tmp
         assert set((await here.cluster.read(A, FORK)).files) == KEPT_FILES
 
 
+@pytest.mark.long
 async def test_an_asset_that_an_earlier_collection_has_kept_is_dropped_too(tmp_path, monkeypatch):
     async with parent_with_secrets(tmp_path) as them:
         here = them.site

@@ -17,6 +17,7 @@ from tests.support.values.access import tokens
 from tests.support.values.ssh import public_line
 
 
+@pytest.mark.long
 async def test_every_front_end_shows_the_last_use_to_admins_only(tmp_path, capsys):
     async with site(tmp_path) as web, terminal(web, capsys) as shell:
         ada = await web.account("ada")

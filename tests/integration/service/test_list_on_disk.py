@@ -4,6 +4,8 @@ They must match those of the nodes with fake ones (K6)."""
 import shutil
 import subprocess
 
+import pytest
+
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.repositories import ENTRY_PREFIX, entry_tag
 from node.protocol.consensus.set_aside import Cause
@@ -22,6 +24,7 @@ def is_on_disk(box):
     return refs.resident is not refs
 
 
+@pytest.mark.long
 async def test_the_repository_list_on_disk_survives_restart_repair_and_rejoin(
     tmp_path, monkeypatch
 ):

@@ -28,6 +28,7 @@ async def it(tmp_path, capsys):
         yield company
 
 
+@pytest.mark.long
 async def test_the_command_the_api_and_the_page_refuse_until_the_admin_has_chosen(it):
     for line in "user disable bob --yes", "user remove bob --yes":
         refusal = (await it.run(line, code=2)).err

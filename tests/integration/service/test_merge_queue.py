@@ -66,6 +66,7 @@ async def test_the_base_moves_to_the_candidates_and_a_failed_one_holds_up_nobody
         assert await t.site.cluster[A].journal.with_intents(10) == []
 
 
+@pytest.mark.long
 async def test_a_conflict_waits_for_the_earlier_entry_and_a_direct_merge_rebuilds(tmp_path):
     async with team(tmp_path) as t:
         await t.protect(**STRICT)
@@ -124,6 +125,7 @@ async def test_an_entry_that_loses_a_requirement_leaves_and_returns(tmp_path):
         assert pull.intent is None
 
 
+@pytest.mark.long
 async def test_only_the_givers_pushes_and_those_that_keep_the_diff_keep_an_intent(tmp_path):
     async with team(tmp_path) as t:
         q = Queue(t)

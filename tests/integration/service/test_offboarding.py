@@ -92,6 +92,7 @@ async def doctor(shell):
         return await asyncio.to_thread(left_behind, {node: {"ready": True}}, every=False)
 
 
+@pytest.mark.long
 async def test_the_command_rest_and_the_page_show_the_same_and_change_nothing(
     world, capsys, monkeypatch
 ):
@@ -125,6 +126,7 @@ async def test_the_command_rest_and_the_page_show_the_same_and_change_nothing(
         assert world.service.access.state is before
 
 
+@pytest.mark.long
 async def test_disabling_names_commands_that_work_as_printed(world, capsys):
     async with terminal(world, capsys) as shell:
         result = await ran(shell, "user disable bob --dry-run")
@@ -196,6 +198,7 @@ async def test_a_handover_on_the_page_needs_the_token_and_keeps_credentials_work
     assert now.members("solo") == {"bob": "admin", "ada": "admin"}
 
 
+@pytest.mark.long
 async def test_removing_a_group_shows_what_its_members_lose(world, capsys):
     async with terminal(world, capsys) as shell:
         await world.edit(
@@ -261,6 +264,7 @@ def places(changes):
     return {(each["record"], each["setting"], each["name"]) for each in changes}
 
 
+@pytest.mark.long
 async def test_the_preview_lists_exactly_the_changes_that_are_made(world, capsys):
     async with terminal(world, capsys) as shell:
         line = "user disable bob --revoke --hand-over ada"
@@ -319,6 +323,7 @@ async def test_a_transfer_lists_the_rights_that_it_changes(world, capsys):
         }
 
 
+@pytest.mark.long
 async def test_a_transfer_from_the_trash_lists_grantees_by_their_present_names(world, capsys):
     async with terminal(world, capsys) as shell:
         for line in "repo trash --days 7", "repo delete acme/web --yes", "user rename bob rob":

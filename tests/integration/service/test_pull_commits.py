@@ -77,6 +77,7 @@ async def check_readable(t, heads):
         assert len(await t.bob.get(f"pulls/{number}/files")) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_old", [False, True])
 async def test_pull_requests_keep_their_commits_in_a_sweep(tmp_path, capsys, monkeypatch, is_old):
     async with team(tmp_path, **SOON) as t, terminal(t.site, capsys) as shell:
@@ -93,6 +94,7 @@ async def test_pull_requests_keep_their_commits_in_a_sweep(tmp_path, capsys, mon
         assert await times_of_update(t) == before
 
 
+@pytest.mark.long
 async def test_an_automatic_collection_waits_until_old_records_keep_their_commits(
     tmp_path, monkeypatch
 ):
@@ -121,6 +123,7 @@ async def test_an_automatic_collection_waits_until_old_records_keep_their_commit
         assert set(heads) <= await commits_in(t.site)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_old", [False, True])
 async def test_a_restore_brings_the_commits_back(tmp_path, capsys, monkeypatch, is_old):
     saved = tmp_path / "saved"
@@ -146,6 +149,7 @@ async def test_a_restore_brings_the_commits_back(tmp_path, capsys, monkeypatch, 
         await check_readable(restored, heads)
 
 
+@pytest.mark.long
 async def test_a_restore_in_pieces_brings_the_commits_back(tmp_path, capsys):
     saved = tmp_path / "saved"
     async with team(tmp_path / "old") as t, terminal(t.site, capsys) as shell:
@@ -214,6 +218,7 @@ async def test_an_admin_removes_a_secret_from_the_pull_requests_that_have_it(tmp
         assert "7 digits" in (await shell.run(f"repo sweep {WEB} --commit main", code=2)).err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("method", "named"), [("squash", "landed"), ("rebase", "head")])
 async def test_a_secret_goes_with_the_copy_that_a_merge_has_made(tmp_path, capsys, method, named):
     async with team(tmp_path, **SOON) as t, terminal(t.site, capsys) as shell:

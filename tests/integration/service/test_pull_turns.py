@@ -74,6 +74,7 @@ def record_calls(monkeypatch, owner, name):
     return calls
 
 
+@pytest.mark.long
 async def test_a_background_job_merges_with_only_a_repository_and_an_actor(tmp_path):
     async with team(tmp_path) as t:
         number = await t.propose("one")
@@ -92,6 +93,7 @@ async def test_a_background_job_merges_with_only_a_repository_and_an_actor(tmp_p
         assert (await t.rita.get(f"pulls/{number}"))["merged_by"]["login"] == "bob"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("edited", ["the same", "an open one", "a closed one"])
 async def test_a_reader_who_keeps_editing_costs_a_merge_no_second_run_of_git(
     tmp_path, monkeypatch, edited
@@ -132,6 +134,7 @@ async def test_only_a_reader_is_paced_and_few_of_its_writes_may_wait(tmp_path, m
         assert len(await t.rita.get("issues/1/comments")) == 6
 
 
+@pytest.mark.long
 async def test_a_reader_waits_longer_where_writes_are_slow(tmp_path, monkeypatch):
     monkeypatch.setattr(writes, "READER_SHARE", 1e-9)
     monkeypatch.setattr(writes, "READER_INTERVAL_S_MAX", 3600.0)
@@ -161,6 +164,7 @@ async def test_an_overtaken_merge_queries_the_rights_again_only_if_they_are_old(
         assert len(queries) == expected
 
 
+@pytest.mark.long
 async def test_a_veto_while_git_works_stops_the_merge(tmp_path, monkeypatch):
     async with team(tmp_path) as t:
         await t.propose("one")
@@ -178,6 +182,7 @@ async def test_a_veto_while_git_works_stops_the_merge(tmp_path, monkeypatch):
         assert await t.tip() == before
 
 
+@pytest.mark.long
 async def test_a_reader_who_keeps_editing_delays_no_opening_and_no_deletion(tmp_path):
     async with team(tmp_path) as t:
         await t.propose("one")
@@ -188,6 +193,7 @@ async def test_a_reader_who_keeps_editing_delays_no_opening_and_no_deletion(tmp_
         assert (await t.rita.get(f"pulls/{number}"))["head"]["sha"] == head
 
 
+@pytest.mark.long
 async def test_a_write_that_waits_for_git_holds_up_no_other(tmp_path, monkeypatch):
     async with team(tmp_path) as t:
         await t.propose("one")
@@ -210,6 +216,7 @@ async def test_a_write_that_waits_for_git_holds_up_no_other(tmp_path, monkeypatc
         assert (await slow)["state"] == "COMMENTED"
 
 
+@pytest.mark.long
 async def test_a_slow_merge_holds_up_no_merge_into_another_branch(tmp_path, monkeypatch):
     async with team(tmp_path) as t:
         await t.branch("release")
@@ -235,6 +242,7 @@ async def test_a_slow_merge_holds_up_no_merge_into_another_branch(tmp_path, monk
         assert (await slow)["merged"]
 
 
+@pytest.mark.long
 async def test_writers_on_other_nodes_succeed_beside_a_reader_who_keeps_editing(
     tmp_path, monkeypatch
 ):
@@ -248,6 +256,7 @@ async def test_writers_on_other_nodes_succeed_beside_a_reader_who_keeps_editing(
             await t.merge(number)
 
 
+@pytest.mark.long
 async def test_nodes_whose_writes_compete_send_them_to_one_voter(tmp_path):
     async with forwarding_site(tmp_path) as here:
         tokens = {name: (await here.account(name)).token for name in ("bob", "ada", "rita")}
@@ -282,6 +291,7 @@ async def test_nodes_whose_writes_compete_send_them_to_one_voter(tmp_path):
         assert len(here.forwarded) == 2
 
 
+@pytest.mark.long
 async def test_deleted_bases_are_looked_for_once_and_never_by_a_push(tmp_path, monkeypatch):
     async with team(tmp_path) as t:
         await t.propose("lower")

@@ -87,6 +87,7 @@ async def test_only_a_cluster_admin_changes_a_quota():
         ).kind is OutcomeKind.COMMITTED
 
 
+@pytest.mark.long
 async def test_a_full_repository_accepts_deletions_but_no_new_data(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         await here.create("root/web", {"a": "a"})

@@ -97,6 +97,7 @@ async def test_the_access_log_outlasts_the_collection_and_the_loss_of_copies(tmp
         assert await access_log(cluster[C]) == logged
 
 
+@pytest.mark.long
 async def test_an_unreachable_archive_is_an_error_and_a_lost_one_is_noted(tmp_path):
     async with edited_often(tmp_path, (A, B, C)) as (cluster, first):
         box = cluster[A]
@@ -133,6 +134,7 @@ async def test_an_unreachable_archive_is_an_error_and_a_lost_one_is_noted(tmp_pa
         assert await access_log(box) == logged
 
 
+@pytest.mark.long
 async def test_another_voter_steps_in_once_an_archive_is_overdue(tmp_path, monkeypatch):
     async with edited_often(tmp_path, (A, B, C)) as (cluster, first):
         register = await newest(cluster[A])
@@ -246,6 +248,7 @@ async def test_a_damaged_archive_stops_the_collection_until_it_is_rebuilt(tmp_pa
         assert await access_log(box) == logged
 
 
+@pytest.mark.long
 async def test_what_one_node_can_read_of_a_lost_archive_outlasts_the_acceptance(tmp_path):
     async with edited_often(tmp_path, (A, B, C)) as (cluster, first):
         await archive(cluster)

@@ -247,6 +247,7 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
         assert "use sha1 or sha256" in refusal.body["detail"]
 
 
+@pytest.mark.long
 async def test_a_sha256_repository_supports_import_mirror_fork_and_restore(
     tmp_path, capsys, monkeypatch
 ):
@@ -284,6 +285,7 @@ async def test_a_sha256_repository_supports_import_mirror_fork_and_restore(
         )
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not CURRENT_GIT.exists(), reason="needs a git with reftable: make clients")
 async def test_mirrors_work_with_the_defaults_of_git_3(tmp_path, capsys, monkeypatch):
     wrapper = tmp_path / "git"
@@ -338,6 +340,7 @@ async def test_a_sha256_repository_can_be_repaired_recovered_and_moved(tmp_path,
             assert await cloned_tip(shell.remote(WEB), tmp_path / "copy") == tip
 
 
+@pytest.mark.long
 async def test_an_outpost_reconciles_a_sha256_repository(tmp_path):
     prepare_client(tmp_path, WEB)
     async with world(tmp_path) as regions:

@@ -58,6 +58,7 @@ async def now(here, name):
     return here.service.access.state.record(name)
 
 
+@pytest.mark.long
 async def test_the_commands_start_over(here, overtake, capsys, tmp_path):
     async with terminal(here, capsys) as shell:
         overtake(UNLINK_A)
@@ -95,6 +96,7 @@ def requiring(*statuses):
     return {WEB: {"protect": {"HEAD": {"statuses": statuses, "strict": True}}}}
 
 
+@pytest.mark.long
 async def test_a_command_keeps_or_names_what_a_second_admin_has_added(here, overtake, capsys):
     async with terminal(here, capsys) as shell:
         overtake(requiring("build"))
@@ -116,6 +118,7 @@ async def test_a_command_keeps_or_names_what_a_second_admin_has_added(here, over
         assert "admin → read" in (await shell.run("group set qa bob read")).err
 
 
+@pytest.mark.long
 async def test_a_form_keeps_or_names_what_a_second_admin_has_added(here, overtake):
     root = await here.account("boss", admin=True)
     page = f"/{WEB}/settings"
@@ -171,6 +174,7 @@ async def test_an_import_and_a_conditional_patch_are_refused(here, overtake, cap
         await edits.apply(OPERATOR, patch, basis=basis)
 
 
+@pytest.mark.long
 async def test_the_pages_and_githubs_api_use_the_record_that_they_change(here, overtake):
     root = await here.account("boss", admin=True)
     page = "/-/admin/accounts/bob"

@@ -62,6 +62,7 @@ async def test_a_client_is_disconnected_if_it_sends_endless_headers(number: int)
     assert await say(number, b"GET /metrics HTTP/1.1\r\nX: " + b"a" * 100_000) == (0, b"")
 
 
+@pytest.mark.long
 async def test_silent_clients_are_disconnected_without_blocking_scrapes(
     number: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -100,6 +100,7 @@ async def test_a_partitioned_node_reports_how_old_its_data_may_be() -> None:
         assert figures(cluster)("behind_seconds") == 0
 
 
+@pytest.mark.long
 @simulated
 async def test_a_node_reports_its_lag_until_it_has_caught_up() -> None:
     async with cluster_with_repository() as cluster:

@@ -44,6 +44,7 @@ async def state_in(folder):
     return json.loads((folder / "state").read_text())
 
 
+@pytest.mark.long
 async def test_a_killed_child_is_a_failed_run_that_leaves_no_files(runner, tmp_path):
     running = asyncio.create_task(runner.run(JOB))
     pid, nice, temporary = await state_in(tmp_path)
@@ -54,6 +55,7 @@ async def test_a_killed_child_is_a_failed_run_that_leaves_no_files(runner, tmp_p
     assert not os.listdir(tmp_path / backups.TEMPORARY)
 
 
+@pytest.mark.long
 async def test_a_child_without_progress_is_ended(runner, tmp_path, monkeypatch):
     monkeypatch.setattr(backups, "STALLED_S", 1.0)
     assert (await runner.run(JOB)).error.startswith("it made no progress")

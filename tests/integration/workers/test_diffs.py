@@ -55,6 +55,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.long
 def test_each_line_has_the_same_sign_and_line_numbers_as_in_git(folder: Path) -> None:
     seen = compare(folder, 40, seed=1)
     assert seen["equal"] == 40

@@ -182,6 +182,7 @@ def test_an_approved_merge_starts_at_most_eight_processes(tmp_path, monkeypatch)
     assert len(started) <= 8, started
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["merge", "squash", "rebase"])
 async def test_a_pull_request_is_merged_with_the_attributes_of_its_base(tmp_path, method):
     async with team(tmp_path) as t:

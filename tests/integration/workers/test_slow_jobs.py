@@ -72,6 +72,7 @@ async def test_a_signed_in_caller_outlasts_the_limit_of_anonymous_ones(
     assert b"first" in again.html, "a result that was cut short is not reused"
 
 
+@pytest.mark.long
 async def test_a_quick_job_passes_24_slow_ones_of_the_same_account(workers, slow, blame):
     slow.hold("blame")
     crowd = start(workers, blame, 24)
@@ -91,6 +92,7 @@ async def test_a_quick_job_passes_24_slow_ones_of_the_same_account(workers, slow
     assert workers.lanes.load.running == 0
 
 
+@pytest.mark.long
 async def test_a_quick_job_passes_slow_ones_of_its_kind_from_another_account(workers, slow, blame):
     slow.hold("blame")
     crowd = start(workers, blame, 4)
@@ -116,6 +118,7 @@ async def test_an_earlier_slow_job_does_not_put_an_account_behind_others(
     await crowd
 
 
+@pytest.mark.long
 async def test_a_slow_job_starts_again_only_if_the_long_lane_overflows(workers, slow, blame):
     slow.hold("for-each-ref")
     crowd = start(workers, replace(blame, kind="refs"), 5)
@@ -137,6 +140,7 @@ async def test_a_full_queue_refuses_at_once(workers, slow, blame):
     assert workers.lanes.load[:2] == (0, 0)
 
 
+@pytest.mark.long
 async def test_a_diff_gets_only_the_cpu_time_of_a_hostile_file(workers, slow, blame, monkeypatch):
     monkeypatch.setattr(pool, "GIT_S", 1.0)
     slow.spin("diff-tree")
@@ -150,6 +154,7 @@ async def test_a_worker_that_computes_beyond_its_limit_is_ended(workers, blame, 
     assert result.status == 422
 
 
+@pytest.mark.long
 async def test_a_regular_expression_gets_no_more_time_but_plain_text_does(
     workers, slow, blame, monkeypatch
 ):

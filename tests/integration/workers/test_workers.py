@@ -53,6 +53,7 @@ def calls(folder: Path) -> list[int]:
     )
 
 
+@pytest.mark.long
 async def test_a_process_starts_when_needed_and_ends_when_idle(
     workers: Workers, job: PageJob, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -93,6 +94,7 @@ async def test_anonymous_users_leave_workers_to_signed_in_users(
     assert sum(isinstance(each, Busy) for each in await crowd) >= 11
 
 
+@pytest.mark.long
 async def test_twenty_one_concurrent_readers_are_all_served(
     workers: Workers, job: PageJob, tmp_path: Path
 ) -> None:
@@ -106,6 +108,7 @@ async def test_twenty_one_concurrent_readers_are_all_served(
     assert {made.status for made in await crowd} == {200}
 
 
+@pytest.mark.long
 async def test_a_hanging_process_is_killed_together_with_its_git_child(
     workers: Workers, job: PageJob, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

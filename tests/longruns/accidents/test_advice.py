@@ -77,6 +77,7 @@ def operator():
         yield Operator(*made)
 
 
+@pytest.mark.long
 def test_a_repository_is_recovered_after_two_of_its_nodes_are_lost(operator):
     first, second, _ = operator.up("--nodes", 5)
     operator.lose(first, second)
@@ -94,6 +95,7 @@ def test_a_repository_is_recovered_after_two_of_its_nodes_are_lost(operator):
     assert len(operator.deployment.nodes) == 3
 
 
+@pytest.mark.long
 def test_a_cluster_recovers_after_most_nodes_are_lost_with_their_keys(operator):
     first, second, third = operator.up()
     third.config.write_text("# my own note\n" + third.config.read_text())
@@ -108,6 +110,7 @@ def test_a_cluster_recovers_after_most_nodes_are_lost_with_their_keys(operator):
     assert third.config.read_text().startswith("# my own note\n")
 
 
+@pytest.mark.long
 def test_an_interrupted_replacement_can_be_run_again(operator):
     _, second, third = sorted(operator.up(), key=lambda node: node.id)
     operator.lose(second, third)
@@ -121,6 +124,7 @@ def test_an_interrupted_replacement_can_be_run_again(operator):
     operator.assert_healthy()
 
 
+@pytest.mark.long
 def test_doctor_prefers_starting_a_stopped_node_to_accepting_data_loss(operator):
     first, second, _ = operator.up()
     for node in (first, second):
@@ -140,6 +144,7 @@ def test_doctor_prefers_starting_a_stopped_node_to_accepting_data_loss(operator)
     operator.assert_healthy()
 
 
+@pytest.mark.long
 def test_a_two_voter_outpost_recovers_from_a_lost_disk_without_data_loss(operator):
     operator.up("--regions", "us:3,eu:2")
     operator.deployment.must("repo", "edit", WEB, "--outpost", "eu", "--writes", "always")
@@ -155,6 +160,7 @@ def test_a_two_voter_outpost_recovers_from_a_lost_disk_without_data_loss(operato
     operator.assert_healthy()
 
 
+@pytest.mark.long
 def test_a_repository_resumes_from_the_newest_copy_after_all_voters_are_rolled_back(operator):
     operator.up("--regions", "us:3,eu:2")
     deployment = operator.deployment
@@ -191,6 +197,7 @@ def test_a_repository_resumes_from_the_newest_copy_after_all_voters_are_rolled_b
     operator.assert_healthy()  # no loss was accepted, so every push must still exist
 
 
+@pytest.mark.long
 def test_doctor_reports_a_removed_node_in_both_node_and_cluster_checks(operator):
     operator.up("--nodes", 4)
     before = operator.deployment.home.load()
@@ -206,6 +213,7 @@ def test_doctor_reports_a_removed_node_in_both_node_and_cluster_checks(operator)
     operator.assert_healthy()
 
 
+@pytest.mark.long
 def test_a_node_with_a_full_disk_blocks_a_drain_but_can_be_removed(operator):
     voters = operator.up("--nodes", 4)
     (spare,) = set(operator.deployment.nodes) - set(voters)
@@ -221,6 +229,7 @@ def test_a_node_with_a_full_disk_blocks_a_drain_but_can_be_removed(operator):
     operator.assert_healthy()
 
 
+@pytest.mark.long
 def test_an_interrupted_cluster_expansion_can_be_completed(operator):
     operator.up()
     with patch.object(grow, "admit", side_effect=KeyboardInterrupt):
@@ -238,6 +247,7 @@ def test_a_node_is_restarted_after_it_has_stopped_itself(operator):
     operator.assert_healthy()
 
 
+@pytest.mark.long
 def test_a_repository_is_recovered_if_no_node_has_its_complete_history(operator):
     first, second, survivor = operator.up()
     processes.kill(survivor)

@@ -14,6 +14,7 @@ from tests.longruns.accidents.seed import run
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [11, 31, 92, 204])
 def test_the_commands_suggested_by_doctor_repair_operator_errors(seed):
     report = run(seed)
@@ -21,6 +22,7 @@ def test_the_commands_suggested_by_doctor_repair_operator_errors(seed):
     assert any(name.startswith("advice") for name in report.counts)
 
 
+@pytest.mark.long
 def test_a_seed_gives_the_same_trace_in_any_process_and_after_any_other_seed():
     command = [
         sys.executable,

@@ -79,7 +79,7 @@ def without_fsync() -> str:
     return LIBRARY
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_power_cuts_lose_acknowledged_pushes_when_fsync_is_disabled(without_fsync: str) -> None:
     code, report = cuts(12, 3, LD_PRELOAD=without_fsync)
     assert code == 1

@@ -199,6 +199,7 @@ async def test_cancelling_an_exchange_closes_its_connection() -> None:
     assert server.connections == 2
 
 
+@pytest.mark.long
 async def test_cancelling_a_large_request_leaves_no_unhandled_exception() -> None:
     connected = asyncio.Event()
     over = asyncio.Event()

@@ -103,6 +103,7 @@ async def test_a_download_on_a_forgotten_connection_is_repeated(peer):
     assert await download() == inline.pack
 
 
+@pytest.mark.long
 async def test_a_request_that_only_waits_notices_a_forgotten_connection(peer, monkeypatch):
     shorten_later_s(monkeypatch, 0.2)
 
@@ -128,6 +129,7 @@ async def test_a_peer_that_pauses_reading_keeps_its_connection(peer, monkeypatch
     assert len(peer.transports) == 1
 
 
+@pytest.mark.long
 async def test_a_transfer_resumes_after_a_short_outage(peer):
     async def interrupted(request):
         await asyncio.sleep(0.1)

@@ -23,6 +23,7 @@ def commands():
     return dict(commands_in(get_command(app)))
 
 
+@pytest.mark.long
 def test_no_help_shows_a_python_type(commands, capsys, monkeypatch):
     monkeypatch.setenv("COLUMNS", "400")
     assert ("serve",) in commands

@@ -154,6 +154,7 @@ def test_unsuitable_urls_are_refused(
     assert not list(Path().iterdir())
 
 
+@pytest.mark.long
 def test_rerunning_completes_an_interrupted_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

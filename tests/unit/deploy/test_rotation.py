@@ -161,7 +161,7 @@ def machines(tmp_path, monkeypatch, capsys):
     return Machines(tmp_path, monkeypatch, capsys)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_rotation_killed_at_any_write_can_be_continued_on_another_machine(
     machines, monkeypatch, kind

@@ -144,6 +144,7 @@ async def test_frequent_pushes_produce_at_most_one_event_a_second() -> None:
         assert sum(event["pushes"] for event in world.receiver.events) == 80
 
 
+@pytest.mark.long
 @simulated
 async def test_excess_refs_and_changes_are_omitted_and_counted(
     monkeypatch: pytest.MonkeyPatch,

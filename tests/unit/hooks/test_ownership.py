@@ -227,6 +227,7 @@ async def test_a_hook_that_is_limited_to_refs_reports_no_other_push():
         assert [event["pushes"] for event in world.receiver.events] == [1, 1]
 
 
+@pytest.mark.long
 @simulated
 async def test_the_migration_keeps_secrets_and_cursors_and_gives_no_hook_more_rights(monkeypatch):
     monkeypatch.setattr(hook_upkeep, "PAGE", 0)  # holds the migration back

@@ -3,6 +3,8 @@ These tests count work, and do not measure time."""
 
 from collections import Counter
 
+import pytest
+
 from node.access.hooks.hooks import Hook
 from node.access.records import encode, tag_of
 from node.access.state import AccessState
@@ -90,6 +92,7 @@ async def test_a_restarted_node_reads_only_the_repositories_that_have_events_wai
         assert 0 < world[A].cursors.read_count < len(names) - 1
 
 
+@pytest.mark.long
 @simulated
 async def test_a_push_is_reported_promptly_while_more_hooks_are_failing_than_a_round_examines(
     monkeypatch,

@@ -95,7 +95,7 @@ async def test_events_are_repeated_only_if_several_nodes_forget_what_was_deliver
         assert set(world.spans()) == {(name, 0, 2) for name in FEW}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_an_unavailable_receiver_gets_all_missed_events_when_it_recovers() -> None:
     async with HookCluster() as world:
@@ -145,7 +145,7 @@ async def test_failed_deliveries_for_some_repositories_do_not_delay_other_reposi
         assert len(world.receiver.tried) <= tried + 5 + bad, "they go on pausing"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_hanging_receivers_do_not_delay_pushes_or_other_hooks() -> None:
     async with HookCluster() as world:
@@ -180,6 +180,7 @@ async def test_hanging_receivers_do_not_delay_pushes_or_other_hooks() -> None:
             assert world.spans()[-1] == (other, version - 1, version)
 
 
+@pytest.mark.long
 @simulated
 async def test_a_sender_does_no_work_unless_there_are_hooks_and_new_changes(
     monkeypatch: pytest.MonkeyPatch,
@@ -243,6 +244,7 @@ async def test_retry_after_pauses_the_hook_on_every_node():
         assert min(posted.at for posted in later) >= first.at + 30
 
 
+@pytest.mark.long
 @simulated
 async def test_status_410_pauses_the_hook_until_a_test_event_succeeds():
     async with HookCluster() as world:

@@ -102,7 +102,7 @@ def test_the_units_variables_are_read_as_systemd_reads_them(fresh):
     }
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_probe_reads_a_real_configuration_and_journal(tmp_path, capsys):
     probe = runpy.run_path(str(PROBE))["main"]
     init_machines(tmp_path, ["https://git1.example.org"], "gitquorum", Output())

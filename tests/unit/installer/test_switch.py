@@ -160,7 +160,7 @@ def test_a_folder_that_others_can_write_is_refused(machine):
     assert machine.kept == ["a"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_node_that_pip_installed_is_upgraded_and_goes_back_after_an_interruption_at_any_write(
     fresh, monkeypatch
 ):

@@ -193,6 +193,7 @@ async def test_a_failed_query_makes_a_node_count_as_lagging_only_until_the_next_
     assert lag_detector._seen[A].ahead is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "fault",
     [JournalDamaged(NAME.key, DamagedPart.REFS, "a test says so"), ValueError("a fault of ours")],

@@ -49,6 +49,7 @@ async def node(tmp_path, denied):
     await node.stop()
 
 
+@pytest.mark.long
 async def test_a_folder_that_cannot_be_synced_is_not_a_disk_failure(node, denied, tmp_path):
     alarms = node.runtime.activity.alarms
     denied.add(f"{node.store.path(str(NAME))}/objects/pack")

@@ -22,7 +22,7 @@ HOME = {"node-1", "node-2", "node-3"}
 OTHER = RepositoryName("alice", "other")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_each_repository_has_one_non_voting_replica_in_the_other_region():
     async with Regions() as cluster:
@@ -42,7 +42,7 @@ async def test_each_repository_has_one_non_voting_replica_in_the_other_region():
         } <= HOME
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_heartbeats_announce_a_change_if_its_commit_message_was_lost():
     async with Regions() as cluster:
@@ -115,7 +115,7 @@ async def test_reads_go_to_the_nearest_copy_and_writes_go_to_the_voters():
         assert await first_choice(cluster.neighbor, write=False) in HOME
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_read_replicas_are_added_and_removed_as_the_cluster_changes():
     async with Regions() as cluster:
@@ -163,6 +163,7 @@ async def test_a_read_replica_that_has_lost_its_disk_is_recreated():
         assert await cluster.main(cluster.replica) == 2
 
 
+@pytest.mark.long
 @simulated
 async def test_a_read_replica_is_replaced_if_it_dies_but_not_if_its_region_is_partitioned():
     async with Regions(replace_after_s=8) as cluster:
@@ -174,7 +175,7 @@ async def test_a_read_replica_is_replaced_if_it_dies_but_not_if_its_region_is_pa
         await cluster.wait_for(lambda: cluster.neighbor in cluster.holders())
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_the_home_region_can_be_changed_for_a_repository_or_the_whole_cluster():
     async with Regions(far=3) as cluster:
@@ -244,6 +245,7 @@ async def test_a_partitioned_node_uses_only_unexpired_access_records_after_a_res
             assert not box.service.access._age.acceptable
 
 
+@pytest.mark.long
 @simulated
 async def test_messages_outside_the_home_region_bypass_the_broker():
     cluster = Regions(far=3)

@@ -59,7 +59,7 @@ def total(cluster, metric):
     return sum(each(metric) for each in figures if metric in each)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_the_copies_of_a_dead_node_are_recreated_automatically():
     async with Placed(6, replace_after_s=8) as cluster:
@@ -106,6 +106,7 @@ async def test_changing_the_replica_count_affects_repositories_but_not_access_re
         )
 
 
+@pytest.mark.long
 @simulated
 async def test_a_node_receives_at_most_two_copies_at_a_time():
     async with Placed(move_bytes_per_s=1024**2) as cluster:

@@ -89,6 +89,7 @@ async def rejoined(box):
     )
 
 
+@pytest.mark.long
 @simulated
 async def test_a_node_waits_until_its_volume_is_mounted_and_then_resumes():
     async with InProcessCluster() as cluster:

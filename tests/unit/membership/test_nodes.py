@@ -129,6 +129,7 @@ async def test_concurrent_drains_cannot_leave_too_few_nodes():
         assert cluster[A].data.nodes.having("active") == (A, B, C, D)
 
 
+@pytest.mark.long
 @simulated
 async def test_only_one_unreachable_node_at_a_time_is_marked_as_gone():
     async with InProcessCluster((A, B, C, D, E), replace_after_s=10, **QUIET) as cluster:

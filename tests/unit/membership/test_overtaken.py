@@ -29,7 +29,7 @@ TOPIC = RefName("refs/heads/topic")
 WRONG = Request(TxnId("wrong"), "nobody", B, 1)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_an_abandoned_rejoin_attempt_stops_before_the_next_attempt_begins() -> None:
     """Otherwise a slow rescue in the first attempt would drop rows already restored and counted by

@@ -279,7 +279,7 @@ async def test_a_set_aside_copy_is_reported_and_does_not_block_recovery():
         assert report.unusable_copies == (C,)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_an_interrupted_recovery_can_finish_even_if_the_source_node_is_lost():
     async with stored_on_abc(node_ids(7)) as (cluster, client, key):

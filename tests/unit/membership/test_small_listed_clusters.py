@@ -41,6 +41,7 @@ async def test_a_rejoining_node_replaces_its_divergent_repository_list():
         assert cluster[C].runtime.cluster.catalog.ids("", 10) == ["acme/kept", "acme/later"]
 
 
+@pytest.mark.long
 @simulated
 async def test_the_repository_list_of_the_majority_wins_over_a_longer_divergent_list():
     async with InProcessCluster(**NEW) as cluster:

@@ -126,6 +126,7 @@ async def test_a_node_with_a_lost_or_rolled_back_disk_learns_the_level_again(los
         assert await cluster.main(B) == 1
 
 
+@pytest.mark.long
 async def test_the_api_and_the_level_metric_reflect_an_upgrade():
     async with unfinalized() as cluster:
         app = create_app(cluster[A].service, cluster.config(A))

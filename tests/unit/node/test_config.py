@@ -165,7 +165,7 @@ def test_remote_connections_are_allowed_over_tls(tmp_path: Path) -> None:
     assert Config.from_file(path).tls_certificate == tmp_path / "cert.pem"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "said"),
     [("quorum = 1", "a quorum of 1 of 3 is not a majority"), ("port = [", "is not TOML")],

@@ -93,6 +93,7 @@ async def work_of_a_start(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> Co
     return Counter(steps=len(steps), paths=len(paths))
 
 
+@pytest.mark.long
 async def test_startup_work_does_not_grow_with_the_number_of_idle_repositories(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

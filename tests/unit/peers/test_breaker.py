@@ -247,7 +247,7 @@ async def push_for(cluster: InProcessCluster, seconds: float, numbers: "list[int
     return took
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("delay_s", [3.0, 0.6, None], ids=["3 s late", "0.6 s late", "frozen"])
 @simulated
 async def test_a_slow_or_frozen_peer_delays_only_the_first_few_pushes(
@@ -311,7 +311,7 @@ async def test_a_read_asks_a_slow_peer_while_the_other_is_frozen() -> None:
         assert asyncio.get_running_loop().time() - began_at < HEDGE_S + 0.01
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_a_peer_that_answers_only_pings_is_skipped_and_rarely_retried() -> None:
     """A skipped peer does not lower the quorum.

@@ -110,6 +110,7 @@ async def test_every_node_knows_the_time_in_a_cluster_of_any_size(count):
             assert clock_of(cluster[node]).wall_ms() == cluster[node].clock.wall_ms()
 
 
+@pytest.mark.long
 @simulated
 async def test_a_node_that_restarts_in_a_partition_adopts_a_peers_bounds_but_erases_nothing():
     async with Regions() as cluster:

@@ -49,7 +49,7 @@ def most_sent(counts):
     return max(Counter(sender for sender, _ in counts.elements()).values())
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_only_active_voters_ping_often_and_a_dead_voter_is_detected_in_time():
     async with Placed(9) as cluster:
@@ -105,6 +105,7 @@ async def test_only_active_voters_ping_often_and_a_dead_voter_is_detected_in_tim
         )
 
 
+@pytest.mark.long
 @simulated
 async def test_an_overloaded_node_pings_less_often_and_then_recovers(monkeypatch):
     monkeypatch.setattr("node.peers.ping_limiter.BACKOFF_STEP", 1)
@@ -169,6 +170,7 @@ async def test_concurrent_pings_are_limited_but_urgent_pings_are_sent_at_once():
     assert sent_at == {"dead": 0, "quick": 0, "urgent": 0.1, "also dead": 0.2, "last": BEAT_S}
 
 
+@pytest.mark.long
 @simulated
 async def test_a_node_verifies_a_reported_failure_and_a_neighbor_detects_a_rollback():
     async with Placed(7) as cluster:

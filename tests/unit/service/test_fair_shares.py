@@ -271,6 +271,7 @@ async def _two_repositories_with_one_sender(world):
     return other
 
 
+@pytest.mark.long
 @simulated
 async def test_hanging_receivers_do_not_delay_the_webhook_of_another_account():
     async with HookCluster() as world:
@@ -287,6 +288,7 @@ async def test_hanging_receivers_do_not_delay_the_webhook_of_another_account():
         assert world.spans() == [(other, 1, 2)]
 
 
+@pytest.mark.long
 @simulated
 async def test_stalled_targets_do_not_delay_the_mirror_of_another_account(monkeypatch):
     started = []

@@ -118,7 +118,7 @@ async def test_a_file_counts_as_missing_while_it_is_being_fetched() -> None:
         assert cluster[C].service.status.state().lfs_missing == 0
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_an_upload_is_throttled_to_the_speed_of_its_replication(
     monkeypatch: pytest.MonkeyPatch,
@@ -246,6 +246,7 @@ async def test_a_file_is_deleted_together_with_the_last_repository_that_contains
         assert not holders(cluster)
 
 
+@pytest.mark.long
 @simulated
 async def test_an_uploaded_file_is_deleted_if_its_change_was_never_voted_on() -> None:
     async with one_repository() as cluster:

@@ -70,6 +70,7 @@ async def test_nothing_is_called_unused_while_a_node_is_unreachable():
         assert await shown(cluster, "write") == LastUse(None, None)
 
 
+@pytest.mark.long
 @simulated
 async def test_a_removed_node_leaves_a_gap():
     async with recording() as cluster:

@@ -47,7 +47,7 @@ def reveal_list(cluster):
     cluster.network.rule = lambda *_: LATENCY_S
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_only_one_node_wins_when_two_nodes_race_for_a_name():
     assert len(await race(8, seed=1)) > 2

@@ -105,6 +105,7 @@ async def test_a_quota_counts_all_repositories_of_an_owner_even_those_in_the_tra
         assert "ada/r2 uses" in (await cluster.branch("ada/r2", "most", 10_000)).reason
 
 
+@pytest.mark.long
 @simulated
 async def test_the_backup_list_is_complete_despite_concurrent_creations(monkeypatch):
     monkeypatch.setattr("node.service.repositories.snapshots.SUMMARY_PAGE", 3)

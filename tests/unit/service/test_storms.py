@@ -55,7 +55,7 @@ async def latency(cluster: InProcessCluster, first: int) -> float:
     return statistics.median(took)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("repositories", [1, 50])
 @pytest.mark.parametrize("votes_s", [0.001, 0.7], ids=["quick votes", "slow votes"])
 @simulated
@@ -148,7 +148,7 @@ async def test_every_read_in_a_burst_is_answered() -> None:
         )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @simulated
 async def test_retries_to_a_silent_peer_stay_within_the_budget() -> None:
     """If each of 75 in-doubt repositories retried twice a second, the node would send 300 messages

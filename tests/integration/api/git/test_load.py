@@ -114,6 +114,7 @@ def test_a_100_mb_pack_is_pushed_and_cloned_in_constant_memory(
     )
 
 
+@pytest.mark.long
 def test_a_refusal_reaches_a_client_that_is_still_sending_its_pack(server: Server) -> None:
     work = big_work(server, 20 * 1024**2)
     before = server.service.transactions

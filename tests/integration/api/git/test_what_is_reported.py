@@ -85,6 +85,7 @@ async def downloaded(action):
     return download
 
 
+@pytest.mark.long
 async def test_the_log_tells_a_clone_from_a_fetch_and_a_poll(site):
     for number, (url, version) in enumerate(product((*site.http_urls, site.ssh_url), (0, 2))):
         client = partial(run, site, "-c", f"protocol.version={version}")
@@ -106,6 +107,7 @@ async def test_the_log_tells_a_clone_from_a_fetch_and_a_poll(site):
         assert fetch["sent_bytes"] < SIZE_BYTES
 
 
+@pytest.mark.long
 async def test_the_log_shows_bundles_archives_and_files(site):
     def call(method, path, body=b"", headers=None):
         sent = {"Authorization": f"Bearer {site.token}", **(headers or {})}
@@ -130,6 +132,7 @@ async def test_the_log_shows_bundles_archives_and_files(site):
     assert bundle["sent_bytes"] > SIZE_BYTES
 
 
+@pytest.mark.long
 async def test_git_prints_the_limit_of_a_fetch(site):
     await run(site, "init", "empty")
     # The larger request is chunked.
@@ -174,6 +177,7 @@ async def test_git_prints_why_a_later_request_was_refused(site, monkeypatch):
         assert "this is the reason" in (await run(site, *command, ok=False)).err, (slug, command)
 
 
+@pytest.mark.long
 async def test_git_prints_that_the_voter_of_a_forwarded_fetch_was_lost(site):
     async def die(node, app, scope, receive, send):
         if scope["method"] != "POST":

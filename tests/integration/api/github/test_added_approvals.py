@@ -51,6 +51,7 @@ async def test_no_untested_combination_lands(t, owner):
     assert "must contain the tip" in await t.refusal(second)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("owner", [WEB, "acme"])
 async def test_the_command(t, capsys, owner):
     async with terminal(t.site, capsys) as shell:

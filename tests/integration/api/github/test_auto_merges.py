@@ -113,6 +113,7 @@ async def check_that_gh_waits(t, queue):
     assert await state(t.bob, second) == "UNKNOWN"
 
 
+@pytest.mark.long
 async def test_automatic_merges_stay_allowed_and_terraform_reads_its_own_value(
     tmp_path, monkeypatch
 ):

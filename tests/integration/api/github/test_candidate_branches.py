@@ -138,6 +138,7 @@ async def test_an_older_branch_that_is_in_the_way_is_named_and_can_be_deleted(tm
         await queue.candidate(number)
 
 
+@pytest.mark.long
 async def test_hooks_get_push_and_merge_group(tmp_path, monkeypatch):
     monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
     monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.05)

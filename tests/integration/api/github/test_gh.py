@@ -21,6 +21,7 @@ from tests.support.waiting import until
 GH = os.environ.get("GITQUORUM_TEST_GH") or shutil.which("gh")
 
 
+@pytest.mark.long
 @pytest.mark.loopback_only
 @pytest.mark.skipif(not GH, reason="gh is not installed")
 async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):

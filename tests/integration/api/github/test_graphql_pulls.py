@@ -48,6 +48,7 @@ class Replay:
         return await self.send(api, recorded)
 
 
+@pytest.mark.long
 async def test_the_queries_of_gh_lead_from_a_branch_to_its_merge(tmp_path):
     async with team(tmp_path) as t:
         await t.protect(statuses=["ci"], strict=True)
@@ -150,6 +151,7 @@ async def check_merge(t, replay, head):
     }
 
 
+@pytest.mark.long
 async def test_searches_refusals_and_limits(tmp_path, monkeypatch):
     async with team(tmp_path) as t:
         await t.land(await t.propose("one", body="Fixes the blue button"))

@@ -145,6 +145,7 @@ async def test_the_requests_of_a_page_count_even_if_none_is_selected(tmp_path, m
         assert 100 < len(built) <= 600
 
 
+@pytest.mark.long
 async def test_a_mutation_whose_response_breaks_off_says_that_it_may_have_been_written(tmp_path):
     async with forwarding_site(tmp_path) as here:
         token = (await here.account("bob")).token

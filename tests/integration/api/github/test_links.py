@@ -5,6 +5,8 @@ import json
 import re
 from urllib.parse import quote
 
+import pytest
+
 from tests.support.github import WEB, Api, file
 from tests.support.github_links import SITE, expanded, links_in
 from tests.support.in_process.git_node import git
@@ -27,6 +29,7 @@ NOT_OFFERED = re.compile(
 """Matches the links to features that gitquorum lacks."""
 
 
+@pytest.mark.long
 async def test_every_link_works_unless_its_feature_is_unsupported(tmp_path, monkeypatch):
     monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
     monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)

@@ -43,6 +43,7 @@ async def graphql(t, query, by=None):
     return (await (by or t.bob)("POST", "/api/graphql", {"query": query})).json
 
 
+@pytest.mark.long
 async def test_every_answer_has_githubs_shape_and_its_links_lead_to_what_they_name(tmp_path):
     async with team(tmp_path, public_url=SITE) as t:
         await t.propose("topic/a", "text", text(l5="ours", l20="ours"))
@@ -132,6 +133,7 @@ async def test_comments_can_be_sorted_and_an_outdated_one_has_null_for_its_line(
         assert (outdated["line"], outdated["position"]) == (None, None)
 
 
+@pytest.mark.long
 async def test_a_diff_that_grows_too_large_outdates_only_its_own_comments(tmp_path):
     async with team(tmp_path) as t:
         await t.propose("topic", "text", text(l5="ours"))
@@ -143,6 +145,7 @@ async def test_a_diff_that_grows_too_large_outdates_only_its_own_comments(tmp_pa
         assert [each["line"] for each in await t.rita.get("pulls/1/comments")] == [None, 5]
 
 
+@pytest.mark.long
 async def test_a_comment_about_a_file_lasts_while_the_diff_has_that_file(tmp_path, monkeypatch):
     monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
     monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
@@ -200,6 +203,7 @@ async def test_the_access_log_lists_the_events_of_a_hook(tmp_path):
         assert "unused" not in shown + log
 
 
+@pytest.mark.long
 async def test_head_repo_may_name_only_the_repository_itself(tmp_path):
     async with team(tmp_path) as t:
         for at, name in enumerate((WEB, "web", "ACME/Web", "")):
@@ -211,6 +215,7 @@ async def test_head_repo_may_name_only_the_repository_itself(tmp_path):
             assert "fork" in (await t.bob("POST", "pulls", body, 422)).json["message"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("method", "has_diverged"),
     [("merge", True), ("squash", True), ("rebase", True), ("rebase", False)],
@@ -243,6 +248,7 @@ async def test_each_commit_that_a_merge_has_brought_leads_to_it(tmp_path, method
         assert await pulls_of(t, brought[0]) == [number, release]
 
 
+@pytest.mark.long
 async def test_an_old_commit_does_not_lead_to_the_latest_merge(tmp_path):
     async with team(tmp_path) as t:
         root = await t.tip()
@@ -255,6 +261,7 @@ async def test_an_old_commit_does_not_lead_to_the_latest_merge(tmp_path):
         assert await pulls_of(t, await t.tip("topic")) == [number]
 
 
+@pytest.mark.long
 async def test_a_large_file_takes_no_patch_from_the_others(tmp_path):
     async with team(tmp_path) as t:
         await t.branch("topic")

@@ -123,6 +123,7 @@ async def test_nobody_lands_a_commit_alone_by_forcing_back_the_base_of_a_request
         await t.carol("PUT", f"pulls/{number}/merge", {}, 200)
 
 
+@pytest.mark.long
 async def test_the_author_confirms_an_automatic_new_base_by_asking_for_a_review(tmp_path):
     async with team(tmp_path) as t:
         number = await stacked_on_carols_commit(t)
@@ -206,6 +207,7 @@ async def test_statuses_are_those_of_the_head_only_under_a_rule_with_approvals(t
         assert (status.context, status.state, status.reporter) == ("ci", "success", "bob")
 
 
+@pytest.mark.long
 async def test_deleted_reused_and_stacked_branches_leave_a_way_on(tmp_path):
     async with team(tmp_path) as t:
         lower = await t.propose("lower")
@@ -235,6 +237,7 @@ async def test_deleted_reused_and_stacked_branches_leave_a_way_on(tmp_path):
         assert "already has every commit" in await t.refusal(plain)
 
 
+@pytest.mark.long
 async def test_a_comment_follows_its_line_until_that_changes(tmp_path):
     async with team(tmp_path) as t:
         number = await t.propose("topic", "text", text(l20="ours"))

@@ -25,6 +25,7 @@ async def protect(t, rules, of=WEB):
     await t.site.edit({of: {"protect": rules}})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["merge", "squash", "rebase"])
 async def test_every_commit_that_a_merge_has_brought_qualifies(tmp_path, method):
     async with team(tmp_path, nodes=(A, B, C)) as t:
@@ -70,6 +71,7 @@ async def test_a_promotion_vouches_for_the_commits_of_a_branch_with_less_review(
         await begin(t.bob, result)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_deleted", [False, True])
 async def test_merges_under_a_former_name_of_the_default_branch_qualify(tmp_path, is_deleted):
     async with team(tmp_path) as t:
@@ -110,6 +112,7 @@ async def test_the_merge_must_have_had_as_much_review(tmp_path):
         await begin(t.bob, once)
 
 
+@pytest.mark.long
 async def test_the_base_need_not_be_the_default_but_must_be_as_strict(tmp_path):
     async with team(tmp_path) as t:
         await t.branch("stable")
@@ -125,6 +128,7 @@ async def test_the_base_need_not_be_the_default_but_must_be_as_strict(tmp_path):
         await begin(t.bob, result)
 
 
+@pytest.mark.long
 async def test_a_result_that_was_removed_from_its_base_does_not_qualify(tmp_path):
     async with team(tmp_path) as t:
         root = await t.tip()
@@ -136,6 +140,7 @@ async def test_a_result_that_was_removed_from_its_base_does_not_qualify(tmp_path
         await begin(t.bob, removed, 422)
 
 
+@pytest.mark.long
 async def test_a_release_branch_can_begin_at_an_outpost(tmp_path):
     async with outposts.world(tmp_path) as w:
         await w.site.edit({WEB: {"protect": {outposts.MAIN: REVIEWED, RELEASES: REVIEWED}}})

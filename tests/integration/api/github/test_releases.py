@@ -35,6 +35,7 @@ from tests.support.waiting import until
 BINARY = {"accept": "application/octet-stream"}
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("unpaced_queries")
 async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
     async with site(tmp_path) as here:
@@ -138,6 +139,7 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
         assert await api.get("/api/v3/repos/acme/fork/releases") == []
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("unpaced_queries")
 async def test_statuses_and_releases_survive_maintenance_and_a_restore(
     tmp_path, capsys, monkeypatch
@@ -201,6 +203,7 @@ async def test_statuses_and_releases_survive_maintenance_and_a_restore(
             await api("POST", f"/api/v3/repos/acme/back/statuses/{tip}", {"state": "failure"}, 201)
 
 
+@pytest.mark.long
 async def test_an_outpost_forwards_statuses_and_releases_to_the_home_region(tmp_path, monkeypatch):
     monkeypatch.setattr("api.github.releases.TAG_POLLS", 1)
     async with world(tmp_path) as regions:
@@ -223,6 +226,7 @@ async def register_of(here):
     return await here.service.reads.read(RepositoryName.parse(WEB), Consistency.LINEARIZABLE)
 
 
+@pytest.mark.long
 async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothing(
     tmp_path, monkeypatch
 ):
@@ -331,6 +335,7 @@ def as_log(builder, tip, old, new):
     return builder.commit(*chains.appended(tip, releases.encoded([new])), files)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_full", [False, True])
 async def test_a_log_of_releases_is_read_and_becomes_a_tree_at_its_next_write(tmp_path, is_full):
     async def is_tree():

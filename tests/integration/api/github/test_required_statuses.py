@@ -273,6 +273,7 @@ async def test_an_option_changes_only_the_setting_that_it_names(tmp_path, capsys
             await shell.run(f"repo protect {WEB} {wrong}", code=2)
 
 
+@pytest.mark.long
 async def test_an_outpost_reads_the_statuses_at_home_and_home_checks_them_again(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()

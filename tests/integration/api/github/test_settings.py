@@ -75,6 +75,7 @@ class Client(Api):
         assert words in (await self(method, path, body, status)).json["message"]
 
 
+@pytest.mark.long
 async def test_every_setting_can_be_changed_and_read_back(tmp_path, monkeypatch):
     monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
     monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)

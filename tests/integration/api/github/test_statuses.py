@@ -156,6 +156,7 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
         )
 
 
+@pytest.mark.long
 async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkeypatch):
     monkeypatch.setattr(chains, "DEPTH_MAX", 3)
     async with site(tmp_path, (A, B, C), access="open") as here:
@@ -194,6 +195,7 @@ async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkey
         git("fsck", "--strict", cwd=folder)
 
 
+@pytest.mark.long
 async def test_only_successes_of_commits_without_a_ref_expire_or_are_evicted(tmp_path, monkeypatch):
     monkeypatch.setattr(chains, "SLACK_BYTES", 0)
     monkeypatch.setattr(statuses, "log_of", lambda commit: f"{STATUSES_PREFIX}00")
@@ -251,6 +253,7 @@ async def test_only_successes_of_commits_without_a_ref_expire_or_are_evicted(tmp
         await api("POST", f"statuses/{failed}", {"state": "success", "context": "test"}, 201)
 
 
+@pytest.mark.long
 async def test_a_node_with_a_fast_clock_expires_no_status(tmp_path, monkeypatch):
     monkeypatch.setattr(chains, "SLACK_BYTES", 0)
     monkeypatch.setattr(retention, "HISTORY_MAX", 1)

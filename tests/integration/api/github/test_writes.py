@@ -382,6 +382,7 @@ async def test_rest_writes_are_subject_to_the_same_rules_as_pushes(tmp_path):
         assert await version(here) == before
 
 
+@pytest.mark.long
 async def test_an_idempotency_key_creates_one_commit_across_all_nodes(tmp_path, monkeypatch):
     async with site(tmp_path, (A, B, C), access="open") as here:
         one = Api(here)

@@ -112,7 +112,7 @@ async def test_archives_include_large_files_only_while_the_setting_is_on(tmp_pat
         ]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_archives_fetched_over_ssh_include_large_files(tmp_path: Path) -> None:
     need("ssh")
     async with ssh_site(tmp_path) as here:

@@ -99,6 +99,7 @@ async def test_the_holders_change_cannot_be_taken_back(tmp_path, capsys, branch)
         assert REFUSAL in await bob.push(f"main:{branch}", ok=False)
 
 
+@pytest.mark.long
 async def test_a_change_from_before_the_lock_stays_on_its_branch(tmp_path, capsys):
     async with studio(tmp_path, capsys) as (t, bob):
         numbers = [await t.propose(f"to-{base}", LOGO, base=base) for base in ("main", "develop")]
@@ -113,6 +114,7 @@ async def test_a_change_from_before_the_lock_stays_on_its_branch(tmp_path, capsy
         await t.ada("PUT", f"pulls/{numbers[0]}/merge", {}, 200)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["merge", "squash", "rebase"])
 async def test_anybody_may_merge_the_holders_pull_request(tmp_path, capsys, method):
     async with studio(tmp_path, capsys) as (t, _):
@@ -143,6 +145,7 @@ def _only_when_asked(sender, to, message):
     return None if to == C and isinstance(message, Prepare | Commit | Pong) else 0.001
 
 
+@pytest.mark.long
 async def test_a_node_that_has_missed_the_first_lock_enforces_it(tmp_path, monkeypatch):
     """A load balancer has sent the client's read of the refs to another node."""
     monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)
@@ -181,6 +184,7 @@ async def test_over_ssh_only_a_key_of_the_holder_changes_the_file(tmp_path):
         await here.git("push", key="ada", cwd=work.path)
 
 
+@pytest.mark.long
 async def test_an_outpost_and_its_home_enforce_the_locks_of_home(tmp_path):
     async with outposts.world(tmp_path) as w:
         await w.add_outpost()

@@ -117,6 +117,7 @@ async def test_a_file_that_only_a_silent_node_may_have_is_neither_confirmed_nor_
         assert "actions" in (await files.batch(A, "upload", [b"logo"])).json["objects"][0]
 
 
+@pytest.mark.long
 async def test_an_accepted_loss_does_not_cover_a_later_upload(tmp_path, monkeypatch, capsys):
     async with (
         files_in("bucket", tmp_path, monkeypatch) as files,
@@ -130,6 +131,7 @@ async def test_an_accepted_loss_does_not_cover_a_later_upload(tmp_path, monkeypa
             await shell.run(f"lfs missing {WEB}")
 
 
+@pytest.mark.long
 async def test_verify_finds_damage_in_a_bucket_and_notices_a_restored_object(tmp_path, monkeypatch):
     async with files_in("bucket", tmp_path, monkeypatch) as files:
         await files.upload(b"logo")
@@ -144,6 +146,7 @@ async def test_verify_finds_damage_in_a_bucket_and_notices_a_restored_object(tmp
         assert "actions" in (await files.batch(B, "download", [b"logo"])).json["objects"][0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("place", ["disks", "bucket"])
 async def test_no_node_resumes_a_download_that_was_broken_off_for_damage(
     place, tmp_path, monkeypatch
@@ -168,6 +171,7 @@ async def test_no_node_resumes_a_download_that_was_broken_off_for_damage(
             assert file_of(again.body) == file_of(content)
 
 
+@pytest.mark.long
 async def test_a_peers_damaged_bytes_are_not_completed_with_another_peers(tmp_path, monkeypatch):
     content = random.Random(1).randbytes(LARGE_BYTES)
     async with files_in("disks", tmp_path, monkeypatch) as files:

@@ -35,6 +35,7 @@ async def upload(web, content: bytes) -> None:
     await web.service.files.upload(register, file_of(content), stream(content), by=OPERATOR)
 
 
+@pytest.mark.long
 async def test_all_nodes_report_a_missing_file_until_it_is_uploaded_or_unreferenced(
     tmp_path: Path,
 ) -> None:
@@ -75,7 +76,7 @@ async def test_all_nodes_report_a_missing_file_until_it_is_uploaded_or_unreferen
         assert await reported() == [set()] * 3
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_missing_files_are_reported_until_a_user_marks_them_as_lost(
     tmp_path: Path, capsys
 ) -> None:

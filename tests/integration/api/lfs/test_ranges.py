@@ -36,6 +36,7 @@ async def test_ranges_have_the_right_bytes_and_share_one_read_of_the_file(tmp_pa
         assert passes.call_count == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("was_read", [False, True], ids=["first range", "later range"])
 @pytest.mark.parametrize(
     ("place", "nodes", "status"), [("disks", [A], 206), ("disks", NODES, 503), ("bucket", (), 503)]
@@ -89,7 +90,7 @@ async def test_a_range_fails_while_the_read_stalls_and_can_be_repeated():
     assert (await ranges.checksums("file", source)).size_bytes == 1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_range_of_a_blob_that_git_streams_is_verified(tmp_path, monkeypatch):
     """git notices damage in such a blob only at its end."""
     content = random.Random(1).randbytes(17 * 1024**2)

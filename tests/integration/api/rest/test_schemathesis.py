@@ -109,6 +109,7 @@ OPERATIONS = [
 
 
 # Each process first builds strategies that the operations share, which takes seconds.
+@pytest.mark.long
 @pytest.mark.xdist_group("openapi")
 @pytest.mark.parametrize("operation", OPERATIONS)
 def test_the_api_conforms_to_its_openapi_document(operation: str) -> None:

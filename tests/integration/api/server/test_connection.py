@@ -473,6 +473,7 @@ async def test_a_stalled_request_body_returns_408(server: Server, every_s: float
     assert server.service.calls == []
 
 
+@pytest.mark.long
 async def test_the_body_timeout_starts_only_when_the_application_reads(tmp_path: Path) -> None:
     async def late(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
@@ -501,6 +502,7 @@ async def test_the_body_timeout_starts_only_when_the_application_reads(tmp_path:
         client.writer.close()
 
 
+@pytest.mark.long
 async def test_the_server_limits_buffering_for_a_client_that_does_not_read(tmp_path: Path) -> None:
     written = 0
     ended = asyncio.Event()
@@ -593,6 +595,7 @@ def test_idle_connections_outlast_the_pools_of_load_balancers_and_peers(tmp_path
         make_config(tmp_path, idle_timeout_s=max(http_peer.IDLE_S, upstream.IDLE_S))
 
 
+@pytest.mark.long
 async def test_hundreds_of_slow_clients_do_not_block_a_normal_one(tmp_path: Path) -> None:
     limits = replace(QUICK, connections_max=100, header_timeout_s=30, keep_alive_s=30)
     async with serving(tmp_path, limits) as server:
@@ -750,6 +753,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.long
 async def test_sigterm_shuts_the_process_down_cleanly(tmp_path: Path) -> None:
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-c", PROGRAM, str(tmp_path), stdout=asyncio.subprocess.PIPE, cwd=ROOT

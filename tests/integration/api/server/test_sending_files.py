@@ -305,6 +305,7 @@ async def test_a_stream_is_not_read_on_after_its_client_has_left(
         await closed.wait()
 
 
+@pytest.mark.long
 async def test_a_closing_connection_serves_a_slow_client_to_the_end(tmp_path: Path) -> None:
     content = CONTENT[:400_000]
 

@@ -180,6 +180,7 @@ async def test_stalled_clients_do_not_occupy_the_only_thread(
         await threads_have_ended()
 
 
+@pytest.mark.long
 async def test_a_client_is_kept_while_it_crawls_through_a_piece_and_dropped_when_it_stalls(
     tmp_path: Path,
 ) -> None:

@@ -74,6 +74,7 @@ async def version_file(here):
         return archive.read("web-main/version").decode()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("gzip", ["built in", "external"])
 async def test_archives_keep_their_checksums(here, monkeypatch, gzip):
     if gzip == "external":
@@ -98,6 +99,7 @@ async def test_git_does_not_use_the_time_zone_of_the_machine(here):
     assert here.site.cluster[A].store.git_environment["TZ"] == "UTC0"
 
 
+@pytest.mark.long
 async def test_the_archive_of_a_tree_is_not_dated_by_the_clock(here):
     await publish(here)
     git("tag", "tree", "main:docs", cwd=here.site.client(WEB))
@@ -116,6 +118,7 @@ async def test_the_archive_of_a_tree_is_not_dated_by_the_clock(here):
     assert "not a valid object name" in absent.err.lower()
 
 
+@pytest.mark.long
 async def test_an_abbreviation_does_not_grow_with_the_packs(here):
     tip = await publish(here)
     await here.site.commit(

@@ -56,6 +56,7 @@ async def test_a_push_completes_even_if_the_client_sends_no_eof(here: SshSite) -
             )
 
 
+@pytest.mark.long
 async def test_a_client_may_pause_before_sending_a_pack_but_not_while_sending_it(
     tmp_path: Path,
 ) -> None:
@@ -94,6 +95,7 @@ async def test_a_fetch_ends_without_an_error_if_the_client_goes_silent(
     assert b"PACK" in ran.stdout
 
 
+@pytest.mark.long
 async def test_v0_negotiation_finds_common_commits_with_few_processes(here: SshSite) -> None:
     """The client has 5,000 commits of its own on top of the common history, and sends their IDs in
     about twenty rounds."""
@@ -135,6 +137,7 @@ async def test_a_client_without_multi_ack_gets_its_ack_at_the_end(here: SshSite)
     assert answer.startswith(pkt(b"NAK\n") + pkt(f"ACK {old}\n".encode()) + b"PACK\0\0\0\2\0\0\0\3")
 
 
+@pytest.mark.long
 async def test_an_archive_reflects_the_current_value_of_a_ref(here: SshSite) -> None:
     for text in ("one\n", "two\n", "three\n"):
         tip = await here.site.commit(WEB, {"docs/a": text})
@@ -205,6 +208,7 @@ async def test_a_restricted_key_has_fewer_rights_than_its_owner(here: SshSite) -
     assert "the account ada is disabled" in (await here.git("ls-remote", here.url, ok=False)).err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sent", [0, 15], ids=["while git packs", "within the pack"])
 async def test_a_stopping_node_finishes_a_push_in_progress(tmp_path: Path, sent: int) -> None:
     async def finish() -> bytes:
@@ -247,6 +251,7 @@ async def test_a_fetch_refused_by_git_does_not_count_as_a_node_failure(here: Ssh
     assert here.request_log.counts["clone", "failed"] == 0
 
 
+@pytest.mark.long
 async def test_server_memory_stays_bounded_if_a_client_sends_too_fast(
     here: SshSite, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -295,6 +295,7 @@ async def test_a_connection_is_limited_in_command_count_and_idle_time(
     await wait_for(lambda: not children() and not here.listener.load.running)
 
 
+@pytest.mark.long
 async def test_a_stalled_reader_uses_bounded_memory_and_holds_no_fetch_slot(tmp_path: Path) -> None:
     """The node must also notice when the client disconnects (S10).
     The client advertises a 2 GB window, as PuTTY does."""
@@ -316,6 +317,7 @@ async def test_a_stalled_reader_uses_bounded_memory_and_holds_no_fetch_slot(tmp_
         assert not here.site.service.fetches.shared.load.running
 
 
+@pytest.mark.long
 async def test_a_crashed_process_ends_only_its_own_connection(here: SshSite) -> None:
     here.listener._fork_server = ForkServer()  # not the one that is kept for other tests
     async with here.connect("bob") as first:
@@ -330,6 +332,7 @@ async def test_a_crashed_process_ends_only_its_own_connection(here: SshSite) -> 
     assert here.tip in (await here.git("ls-remote", here.url)).out
 
 
+@pytest.mark.long
 async def test_the_port_stays_closed_until_the_node_is_ready_and_its_keys_are_shared(
     here: SshSite,
 ) -> None:

@@ -4,6 +4,8 @@ import io
 import tarfile
 from base64 import b64encode
 
+import pytest
+
 from api import rate_limiter
 from tests.support.asgi import ask
 from tests.support.in_process.git_node import git
@@ -128,6 +130,7 @@ async def test_the_response_to_go_get_does_not_reveal_whether_a_repository_exist
             )
 
 
+@pytest.mark.long
 async def test_urls_stay_correct_if_an_owner_is_named_like_the_path_prefix(tmp_path):
     async with site(tmp_path, public_url=f"http://{HOST}/ada") as here:
         ada = await here.account("ada")

@@ -135,6 +135,7 @@ async def test_the_push_list_is_paginated(here: WebSite, monkeypatch: pytest.Mon
     assert "Older" not in last
 
 
+@pytest.mark.long
 async def test_every_node_shows_the_verified_details_of_a_push(tmp_path: Path) -> None:
     async with site(tmp_path, (A, B, C)) as here:
         ada = await here.account("ada")
@@ -173,6 +174,7 @@ async def test_a_transaction_url_shows_the_outcome_even_if_no_node_recorded_it(
     assert "repo and base" in await ada.reads(f"{ABSENT}?repo=ada/web&base=x", 422)
 
 
+@pytest.mark.long
 async def test_without_a_majority_the_push_page_lists_the_missing_nodes(tmp_path: Path) -> None:
     async with site(tmp_path, (A, B, C), prepare_timeout_s=2.0) as here:
         await here.account("ada")

@@ -210,6 +210,7 @@ async def test_hostile_names_are_shown_literally_and_their_files_can_be_opened(
     assert "\\xff\\xfe" in front
 
 
+@pytest.mark.long
 async def test_the_file_page_handles_every_kind_of_file(here: WebSite, you: Visitor) -> None:
     pointer = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'a' * 64}\nsize 12000000\n"
     files = {
@@ -269,6 +270,7 @@ async def test_a_raw_file_is_never_served_as_html(here: WebSite, you: Visitor) -
     )
 
 
+@pytest.mark.long
 async def test_a_file_is_shown_as_plain_text_if_pygments_hangs(here: WebSite, you: Visitor) -> None:
     # For each "<!--", the lexer scans to the end of the file.
     await here.create(WEB, {"slow.html": "<!--" * 100_000})
@@ -329,6 +331,7 @@ async def test_a_patch_can_be_applied_and_an_archive_contains_the_tree(
     assert zipfile.ZipFile(io.BytesIO(archive.body)).read("web-main/a") == b"2\n"
 
 
+@pytest.mark.long
 async def test_pages_that_show_commits_and_refs_are_updated_after_each_push(
     here: WebSite, you: Visitor
 ) -> None:
@@ -375,6 +378,7 @@ async def test_the_search_and_blame_pages_show_the_expected_results(
     assert re.search("German.*eins Work.*read", await you.reads(f"/{WEB}/blame/main:pkt/a.py"))
 
 
+@pytest.mark.long
 async def test_a_damaged_replica_is_repaired_and_no_wrong_page_is_cached(tmp_path: Path) -> None:
     async with site(tmp_path, ("node-1", "node-2", "node-3"), access="open") as here:
         you = here.stranger()

@@ -73,6 +73,7 @@ async def test_restructured_text_is_rendered_but_cannot_include_files(here, tmp_
     assert not re.search("PRIVATE|<script|System Message", prose)
 
 
+@pytest.mark.long
 async def test_a_readme_is_found_in_every_supported_location_and_format(here):
     await here.create(WEB)
     for path in (

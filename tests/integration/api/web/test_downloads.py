@@ -62,6 +62,7 @@ async def check_ranges(session, url, **headers):
         assert refused["content-range"] == f"bytes */{SIZE}", url
 
 
+@pytest.mark.long
 async def test_every_file_has_a_length_and_ranges_through_a_node_without_a_copy(tmp_path):
     async with forwarding_site(tmp_path, access="open") as here, aiohttp.ClientSession() as session:
         sha256 = file_of(CONTENT).sha256

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from node.catalog.backup_schedules import Plan
 from node.catalog.restoration import Restoration
 from tests.support.in_process.runtime import OPERATOR, A, B, C
@@ -31,6 +33,7 @@ async def test_admins_see_what_doctor_says_in_the_same_words(tmp_path, capsys):
             assert each["detail"] not in reduced
 
 
+@pytest.mark.long
 async def test_a_silent_peer_is_a_problem(tmp_path):
     async with site(tmp_path, (A, B, C), heartbeat_s=0.5, suspect_after_s=1.5) as here:
         admin = await here.account("ada", admin=True)

@@ -156,6 +156,7 @@ async def test_forms_are_refused_from_other_origins_and_unauthorized_users(
     await all_done(world)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("second", [A, B])
 async def test_a_form_sent_twice_concurrently_is_applied_once(
     three: SignedInSite, second: Any
@@ -176,6 +177,7 @@ async def test_a_form_sent_twice_concurrently_is_applied_once(
     assert after[str(ACCESS_REPOSITORY)] - before[str(ACCESS_REPOSITORY)] == len(FORMS)
 
 
+@pytest.mark.long
 async def test_a_form_preserves_concurrent_changes_to_the_same_record(three: SignedInSite) -> None:
     other = three.site.cluster[B].service
     for name, form in FORMS.items():
@@ -282,6 +284,7 @@ async def test_resubmitting_the_create_form_fails_if_the_repository_was_deleted(
     assert KEY.encode() not in answer.body
 
 
+@pytest.mark.long
 async def test_an_unknown_outcome_is_reported_and_the_form_can_be_resubmitted(
     tmp_path: Path,
 ) -> None:

@@ -53,6 +53,7 @@ async def ask_carol(t, branch):
     return number
 
 
+@pytest.mark.long
 async def test_a_request_waits_while_a_review_is_requested_or_a_verdict_is_outdated(tmp_path):
     async with team(tmp_path) as t:
         assert "Nothing waits for you" in words(await page_of(t, "carol"))
@@ -133,7 +134,7 @@ async def test_a_view_reads_only_changed_records_and_says_what_it_leaves_out(tmp
         assert "most recently updated" in words(await page_of(t, "carol"))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_the_newest_copy_counts_and_one_node_may_be_down(tmp_path):
     with capture_logs():
         async with forwarding_site(tmp_path) as here:

@@ -54,6 +54,7 @@ uwsgi_temp_path tmp;
 """
 
 
+@pytest.mark.long
 async def test_a_repository_with_odd_names_and_files_has_no_dead_link(tmp_path):
     async with site(tmp_path) as here:
         ada = await here.account("ada", admin=True)
@@ -80,6 +81,7 @@ async def test_a_repository_with_odd_names_and_files_has_no_dead_link(tmp_path):
             ).problems
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("slash", ["/", ""], ids=["strips the path", "keeps the path"])
 async def test_everything_works_under_a_path_prefix_behind_nginx(tmp_path, slash):
     (port,) = free_ports(1)

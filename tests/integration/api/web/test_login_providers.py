@@ -129,6 +129,7 @@ async def test_one_entra_link_admits_all_applications_of_a_person_and_none_of_an
         assert "Confirmed" in words(await browser.sign_in(CONFIRM, **entra("for-web")))
 
 
+@pytest.mark.long
 async def test_every_advised_command_works_as_printed_and_keeps_the_other_links(tmp_path, capsys):
     async with (
         world(tmp_path, path=ENTRA["path"], create_accounts=True) as it,

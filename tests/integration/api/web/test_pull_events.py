@@ -55,6 +55,7 @@ async def test_events_follow_a_renamed_account_and_a_guest_learns_no_pusher(t):
     ]
 
 
+@pytest.mark.long
 async def test_a_replaced_branch_is_shown_once_the_pull_request_is_reopened(t):
     bob = await browser(t, "bob")
     await set_state(t, "closed")
@@ -70,6 +71,7 @@ async def test_a_replaced_branch_is_shown_once_the_pull_request_is_reopened(t):
     ]
 
 
+@pytest.mark.long
 async def test_a_base_that_gives_way_names_who_has_deleted_it(t):
     bob = await browser(t, "bob")
     upper = await t.propose("upper", base="topic")
@@ -122,7 +124,7 @@ async def test_the_search_ends_soon_after_a_pull_request_was_closed(t, monkeypat
     assert await events(bob) == ["carol closed this pull request"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_restore_is_no_push_and_the_page_says_what_it_has_lost(t, tmp_path, capsys):
     await set_state(t, "closed", "open")
     async with terminal(t.site, capsys) as shell:

@@ -52,6 +52,7 @@ async def t(tmp_path):
         yield made
 
 
+@pytest.mark.long
 async def test_a_form_that_reaches_three_nodes_is_written_once(tmp_path):
     async with team(tmp_path, (A, B, C)) as t:
         await t.branch("topic")
@@ -140,6 +141,7 @@ async def test_a_form_is_written_once_after_an_unknown_outcome(t, monkeypatch, h
     assert len(await comments(t.ada)) == 2
 
 
+@pytest.mark.long
 async def test_a_form_outlasts_the_node_to_which_it_was_forwarded(tmp_path):
     async with forwarding_site(tmp_path) as site:
         ada = await site.account("ada")

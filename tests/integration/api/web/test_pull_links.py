@@ -94,6 +94,7 @@ async def test_branches_and_comparisons_lead_to_requests_and_advise_no_refused_p
     assert "git push" not in await bob.reads(compared)
 
 
+@pytest.mark.long
 async def test_every_landed_commit_links_to_its_request_and_no_other_does(t):
     rita = await browser(t, "rita")
     expected = {await t.tip(): []}

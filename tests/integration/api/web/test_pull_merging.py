@@ -18,6 +18,7 @@ async def t(tmp_path):
         yield made
 
 
+@pytest.mark.long
 async def test_the_box_leads_from_a_draft_to_a_deleted_branch(t):
     await t.protect(approvals=1, strict=True, statuses=["ci"])
     await t.propose("topic", draft=True)
@@ -67,6 +68,7 @@ async def test_the_box_leads_from_a_draft_to_a_deleted_branch(t):
     await t.bob("GET", "git/ref/heads/topic", status=404)
 
 
+@pytest.mark.long
 async def test_a_form_never_acts_on_another_head_or_base(t):
     await t.protect(approvals=0)
     await t.branch("stable")
@@ -100,6 +102,7 @@ async def test_a_form_never_acts_on_another_head_or_base(t):
     assert "Delete branch" not in refused.labels
 
 
+@pytest.mark.long
 async def test_the_box_shows_nothing_as_good_that_is_not(t, monkeypatch):
     await t.protect(approvals=1, approvers=["dave"], skip_review=["ada"])
     await t.propose("topic", "text", text(l5="ours"))

@@ -78,6 +78,7 @@ async def test_a_request_is_opened_once_with_the_base_that_was_compared(t, monke
     assert page.fields["base"] == "main"
 
 
+@pytest.mark.long
 async def test_the_list_filters_and_shows_what_is_true_of_reviews(t, monkeypatch):
     monkeypatch.setattr("api.web.pulls.quick_commits.JUDGING_S", 600.0)
     for name in ("approved", "vetoed", "changed", "closed", "merged"):

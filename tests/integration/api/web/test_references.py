@@ -84,6 +84,7 @@ async def test_references_lead_only_to_what_exists_and_the_reader_may_see(t):
     assert {"#1", "#2", "#3"} & (await links(member)).keys() == {"#1", "#3"}
 
 
+@pytest.mark.long
 async def test_the_api_the_command_and_the_pages_set_the_same_autolinks(t, capsys):
     commit = await t.site.commit(WEB, {"a": "1"}, "JIRA-1\n\nIN-2", "named")
     await t.propose("topic", body="JIRA-1 IN-2")
@@ -136,6 +137,7 @@ async def test_the_api_the_command_and_the_pages_set_the_same_autolinks(t, capsy
     assert await links(admin, "/ada/web/pull/1") == {}
 
 
+@pytest.mark.long
 async def test_the_pages_of_owners_set_their_autolinks(t):
     root = await t.site.account("root", admin=True)
     pages = {"root": "/-/account", "bob": "/-/admin/accounts/bob", "acme": "/-/admin/groups/acme"}

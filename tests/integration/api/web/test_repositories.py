@@ -52,6 +52,7 @@ async def searched(viewer: Visitor, query: str) -> list[str] | str:
     return [each["nameWithOwner"] for each in answer["data"]["search"]["nodes"]]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("unpaced_queries")
 async def test_a_search_finds_each_readable_match_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

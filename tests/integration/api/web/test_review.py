@@ -140,6 +140,7 @@ async def test_threads_are_answered_and_resolved_and_stay_readable(t):
     assert "Too late." in page.fields.values()
 
 
+@pytest.mark.long
 async def test_after_a_rebase_only_the_changes_since_the_review_are_shown(t):
     await propose(t, {"text": text(l5="five"), "dropped": "x\n", "same": "kept\n"})
     page = await files_of(t)
@@ -229,6 +230,7 @@ async def test_the_page_says_that_a_reviewed_commit_is_gone(tmp_path):
         assert "Outdated line 3 line 4 line 5 five carol" in page.words
 
 
+@pytest.mark.long
 async def test_a_diff_against_one_of_several_merge_bases_says_so_until_an_update(t):
     ours = await propose(t, {"ours": "1\n"})
     theirs = await t.site.commit(WEB, {"theirs": "1\n"})

@@ -62,6 +62,7 @@ async def streamed(visitor, path, meanwhile, **headers):
     return await ask(visitor.app, "GET", path, headers=visitor._headers(headers), sent=sent)
 
 
+@pytest.mark.long
 async def test_a_preview_comes_first_and_the_complete_page_follows(slow, tmp_path):
     async def release():
         slow.release()
@@ -108,6 +109,7 @@ async def test_access_that_is_revoked_meanwhile_ends_the_page_with_an_error(slow
         assert answer.complete
 
 
+@pytest.mark.long
 async def test_a_request_that_only_waited_gets_503_and_not_422(slow, tmp_path, monkeypatch):
     async with site(tmp_path, access="open") as here:
         await here.create(WEB, FILES)
@@ -119,6 +121,7 @@ async def test_a_request_that_only_waited_gets_503_and_not_422(slow, tmp_path, m
         assert answer.headers["retry-after"] == "1"
 
 
+@pytest.mark.long
 async def test_forwarded_work_ends_when_its_client_leaves(slow, tmp_path, monkeypatch):
     monkeypatch.setattr("api.server.connection.HALF_CLOSED_S", 0.1)
     async with forwarding_site(tmp_path, access="open") as here:

@@ -206,6 +206,7 @@ def test_the_audit_order_does_not_depend_on_the_download_order(
     assert lines(recorded, disk, capsys) == before
 
 
+@pytest.mark.long
 def test_a_gap_in_history_is_detected_despite_a_duplicate_change(
     recorded: Recorded, disk: Path, capsys: Capture
 ) -> None:

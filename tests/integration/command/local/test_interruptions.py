@@ -96,7 +96,7 @@ def test_an_interrupted_purge_is_finished_by_the_next_run(home):
         assert not list(home.folder.glob("*"))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_interrupted_init_for_compose_is_finished_by_the_next_run(home):
     project = home.folder
 

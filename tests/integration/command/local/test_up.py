@@ -185,6 +185,7 @@ def test_down_ends_every_process_and_keeps_the_data(home: Home, options: UpOptio
     assert home.load().node("1").key.is_file()
 
 
+@pytest.mark.long
 def test_down_kills_a_node_that_ignores_sigterm(
     home: Home, options: UpOptions, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -79,6 +79,7 @@ async def test_an_upload_is_refused_if_the_bucket_did_not_store_it(
     assert len((await cluster.read(A)).files) == 0
 
 
+@pytest.mark.long
 async def test_corrupt_content_is_neither_stored_nor_served(
     cluster: InProcessCluster, server: Bucket
 ) -> None:
@@ -108,6 +109,7 @@ async def test_uploads_are_verified_by_download_if_the_bucket_ignores_checksums(
         assert len((await cluster.read(A)).files) == 2
 
 
+@pytest.mark.long
 async def test_a_batch_request_returns_429_only_for_retryable_bucket_errors(
     cluster, server, monkeypatch
 ):
@@ -248,6 +250,7 @@ async def test_renewed_credentials_are_used_without_a_restart(server, tmp_path):
                 await download(cluster, A, b"logo")
 
 
+@pytest.mark.long
 async def test_only_old_unreferenced_files_are_pruned(
     cluster: InProcessCluster, server: Bucket
 ) -> None:
@@ -277,6 +280,7 @@ async def test_only_old_unreferenced_files_are_pruned(
     assert await download(cluster, A, b"logo", fork) == b"logo"
 
 
+@pytest.mark.long
 async def test_a_restored_cluster_deletes_no_file_until_it_has_taken_over(
     cluster: InProcessCluster,
 ) -> None:
@@ -292,6 +296,7 @@ async def test_a_restored_cluster_deletes_no_file_until_it_has_taken_over(
     assert len(await cluster[B].service.bucket.prune(prefix, delete=True)) == 1
 
 
+@pytest.mark.long
 async def test_recent_files_are_not_pruned_even_if_the_node_clock_is_ahead(
     cluster: InProcessCluster, server: Bucket
 ) -> None:

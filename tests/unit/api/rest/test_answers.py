@@ -66,7 +66,7 @@ def test_times_have_the_format_of_earlier_releases(time, text) -> None:
     assert time_text(time) == text
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_mypy_reports_an_optional_lookup_of_a_renamed_field(tmp_path: Path) -> None:
     (tmp_path / "mypy.ini").write_text(
         f"[mypy]\nstrict = true\nplugins = {ROOT / 'tools' / 'mypy_keys.py'}\n"

@@ -204,7 +204,7 @@ def test_a_rerun_keeps_a_changed_unit_and_refuses_other_arguments(machine) -> No
         )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_rerun_finishes_a_run_that_was_killed_at_any_step(machine) -> None:
     machines = []
 

@@ -157,7 +157,7 @@ def test_only_a_large_cluster_is_sampled(monkeypatch, count, state):
     assert measured(monkeypatch, names, lambda *_: 100)[0][0] == state
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_process_ends_at_the_time_limit_although_a_check_never_does(tmp_path):
     program = """
 import sys, threading

@@ -390,6 +390,7 @@ def test_a_push_presumed_lost_is_reported_as_committed_if_it_appears_later(
     assert [doubt.outcome for doubt in doubts.close(True)] == ["committed"]
 
 
+@pytest.mark.long
 def test_an_unresolved_push_counts_as_uncommitted_only_if_all_replicas_agree(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
