@@ -184,6 +184,7 @@ def _start_node(address, startup, command, *, env, cwd, stdout, **options):
 
 def _preload(address, patches):
     from api.app import bare_app
+    from api.web.page_request import templates
     from node.deploy.local import processes
     from tests.support.route_fields import sharing_route_fields
 
@@ -192,6 +193,7 @@ def _preload(address, patches):
     )
     for module in "node.__main__", "node.serve", *commands:
         import_module(module)
+    templates()
     patches.enter_context(sharing_route_fields())
     for router in bare_app().state.routers:
         for route in router.routes:
@@ -237,6 +239,16 @@ def _become(command, env, cwd, outputs):
     _show_as(command, env)
 
 
+def _exit(code):
+    """Ends a fork as the interpreter would, but does not free its modules.
+    That would copy the server's pages, which takes longer than most commands."""
+    threading._shutdown()
+    atexit._run_exitfuncs()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(code)
+
+
 def _serve(address):
     gc.disable()
     with ExitStack() as patches, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
@@ -248,7 +260,7 @@ def _serve(address):
         forked = _fork_on_request(listener)
         if forked:
             _become(*forked)
-            sys.exit(sys.modules["node.__main__"].main())
+            _exit(sys.modules["node.__main__"].main())
 
 
 if __name__ == "__main__":

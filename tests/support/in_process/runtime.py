@@ -410,7 +410,7 @@ class InProcessCluster:
         for box in self.boxes.values():
             await box.start()
         if self.disks:
-            await until(lambda: all(map(self._is_ready, self.boxes.values())))
+            await until(lambda: all(map(self._is_ready, self.boxes.values())), every_s=0.01)
         else:
             await asyncio.sleep(1.0)
             await until(self._is_founded, every_s=0.05)
