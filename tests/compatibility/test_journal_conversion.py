@@ -116,7 +116,7 @@ async def test_a_journal_that_is_refused_keeps_its_format(tmp_path):
     assert read(data, format_of) == before
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_kill_or_a_full_disk_at_any_write_leaves_the_old_journal_or_the_new_one(tmp_path):
     def interrupted(fault):
         def start(tell, made_room):

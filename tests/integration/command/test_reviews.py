@@ -44,6 +44,7 @@ async def findings(t, *times, **options):
     return [row["finding"] for row in await rows_of(t, *times, **options)]
 
 
+@pytest.mark.long
 async def test_every_kind_of_move_and_each_time_without_the_rule_has_a_row(tmp_path, monkeypatch):
     monkeypatch.setattr(report, "VERSIONS_PER_PAGE", 3)
     async with team(tmp_path) as t:
@@ -148,6 +149,7 @@ async def test_a_time_in_which_the_name_led_elsewhere_is_unknown(tmp_path, capsy
         assert await findings(t, end) == []
 
 
+@pytest.mark.long
 async def test_a_repository_that_has_left_its_name_or_was_undeleted_passes(tmp_path, capsys):
     async with team(tmp_path, trash_days=7) as t, terminal(t.site, capsys) as shell:
         await t.site.edit({"ada": {"admin": True}, "acme": {"kind": "group"}})
@@ -177,6 +179,7 @@ async def test_a_change_of_the_default_branch_is_listed_for_both_branches(tmp_pa
         assert await findings(t, start, branch="release") == []
 
 
+@pytest.mark.long
 async def test_history_that_cannot_be_read_is_unknown_and_hides_no_other_move(
     tmp_path, monkeypatch
 ):
@@ -205,6 +208,7 @@ async def test_history_that_cannot_be_read_is_unknown_and_hides_no_other_move(
         assert await findings(t, start) == ["unknown", *["reviewed"] * 3]
 
 
+@pytest.mark.long
 async def test_the_command_sets_its_exit_code_and_keeps_text_as_text(tmp_path, capsys):
     async with team(tmp_path) as t, terminal(t.site, capsys) as shell:
         await asyncio.sleep(1)

@@ -42,6 +42,7 @@ def at_level_8(it):
     it.web.cluster[A].journal.levels.current = Levels(HIGHEST, 8, 8, 8)
 
 
+@pytest.mark.long
 async def test_the_printed_commands_lock_her_out_and_say_who_else_is(it):
     refusal = (await it.run("user disable ada --yes", token=it.carol, code=2)).err
     assert LOCKED_OUT in refusal
@@ -110,6 +111,7 @@ async def test_a_demotion_names_the_accounts_whose_tokens_she_may_know(it):
     assert "the credentials that ada issued to carol, dan." in said
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("choice", ["--revoke", "--hand-over root"])
 async def test_a_schedule_that_an_admin_has_set_needs_a_choice(it, choice):
     backups = it.web.service.backups
@@ -127,6 +129,7 @@ async def test_a_schedule_that_an_admin_has_set_needs_a_choice(it, choice):
     assert makers == ({} if choice == "--revoke" else {BUCKET_KEY: "root"})
 
 
+@pytest.mark.long
 async def test_the_schedule_of_another_admin_stays(it):
     backups = it.web.service.backups
     await backups.set("ada/browser", Plan("s3://company/git"), "")
