@@ -49,7 +49,19 @@ def words(before: Mapping[str, Any] | None, after: Mapping[str, Any] | None) -> 
         elif old[name] != new[name]:
             was = _text(old[name])
             now = _text(new[name])
-            yield f"{name}: a new secret" if was == now else f"{name}: {was} → {now}"
+            change = _hidden_change(old[name], new[name]) if was == now else f"{was} → {now}"
+            yield f"{name}: {change}"
+
+
+def _hidden_change(before: Any, after: Any) -> str:
+    """Describes a change that the setting's text does not show.
+    Only another hash proves a new secret, because a handover keeps the old one."""
+    if isinstance(before, dict) and isinstance(after, dict):
+        if before.get("sha256") != after.get("sha256"):
+            return "a new secret"
+        if after.get("by") and after["by"] != before.get("by"):
+            return f"attributed to {printable(after['by'])}"
+    return "changed"
 
 
 def _new_permits(before: Mapping[str, Any], after: Mapping[str, Any]) -> set[str]:
@@ -123,12 +135,7 @@ def _text(value: Any) -> str:
         case list() | tuple():
             return " ".join(map(_text, value))
         case dict() if not value or value.keys() & _RULE_FIELDS:
-            joints = {what: " by " if what in _PERMISSIONS else " " for what in value}
-            said = (
-                what if each is True else f"{what}{joints[what]}{_text(each)}"
-                for what, each in value.items()
-            )
-            return ", ".join(said) or "protected"
+            return ", ".join(_rule_field(*field) for field in value.items()) or "protected"
         case dict() if "url" in value:
             return _text(value["url"]) + (" (digits only)" if value.get("numeric") else "")
         case dict() if "issuer" in value:
@@ -144,6 +151,14 @@ def _text(value: Any) -> str:
             until = f" until {expiry_of(token)}" if expiry_of(token) else ""
             return printable(scope_of(token) + until)
     return printable(str(value))
+
+
+def _rule_field(name: str, value: Any) -> str:
+    if value is True:
+        return name
+    if name in _PERMISSIONS:
+        return f"{name} by {_text(value) or 'nobody'}"
+    return f"{name} {_text(value)}"
 
 
 def expiry_of(token: ShownToken | answers.TokenMade) -> str:
