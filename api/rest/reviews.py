@@ -18,6 +18,7 @@ from node.common.period import Period
 from node.facade import Service
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.times import END_MS
+from node.pulls.records import Pull
 from node.service.pulls import report
 from node.service.pulls.reads import tip_of
 from node.service.read.reads import Consistency
@@ -123,8 +124,15 @@ def shown_row(row: report.Row) -> ReviewRow:
             for each in (evidence.owners if evidence else ())
         ],
         asked_by=(evidence and evidence.asked_by) or None,
-        tested=evidence.tested if evidence else None,
+        tested=_tested(pull) if pull else None,
     )
+
+
+def _tested(pull: Pull) -> str | None:
+    """The evidence names the commit only after an automatic merge. A direct one judges the head."""
+    if not (pull.evidence and pull.evidence.statuses):
+        return None
+    return pull.evidence.tested or pull.head_oid
 
 
 def _time(at_ms: float | None) -> str | None:

@@ -74,9 +74,7 @@ class ReviewRow(TypedDict):
     detail: str
     owners: NotRequired[Annotated[list[MergedPaths], "Empty unless a rule required code owners."]]
     asked_by: NotRequired[Annotated[str | None, "Who asked for the merge, if it was automatic."]]
-    tested: NotRequired[
-        Annotated[str | None, "After an automatic merge, the commit that had the statuses."]
-    ]
+    tested: NotRequired[Annotated[str | None, "The commit that had the statuses."]]
 
 
 @example({"repo_id": "acme/web", "branch": "main", "tip": SHA1, "rows": [_ROW], "next": None})

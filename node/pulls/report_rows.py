@@ -52,8 +52,8 @@ def detail(row: ReviewRow) -> str:
 
 
 def evidence(row: ReviewRow) -> str:
-    # Every branch was pushed by somebody, but a restore forgets by whom.
-    pushers = ", ".join(row["pushers"]) or "unknown"
+    # A branch that only reviewed merges have moved has no pushers, and a restore forgets them.
+    pushers = ", ".join(row["pushers"]) or "none recorded"
     more = list(_owners(row))
     if giver := row.get("asked_by"):
         more.append(f"automatic merge for {giver}")

@@ -68,6 +68,7 @@ async def test_every_kind_of_move_and_each_time_without_the_rule_has_a_row(tmp_p
         assert (row["request"], row["author"], row["by"]) == (1, "bob", "bob/browser")
         assert (row["pushers"], row["approvers"]) == (["bob", "dave"], ["carol"])
         assert row["statuses"] == [status | {"reporter": "dave"}]
+        assert row["tested"] == await t.tip("one")
         assert await findings(t, clean) == ["exempt", "pushed", "no-rule", "unapproved"]
         assert (await findings(t))[:3] == ["no-rule", "pushed", "reviewed"]
         assert await findings(t, await now(t)) == []

@@ -3,6 +3,6 @@
 from node.pulls.report_rows import evidence
 
 
-def test_pushers_that_a_restore_has_forgotten_are_shown_as_unknown():
+def test_a_row_without_pushers_claims_only_that_none_are_recorded():
     row = {"author": "bob", "pushers": [], "approvers": ["carol"], "statuses": []}
-    assert evidence(row) == "by bob; pushers: unknown; approvers: carol; statuses: none"
+    assert evidence(row) == "by bob; pushers: none recorded; approvers: carol; statuses: none"
