@@ -16,6 +16,7 @@ from node.pulls import people
 from node.pulls.commits import Moved
 from node.pulls.records import Comment, Intent, Pull, Review, Size
 from node.pulls.requirements import Judgment, Requirement
+from node.pulls.review_requests import as_guests_see
 
 _MERGEABLE_STATES = {
     Requirement.CONFLICT: "dirty",
@@ -38,6 +39,7 @@ class PullShapes:
     access: AccessState
     key: RepoId
     repository: Json
+    for_guest: bool = False
 
     @property
     def api_url(self) -> str:
@@ -64,6 +66,7 @@ class PullShapes:
         }
         compared = f"{self.api_url}/compare/{pull.base_oid}...{pull.head_oid}"
         identifier = number_of(f"{self.key}#{pull.number}")
+        requested = self.requested(pull)
         return {
             "url": url,
             "id": identifier,
@@ -83,8 +86,8 @@ class PullShapes:
             "closed_at": None if pull.is_open else _time(pull.closed_ms),
             "merged_at": _time(pull.closed_ms) if pull.evidence else None,
             "merge_commit_sha": pull.evidence.commit if pull.evidence else None,
-            "requested_teams": self.teams(pull.reviewer_groups),
-            "requested_reviewers": [self.user(each) for each in pull.reviewers],
+            "requested_teams": requested["teams"],
+            "requested_reviewers": requested["users"],
             **{name: [] for name in ("labels", "assignees")},
             **dict.fromkeys(("milestone", "assignee", "active_lock_reason")),
             "auto_merge": self._auto_merge(pull.intent) if pull.intent else None,
@@ -120,6 +123,13 @@ class PullShapes:
             "deletions": size.deletions,
             "changed_files": size.changed_files,
         }
+
+    def requested(self, pull: Pull) -> Json:
+        """Describes who is asked for a review."""
+        if self.for_guest:
+            pull = as_guests_see(self.access, pull)
+        users = [self.user(each) for each in pull.reviewers]
+        return {"users": users, "teams": self.teams(pull.reviewer_groups)}
 
     def teams(self, groups: Sequence[str]) -> list[Json]:
         """A group that was removed is left out."""

@@ -66,12 +66,18 @@ def reported(
     """Selects a voter's reply, from level 9 on."""
     authors = Names.of(access, query.author).own
     reviewer = Names.of(access, query.reviewer)
+    is_about_another = query.reader not in reviewer.own
     known = {}
     authored = []
     waiting = []
     for repository, each in pulls:
-        unanswered = each.unanswered if may_wait(access, repository) else Unanswered()
-        notice = unanswered.notice_for(reviewer)
+        unanswered = each.unanswered
+        if not may_wait(access, repository):
+            unanswered = Unanswered(withheld=unanswered.withheld)
+        if is_about_another and is_guest(access, query.reader, repository):
+            notice = unanswered.for_guests().notice_for(reviewer)
+        else:
+            notice = unanswered.notice_for(reviewer)
         known[repository, each.pull.number] = unanswered, notice
         if notice:
             waiting.append(Item(repository, each.pull, notice))
@@ -81,12 +87,14 @@ def reported(
     def completed(item: Item) -> Item:
         repository = item.repository
         unanswered, notice = known[repository, item.pull.number]
+        for_guest = is_guest(access, query.reader, repository)
+        withheld = unanswered.withheld if for_guest else frozenset()
         shown = []
         if item.pull.author in authors:
-            for_guest = is_guest(access, query.reader, repository)
             shown = awaited(access, repository, unanswered, AWAITED_MAX + 1, for_guest=for_guest)
         pull = replace(
             item.pull,
+            reviewers=tuple(each for each in item.pull.reviewers if each not in withheld),
             notice=_encoded(notice) if notice else None,
             awaited=tuple(map(_encoded, shown)),
             seen=unanswered.seen_by(reviewer),
@@ -120,12 +128,9 @@ def awaited(
     *,
     for_guest: bool,
 ) -> list[Notice]:
-    """Returns the first of those who are waited for. A guest is not shown mentions, which would
-    reveal whether an account exists."""
-    notices = unanswered.awaited(access, repository)
-    if for_guest:
-        notices = (each for each in notices if each.reason is not Reason.MENTIONED)
-    return list(islice(notices, count))
+    """Returns the first of those who are waited for."""
+    shown = unanswered.for_guests() if for_guest else unanswered
+    return list(islice(shown.awaited(access, repository), count))
 
 
 def may_wait(access: AccessState, repository: RepoId) -> bool:

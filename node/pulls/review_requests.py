@@ -29,6 +29,14 @@ def is_asked(access: AccessState, pull: Pull, login: str) -> bool:
     return not names_for(access, login).isdisjoint((*pull.reviewers, *pull.reviewer_groups))
 
 
+def as_guests_see(access: AccessState, pull: Pull) -> Pull:
+    """Omits the requests to groups and to code owners. They would tell a guest which groups exist,
+    who is in them, which owners may write, and whose address ``CODEOWNERS`` names."""
+    owners = {people.present(access, each) for each in pull.asked_owners}
+    others = tuple(each for each in pull.reviewers if people.present(access, each) not in owners)
+    return replace(pull, reviewers=others, reviewer_groups=())
+
+
 def names_for(access: AccessState, login: str) -> frozenset[str]:
     """Returns the names under which an account can be asked: its own and those of its groups,
     including former ones."""

@@ -8,7 +8,7 @@ from node.access.state import AccessState
 from node.ports.errors import EditRefused
 from node.pulls import people
 from node.pulls.records import Pull, State
-from node.pulls.review_requests import is_asked
+from node.pulls.review_requests import as_guests_see, is_asked
 
 LENGTH_MAX = 1000
 TERMS_MAX = 20
@@ -42,6 +42,8 @@ class PullSearch:
     author: str = ""
     reviewer: str = ""
     """An account from which a review is requested."""
+    withholds_requests: bool = False
+    """Whether ``reviewer`` matches only the requests that guests see."""
     reviewed_by: str = ""
     draft: bool | None = None
     words: tuple[str, ...] = ()
@@ -104,6 +106,11 @@ class PullSearch:
         change: dict[str, Any] = {field: value}
         return replace(self, **change)
 
+    def by_guest(self, access: AccessState, login: str) -> "PullSearch":
+        """A guest finds all requests for its own review, but only those to others that it sees."""
+        is_own = bool(login) and people.is_among(access, login, [self.reviewer])
+        return replace(self, withholds_requests=bool(self.reviewer) and not is_own)
+
     def matches(self, access: AccessState, pull: Pull) -> bool:
         """Judges all terms but the repository and the branches, which select the candidates."""
         involved = (
@@ -114,9 +121,13 @@ class PullSearch:
             pull.state in self.states
             and self.draft in (None, pull.draft)
             and all(people.is_among(access, login, among) for login, among in involved if login)
-            and (not self.reviewer or is_asked(access, pull, self.reviewer))
+            and (not self.reviewer or self._asks_reviewer(access, pull))
             and self._has_words(pull)
         )
+
+    def _asks_reviewer(self, access: AccessState, pull: Pull) -> bool:
+        shown = as_guests_see(access, pull) if self.withholds_requests else pull
+        return is_asked(access, shown, self.reviewer)
 
     def _has_words(self, pull: Pull) -> bool:
         if not self.words:

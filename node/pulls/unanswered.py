@@ -25,7 +25,7 @@ from node.pulls import attention, intents, people
 from node.pulls.attention import Notice, Reason, Remark
 from node.pulls.records import DONE_MAX, Done, Pull, Review
 from node.pulls.requirements import standing_verdicts
-from node.pulls.review_requests import names_for
+from node.pulls.review_requests import as_guests_see, names_for
 from node.pulls.stale import fingerprint
 
 MENTIONED_MAX = 200
@@ -52,6 +52,19 @@ class Unanswered:
     """The pairs of a group and an account that the request to the group does not concern."""
     latest: str = ""
     """Names the latest text and the head."""
+    withheld: frozenset[str] = frozenset()
+    """The accounts whose requests for a review a guest does not see."""
+
+    def for_guests(self) -> "Unanswered":
+        """Follows ``as_guests_see``. It also omits mentions, which would reveal whether an account
+        exists."""
+
+        def is_shown(notice: Notice) -> bool:
+            if notice.reason is Reason.REQUESTED:
+                return notice.name not in self.withheld
+            return notice.reason not in (Reason.GROUP_REQUESTED, Reason.MENTIONED)
+
+        return Unanswered(tuple(filter(is_shown, self.notices)), latest=self.latest)
 
     def notice_for(self, names: "Names") -> Notice | None:
         """Returns why an account is waited for. The caller checks its right to read."""
@@ -112,7 +125,8 @@ def unanswered(access: AccessState, facts: Facts) -> Unanswered:
     excused = [(group, pull.author) for group in pull.reviewer_groups]
     excused += [(group, done.login) for done in pull.done for group in done.groups]
     latest = f"{pull.last_id} {pull.head_oid}"
-    return Unanswered(tuple(attention.by_rank(notices)), frozenset(excused), latest)
+    withheld = frozenset(pull.reviewers).difference(as_guests_see(access, pull).reviewers)
+    return Unanswered(tuple(attention.by_rank(notices)), frozenset(excused), latest, withheld)
 
 
 def passed_verdicts(access: AccessState, pull: Pull, head: Oid) -> list[Review]:

@@ -214,9 +214,7 @@ async def update_branch(req: ApiRequest) -> Response:
 
 async def reviewers(req: ApiRequest) -> Response:
     pull = (await stored_pull(req)).pull
-    shape = shapes.of(req)
-    users = [shape.user(each) for each in pull.reviewers]
-    return req.answer({"users": users, "teams": shape.teams(pull.reviewer_groups)})
+    return req.answer(shapes.of(req).requested(pull))
 
 
 async def add_reviewers(req: ApiRequest) -> Response:

@@ -34,4 +34,6 @@ async def _found(req: ApiRequest) -> Found:
     start = req.number("skip", 0, NUMBER_MAX)
     count = req.number("count", 0, PAGE_MAX) if req.query("count") else PAGE_MAX
     wanted = replace(wanted, head=head, base=base)
+    if req.service.access.is_guest(req.by, req.register.repository):
+        wanted = wanted.by_guest(req.access_state, req.login)
     return await search(reader, req.access_state, req.register, wanted, slice(start, start + count))

@@ -9,4 +9,6 @@ def of(req: ApiRequest) -> PullShapes:
     """Call it once for a list."""
     repository = repositories.summary(req, req.register)
     config = repositories.site_config(req)
-    return PullShapes(config, req.access_state, req.register.repository, repository)
+    key = req.register.repository
+    for_guest = req.service.access.is_guest(req.by, key)
+    return PullShapes(config, req.access_state, key, repository, for_guest)

@@ -14,6 +14,7 @@ from node.ports.errors import Busy, EditRefused
 from node.pulls.decision import review_decision
 from node.pulls.records import NUMBER_MAX, Pull
 from node.pulls.requirements import approved_diffs, needs_squash, standing_verdicts
+from node.pulls.review_requests import as_guests_see
 from node.pulls.search import ALL_STATES, PullSearch
 from node.service.pulls.reads import Selection
 from node.service.pulls.search import search
@@ -49,6 +50,8 @@ async def index(req: PageRequest) -> Page:
         wanted = replace(wanted, states=_TABS[state])
     elif wanted.states:
         state = next(name for name, states in _TABS.items() if wanted.states <= states)
+    if viewer.is_guest:
+        wanted = wanted.by_guest(req.service.access.state, viewer.login)
 
     skipped = req.number("skip", 0, NUMBER_MAX)
     window = slice(skipped, skipped + SHOWN)
@@ -132,6 +135,8 @@ async def _verdict_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
         return "", ""
     if any(rule.protection.approvals for rule in reader.rules(req.register, pull)):
         return "", "Review required"
+    if req.service.access.is_guest(req.by, req.register.repository):
+        pull = as_guests_see(access, pull)
     return "", "Review requested" if pull.reviewers or pull.reviewer_groups else ""
 
 

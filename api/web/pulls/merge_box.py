@@ -38,6 +38,7 @@ from node.pulls.requirements import (
     needs_squash,
     standing_verdicts,
 )
+from node.pulls.review_requests import as_guests_see
 from node.pulls.stale import fingerprint
 from node.service.pulls import branches
 from node.service.pulls.merging import MergeOptions
@@ -158,7 +159,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
 
 async def _reviewers(req: PageRequest, view: Viewed, judged: Judged | None) -> list[Reviewer]:
     access = req.service.access.state
-    pull = view.pull
+    pull = as_guests_see(access, view.pull) if view.viewer.is_guest else view.pull
     present = view.viewer.present
     groups = [present(each) for each in pull.reviewer_groups]
     asked = [*map(present, pull.reviewers), *groups]

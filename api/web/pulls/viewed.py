@@ -27,6 +27,7 @@ class Viewer:
         """Returns the present name of a stored login."""
         self._identity = cache(partial(people.identity, state))
         self.login = self.present(people.login_of(req.who)) if req.signed_in else ""
+        self.is_guest = req.service.access.is_guest(req.by, repository)
         self.is_archived = state.repository(repository).archived
         can_change = req.is_open or (req.who.may >= Right.WRITE and not self.is_archived)
 
