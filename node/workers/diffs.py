@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Self
+from typing import NamedTuple, Self
 
 from node.protocol.model.object_format import OID_PATTERN, is_zero
 from node.workers.charsets import text_of
@@ -31,7 +31,10 @@ class ChangedFile:
     def patch_key(self) -> tuple[str, str]:
         """The key of this file's patch in ``patches_of``."""
         old = _side(self.old_oid, self.old_mode == SUBMODULE)
-        return old, _side(self.oid, self.mode == SUBMODULE)
+        new = _side(self.oid, self.mode == SUBMODULE)
+        has_both = NO_MODE not in (self.old_mode, self.mode)
+        is_retyped = has_both and self.old_mode[:2] != self.mode[:2]
+        return _retyped(old, new) if is_retyped else (old, new)
 
     def patch_command(self, old: str, new: str, *options: str) -> tuple[str, ...]:
         """Returns the arguments with which git prints only this file's patch between two trees.
@@ -78,17 +81,41 @@ class ChangedFile:
 
 def patches_of(patch: str) -> Iterator[tuple[tuple[str, str], str]]:
     """Splits a patch into files, keyed by their old and new objects.
-    Names are not used, since their quoting varies."""
+    Names are not used, since their quoting varies.
+
+    Git prints a change of a file's type, such as to a symbolic link, as a deletion and an addition
+    with the same header. Those become one patch.
+    """
+    parts: list[_Part] = []
+    for part in _parts_of(patch):
+        last = parts[-1] if parts else None
+        if last and last.header == part.header and is_zero(last.key[1]):
+            hunks = "\n".join(filter(None, (last.hunks, part.hunks)))
+            parts[-1] = _Part("", _retyped(last.key[0], part.key[1]), hunks)
+        else:
+            parts.append(part)
+    return ((part.key, part.hunks) for part in parts if part.hunks)
+
+
+class _Part(NamedTuple):
+    header: str
+    key: tuple[str, str]
+    hunks: str
+
+
+def _parts_of(patch: str) -> Iterator[_Part]:
     for part in f"\n{patch}".split("\ndiff --git ")[1:]:
         head, found, body = part.partition("\n@@ ")
-        if not found:
-            continue
-        for line in head.split("\n"):
-            if index := _INDEX.match(line):
-                is_submodule = bool(_OF_SUBMODULE.search(head))
-                key = _side(index[1], is_submodule), _side(index[2], is_submodule)
-                yield key, f"@@ {body}".removesuffix("\n")
-                break
+        header, *lines = head.split("\n")
+        if index := next(filter(None, map(_INDEX.match, lines)), None):
+            is_submodule = bool(_OF_SUBMODULE.search(head))
+            key = _side(index[1], is_submodule), _side(index[2], is_submodule)
+            yield _Part(header, key, f"@@ {body}".removesuffix("\n") if found else "")
+
+
+def _retyped(old: str, new: str) -> tuple[str, str]:
+    """Another file may change between the same objects, and has another patch then."""
+    return f"retyped {old}", new
 
 
 def _side(oid: str, is_submodule: bool) -> str:

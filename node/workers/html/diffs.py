@@ -8,7 +8,7 @@ from typing import Protocol
 
 from markupsafe import Markup
 
-from node.protocol.model.object_format import ObjectFormat, is_zero
+from node.protocol.model.object_format import is_zero
 from node.workers.charsets import SNIFF_BYTES, UTF_8, decode, diff_charset, is_binary, text_of
 from node.workers.diffs import NO_MODE, ChangedFile, patches_of
 from node.workers.git import LINK, SUBMODULE, Absent, Git, TooMuch
@@ -159,8 +159,8 @@ def between(git: Git, job: Options, old: str, new: str) -> Diff:
         return Diff(files, shown, rows=True, hurried=False)
 
     hunks = dict(_hunks(text_of(patch))) if complete else {}
-    for file in shown:  # if a file became a symlink, git shows a deletion followed by an addition
-        file.rows = hunks.get(file.patch_key) or _both(hunks, file)
+    for file in shown:
+        file.rows = hunks.get(file.patch_key, [])
 
     binary = [
         file
@@ -238,15 +238,6 @@ def _compare_as_text(git: Git, job: Options, file: File, rows_max: int) -> None:
         file.binary = False
         file.added = sum(row.sign == "+" for row in rows)
         file.removed = sum(row.sign == "-" for row in rows)
-
-
-def _both(hunks: dict[tuple[str, str], list[Row]], file: File) -> list[Row]:
-    zero = ObjectFormat.of(file.oid).zero
-    changes_kind = file.old_mode[:2] != file.mode[:2]
-    if not changes_kind:
-        return []
-    old, new = file.patch_key
-    return hunks.get((old, zero), []) + hunks.get((zero, new), [])
 
 
 def _hunks(patch: str) -> Iterator[tuple[tuple[str, str], list[Row]]]:

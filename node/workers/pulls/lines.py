@@ -65,10 +65,8 @@ class _Diff:
         if preloaded := self._patches.get((context, *file.patch_key)):
             return preloaded.split("\n")
         output = self._git.output(*file.patch_command(*self._commits, f"-U{context}"))
-        _, begins, rest = output.decode(errors="replace").partition("\n@@ ")
-        # A change of the file's type is printed as two patches.
-        first = rest.partition("\ndiff --git ")[0].removesuffix("\n")
-        return f"@@ {first}".split("\n") if begins else []
+        text = dict(patches_of(output.decode(errors="replace"))).get(file.patch_key)
+        return text.split("\n") if text else []
 
     def _rows(self, path: str) -> list[_Row]:
         return list(_rows_of(self.patch(self.files[path], 3)))
