@@ -63,6 +63,8 @@ class CommitOptions(Struct, frozen=True):
     """The author of a squashed commit, unless all of its commits have the same one."""
     title: str
     message: str | None
+    is_candidate: bool = False
+    """Whether CI must build the result, so that its message may not tell CI to skip it."""
 
 
 class Landing(Struct, frozen=True):

@@ -142,6 +142,7 @@ class Merges:
         assert pull.intent is not None
         giver = people.present(self._access.state, pull.intent.giver)
         options = self._commit_options(giver, pull, _options_of(pull.intent))
+        options = replace(options, is_candidate=True)
         return await attempt.commits.land(attempt.register, parent, pull.head_oid, (), options)
 
     async def _merge(

@@ -24,6 +24,9 @@ SQUASHED_SHOWN = 100
 """How many commits give their messages to that of a squashed commit."""
 
 _HEADER = re.compile(rb"^(\w+) (.*(?:\n .*)*)", re.MULTILINE)
+_SKIPS_CI = re.compile(
+    rb"\[( *(?:(?:skip|no)[ _-]*(?:ci|actions)|(?:ci|actions)[ _-]*skip) *)\]", re.IGNORECASE
+)
 _OTHER_METHOD = "merge or squash the pull request, or rebase the branch yourself"
 _TOO_LARGE = (
     f"The server makes at most {PACK_BYTES_MAX >> 20} MiB of new objects for a merge: "
@@ -73,6 +76,8 @@ def merge(git: Git, job: PullJob, forks: tuple[Oid, ...]) -> Landing:
         builder = Builder(git, job.options.committer)
         try:
             commit = work.land(assessment.tree, job.options, builder)
+            if job.options.is_candidate:
+                commit = work.without_skipping(commit)
         except Refused as refused:
             obstacle = valid(str(refused)).removesuffix(".")
             return Landing(work.covered(assessment, job.oid), obstacle=obstacle)
@@ -179,6 +184,14 @@ class _Merge:
         authors = authors_of(self._objects.git, self._head, self._forks)
         message = with_co_authors(_message(options.title, body), author, authors)
         return self._write(tree, [self._base], author, committer, message)
+
+    def without_skipping(self, commit: str) -> str:
+        """Turns ``[skip ci]`` into ``(skip ci)``, because the queue would wait for a build that
+        never begins. The head itself stays, and already has its statuses."""
+        headers, gap, message = content_of(self._objects.reader, commit).partition(b"\n\n")
+        if commit == self._head or not _SKIPS_CI.search(message):
+            return commit
+        return self._objects.write(headers + gap + _SKIPS_CI.sub(rb"(\1)", message))
 
     def _rebased(self, tree: str, committer: bytes) -> str:
         """Fast-forwards if it can, which keeps signatures and statuses. Like ``git rebase``, it
