@@ -21,7 +21,7 @@ from pathlib import Path
 from codeowners import CodeOwners
 
 from node.pulls.owners.file import PLACES, parse
-from node.pulls.owners.paths import Changed, Finder, ownership
+from node.pulls.owners.paths import Changed, Finder, OwnersFile, ownership
 
 PATHS = 3000
 LINES = 1000
@@ -57,7 +57,7 @@ def _timed(text: str, paths: Sequence[str]) -> str:
     for _ in range(RUNS):
         re.purge()
         began_s = time.process_time()
-        found = ownership(PLACES[0], parse(text), map(Changed, paths))
+        found = ownership([OwnersFile(PLACES[0], parse(text))], map(Changed, paths))
         times_s.append(time.process_time() - began_s)
     outcome = "refused as too large" if found.is_too_large else f"{len(found.owned)} owner lists"
     return f"{len(paths):,} paths, {statistics.median(times_s):.3f} s, {outcome}"

@@ -92,7 +92,7 @@ class Judgment(NamedTuple):
     owned: tuple[Approval, ...] = ()
     """The changed paths that have owners, if a rule requires those. A guest gets none."""
     lacks_owners_file: bool = False
-    """Whether a rule requires code owners, but the base names none. A guest is not told."""
+    """Whether a rule requires code owners, but no file applies. A guest is not told."""
 
     @property
     def lacks_review(self) -> bool:
@@ -406,7 +406,7 @@ def _missing_owners(
         return Unmet(Requirement.OWNERS, wording.TOO_LARGE)
     if undoes_too_much:
         return Unmet(Requirement.OWNERS, wording.TOO_MUCH_UNDONE)
-    reason = "; ".join([wording.missing(ownership.file, lacking), *ignored.values()])
+    reason = "; ".join([wording.missing(lacking), *ignored.values()])
     return Unmet(Requirement.OWNERS, reason, wording.REQUIRED)
 
 

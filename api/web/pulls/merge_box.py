@@ -146,7 +146,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         is_passing=judgment.is_passing,
         can_update=is_behind and not is_queued and not facts.is_head_protected,
         has_several_forks=len(forks) > 1,
-        owners=wording.rows(facts.assessment, judgment.owned),
+        owners=wording.rows(judgment.owned),
         lacks_owners_file=judgment.lacks_owners_file,
         has_moved_files=bool(facts.assessment and facts.assessment.displaced),
         must_fast_forward=judgment.must_fast_forward,

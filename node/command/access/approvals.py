@@ -39,7 +39,7 @@ CodeOwners = Annotated[
         "--code-owners/--no-code-owners",
         help=(
             "For a rule with approvals: each changed path also needs the approval of one of its "
-            "owners in the CODEOWNERS of the base branch, or else of the default branch."
+            "owners in CODEOWNERS."
         ),
     ),
 ]

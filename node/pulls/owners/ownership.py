@@ -18,11 +18,13 @@ class Owned(Struct, frozen=True):
     """Only the first few."""
     path_count: int
     problem: str = ""
+    file: str = ""
+    """How messages name the file that has the line."""
 
 
 class Ownership(Struct, frozen=True):
     file: str = ""
-    """How messages name the file. It is empty if no file applies."""
+    """The path of the first file that applies. It is empty if none does."""
     owned: tuple[Owned, ...] = ()
     is_too_large: bool = False
     """Whether the change has too many paths or owners to find them all."""

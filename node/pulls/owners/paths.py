@@ -1,7 +1,7 @@
 """Finds who owns the paths that a change touches. This can take a second, so a worker runs it."""
 
 import unicodedata
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from node.pulls.owners.file import PLACES, Line
@@ -24,24 +24,42 @@ class Changed(NamedTuple):
     """Whether it is or was a symbolic link or a submodule."""
 
 
-def ownership(file: str, lines: Sequence[Line], changes: Iterable[Changed]) -> Ownership:
-    """``file`` is the path from which the lines were read."""
-    finder = Finder(file, lines)
-    paths: dict[tuple[str, ...] | int, list[str]] = {}
-    first: dict[tuple[str, ...] | int, Line] = {}
+class OwnersFile(NamedTuple):
+    path: str
+    lines: Sequence[Line]
+    is_of_default: bool = False
+    """Whether it comes from the default branch instead of the base."""
+
+    @property
+    def name(self) -> str:
+        return f"{self.path} on the default branch" if self.is_of_default else self.path
+
+
+def ownership(files: Sequence[OwnersFile], changes: Iterable[Changed]) -> Ownership:
+    """A path needs an owner from each of the files. There must be at least one."""
+    finders = [(each.name, Finder(each.path, each.lines)) for each in files if each.lines]
+    paths: dict[Hashable, list[str]] = {}
+    first: dict[Hashable, tuple[str, Line]] = {}
     try:
         for change in changes:
-            found = {each.owners or each.number: each for each in finder.lines_of(change)}
-            if not found and change.path in PLACES:
-                found = {0: _WITHOUT_OWNER}
-            for key, line in found.items():
+            found = {
+                line.owners or (name if line.problem else "", line.number): (name, line)
+                for name, finder in finders
+                for line in _deciding(finder, change)
+            }
+            for key, place in found.items():
                 paths.setdefault(key, []).append(change.path)
-                first.setdefault(key, line)
+                first.setdefault(key, place)
     except TooCostly:
-        return Ownership(file, is_too_large=True)
-    if sum(len(line.owners) or 1 for line in first.values()) > OWNERS_MAX:
-        return Ownership(file, is_too_large=True)
-    return Ownership(file, tuple(_owned(first[key], paths[key]) for key in paths))
+        return Ownership(files[0].path, is_too_large=True)
+    if sum(len(line.owners) or 1 for _, line in first.values()) > OWNERS_MAX:
+        return Ownership(files[0].path, is_too_large=True)
+    return Ownership(files[0].path, tuple(_owned(*first[key], paths[key]) for key in paths))
+
+
+def _deciding(finder: "Finder", change: Changed) -> list[Line]:
+    lines = list(finder.lines_of(change))
+    return lines or ([_WITHOUT_OWNER] if change.path in PLACES else [])
 
 
 class Finder:
@@ -75,9 +93,9 @@ def _rank(line: Line) -> int:
     return _AFTER_ALL_LINES if line.is_final else line.number
 
 
-def _owned(line: Line, paths: Sequence[str]) -> Owned:
+def _owned(file: str, line: Line, paths: Sequence[str]) -> Owned:
     shown = (
         each.encode(errors="surrogateescape").decode(errors="backslashreplace")[:PATH_LENGTH_SHOWN]
         for each in paths[:PATHS_SHOWN]
     )
-    return Owned(line.number, line.owners, tuple(shown), len(paths), line.problem)
+    return Owned(line.number, line.owners, tuple(shown), len(paths), line.problem, file)

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from node.common.text.printable import printable
-from node.pulls.commits import Assessment
 from node.pulls.owners.approvals import Approval, Needs
 from node.pulls.owners.paths import OWNERS_MAX
 from node.pulls.owners.patterns import STEPS_MAX
@@ -37,30 +36,29 @@ class Row(NamedTuple):
     why: str = ""
 
 
-def rows(assessment: Assessment | None, approvals: Sequence[Approval]) -> list[Row]:
+def rows(approvals: Sequence[Approval]) -> list[Row]:
     """Those without an approval come first."""
-    file = assessment.ownership.file if assessment else ""
     return [
         Row(
             _whom(each),
             _paths(each.owned.paths, each.owned.path_count),
             each.approvers,
-            "" if each.approvers else _remarks(file, each),
+            "" if each.approvers else _remarks(each),
         )
         for each in sorted(approvals, key=lambda each: bool(each.approvers))
     ]
 
 
-def missing(file: str, lacking: Sequence[Approval]) -> str:
-    parts = [_part(file, each) for each in lacking[:NAMED_MAX]]
+def missing(lacking: Sequence[Approval]) -> str:
+    parts = [_part(each) for each in lacking[:NAMED_MAX]]
     if len(lacking) > NAMED_MAX:
         parts.append(f"and {len(lacking) - NAMED_MAX:,} more")
     return f"{REQUIRED}: {'; '.join(parts)}"
 
 
-def _part(file: str, approval: Approval) -> str:
+def _part(approval: Approval) -> str:
     owned = approval.owned
-    why = _remarks(file, approval)
+    why = _remarks(approval)
     part = f"{_whom(approval)} for {_paths(owned.paths[:1], owned.path_count)}"
     return f"{part} ({why})" if why else part
 
@@ -71,20 +69,20 @@ def _whom(approval: Approval) -> str:
     return "any approver" if approval.needs is Needs.ANYBODY else "an admin"
 
 
-def _remarks(file: str, approval: Approval) -> str:
+def _remarks(approval: Approval) -> str:
     remarks = (
         _NEW_BRANCH if approval.needs is Needs.NEW_BRANCH else "",
-        _why_not_owners(file, approval),
+        _why_not_owners(approval),
         _UNDONE if approval.is_undone else "",
     )
     return "; ".join(filter(None, remarks))
 
 
-def _why_not_owners(file: str, approval: Approval) -> str:
+def _why_not_owners(approval: Approval) -> str:
     """Returns why somebody else must stand in for the owners, or an empty string."""
     owned = approval.owned
     if owned.problem:
-        place = f"line {owned.line} of {file}" if owned.line else f"the file {file}"
+        place = f"line {owned.line} of {owned.file}" if owned.line else f"the file {owned.file}"
         return f"{place} cannot be used, because {owned.problem}"
     if approval.needs is Needs.OWNER:
         return ""

@@ -223,7 +223,8 @@ class QueueSteps:
         """Returns what the intent waits for, or why it ends. The landing judges for itself."""
         register = attempt.register
         assert pull.intent is not None
-        refs = (pull.head_ref, pull.base_ref, log_of(pull.head_oid))
+        # The default branch's CODEOWNERS may apply to any base.
+        refs = (pull.head_ref, pull.base_ref, register.head, log_of(pull.head_oid))
         key = (
             (register.repository, register.deleted_at_version, register.head, register.locks.sum),
             (pull.number, pull.updated_ms, self._access.revision),

@@ -4,14 +4,13 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from itertools import islice
 
-from msgspec.structs import replace
-
 from node.pulls.owners import file
 from node.pulls.owners.file import BYTES_MAX, PLACES, Line
 from node.pulls.owners.ownership import PROBLEMS_MAX, Outline, Ownership, Problem
-from node.pulls.owners.paths import Changed, ownership
+from node.pulls.owners.paths import Changed, OwnersFile, ownership
 from node.workers.charsets import decode, diff_charset, text_of, visible
-from node.workers.git import LINK, SUBMODULE, Git, TooMuch
+from node.workers.comparison import merge_bases
+from node.workers.git import LINK, SUBMODULE, Entry, Git, TooMuch
 from node.workers.objects.checkout import Changes
 from node.workers.pulls.jobs import PullJob
 
@@ -21,30 +20,39 @@ _FOLDER_LIKE = {LINK.encode(), SUBMODULE.encode()}
 
 
 def of_change(git: Git, job: PullJob, changes: Callable[[], Changes]) -> Ownership:
-    """``changes`` must list both names of a renamed file.
-
-    The file of the job's base counts. If the base has none, that of the default branch does,
-    because a writer could otherwise avoid all owners by beginning a branch at an older commit.
-    """
-    path, lines = _read(git, job.base)
-    if path or job.default_tip in ("", job.base):
-        return _ownership(path, lines, changes)
-    path, lines = _read(git, job.default_tip)
-    found = _ownership(path, lines, changes)
-    return replace(found, file=path and f"{path} on the default branch")
-
-
-def _ownership(path: str, lines: list[Line], changes: Callable[[], Changes]) -> Ownership:
-    if not lines:
-        return Ownership(path)
+    """``changes`` must list both names of a renamed file."""
+    files = list(_applying(git, job))
+    if not files:
+        return Ownership()
+    if not any(each.lines for each in files):
+        return Ownership(files[0].path)
     try:
-        return ownership(path, lines, _changed(changes()))
+        return ownership(files, _changed(changes()))
     except TooMuch:
-        return Ownership(path, is_too_large=True)
+        return Ownership(files[0].path, is_too_large=True)
+
+
+def _applying(git: Git, job: PullJob) -> Iterator[OwnersFile]:
+    """The base's file counts. So does the default branch's, until the base has changed the file
+    itself. A writer could otherwise avoid an owner by beginning a branch at an older commit."""
+    own = _find(git, job.base)
+    if own:
+        yield OwnersFile(own.path, _lines(git, own))
+    if job.default_tip in ("", job.base):
+        return
+    default = _find(git, job.default_tip)
+    if default is None or default == own:
+        return
+    forks = merge_bases(git, job.base, job.default_tip) if own else ()
+    if own is None or any(_find(git, fork) == own for fork in forks):
+        yield OwnersFile(default.path, _lines(git, default), is_of_default=True)
 
 
 def outline(git: Git, commit: str) -> Outline:
-    path, lines = _read(git, commit)
+    entry = _find(git, commit)
+    if entry is None:
+        return Outline()
+    lines = _lines(git, entry)
     problems = [
         Problem(line.number, line.problem, visible(line.source)) for line in lines if line.problem
     ]
@@ -54,25 +62,26 @@ def outline(git: Git, commit: str) -> Outline:
             numbers[owner].append(line.number)
     named = islice(numbers.items(), OWNERS_MAX)
     return Outline(
-        path,
+        entry.path,
         tuple(problems[:PROBLEMS_MAX]),
         {owner: tuple(each[:PROBLEMS_MAX]) for owner, each in named},
         is_cut=len(problems) > PROBLEMS_MAX or len(numbers) > OWNERS_MAX,
     )
 
 
-def _read(git: Git, commit: str) -> tuple[str, list[Line]]:
-    """The encoding is never a guess, because a wrong one would leave paths without an owner."""
+def _find(git: Git, commit: str) -> Entry | None:
     entries = {each.path: each for each in git.entries(commit, "--", *PLACES) if each.is_file}
-    entry = next((entries[place] for place in PLACES if place in entries), None)
-    if entry is None:
-        return "", []
+    return next((entries[place] for place in PLACES if place in entries), None)
+
+
+def _lines(git: Git, entry: Entry) -> list[Line]:
+    """The encoding is never a guess, because a wrong one would leave paths without an owner."""
     if entry.mode == LINK:
-        return entry.path, file.unusable("it is a symbolic link: replace it with the file itself")
+        return file.unusable("it is a symbolic link: replace it with the file itself")
     if entry.size > BYTES_MAX:
-        return entry.path, file.unusable(f"it has more than {BYTES_MAX >> 20} MiB: shorten it")
+        return file.unusable(f"it has more than {BYTES_MAX >> 20} MiB: shorten it")
     content = git.blob(entry.oid, BYTES_MAX + 1)
-    return entry.path, file.parse(decode(content, diff_charset(content)))
+    return file.parse(decode(content, diff_charset(content)))
 
 
 def _changed(changes: Changes) -> Iterator[Changed]:

@@ -10,7 +10,7 @@ from node.pulls.owners import patterns
 from node.pulls.owners.approvals import Needs, Owners
 from node.pulls.owners.file import PLACES, parse
 from node.pulls.owners.names import MEMBERS_EXAMINED, OwnerNames
-from node.pulls.owners.paths import Changed, Finder, ownership
+from node.pulls.owners.paths import Changed, Finder, OwnersFile, ownership
 from node.pulls.owners.wording import EVIDENCE_MAX, evidence_of, missing
 from node.workers.charsets import decode, diff_charset
 from tests.support.values.access import access, group, user
@@ -173,7 +173,9 @@ def test_patterns_that_would_backtrack_take_few_steps(monkeypatch):
 
 def test_a_change_that_needs_too_many_steps_has_no_partial_result(monkeypatch):
     monkeypatch.setattr(patterns, "STEPS_MAX", 100)
-    found = ownership(FILE, parse("* @ann"), (Changed(f"file{at}") for at in range(100)))
+    found = ownership(
+        [OwnersFile(FILE, parse("* @ann"))], (Changed(f"file{at}") for at in range(100))
+    )
     assert found.is_too_large
     assert not found.owned
 
@@ -198,7 +200,9 @@ STATE = access(
 def approvals(text, approvers, paths=("a",), author="bob"):
     """Erin has pushed to the branch."""
     owners = Owners(STATE, WEB, author, lambda name: name not in (author, "erin"))
-    return owners.approvals(ownership(FILE, parse(text), map(Changed, paths)), approvers)
+    return owners.approvals(
+        ownership([OwnersFile(FILE, parse(text))], map(Changed, paths)), approvers
+    )
 
 
 @pytest.mark.parametrize(
@@ -238,14 +242,16 @@ def test_the_only_admin_can_repair_the_file_with_any_approval():
 def test_a_file_that_names_no_owner_for_itself_needs_an_admin(path):
     (found,) = approvals("/prod/ @dave", ["carol", "dave", "ada"], [path])
     assert found.approvers == ("ada",)
-    assert "no line gives this file an owner" in missing(FILE, [found])
+    assert "no line gives this file an owner" in missing([found])
 
 
 def test_a_refusal_names_the_way_on_if_no_admin_can_approve():
     owners = Owners(STATE, WEB, "bob", lambda name: name not in ("bob", "ada"))
-    lacking = owners.approvals(ownership(FILE, parse("* @ada"), [Changed("a")]), ["carol"])
+    lacking = owners.approvals(
+        ownership([OwnersFile(FILE, parse("* @ada"))], [Changed("a")]), ["carol"]
+    )
     assert not lacking[0].approvers
-    assert "push the commits to a new branch" in missing(FILE, lacking)
+    assert "push the commits to a new branch" in missing(lacking)
 
 
 def test_an_unknown_owner_and_a_reader_are_no_writers():

@@ -10,6 +10,7 @@ from tests.integration.api.web.pull_helpers import browser
 from tests.support.code_owners import FILE, OWNERS, asked, furnish
 from tests.support.github import WEB, Api, validate
 from tests.support.in_process.runtime import A, B, C
+from tests.support.merge_queue import STRICT, Queue
 from tests.support.pulls import team, text
 from tests.support.values.access import group
 
@@ -129,6 +130,59 @@ async def test_a_branch_from_before_the_file_has_the_owners_of_the_default_branc
         assert "@dave for prod/deploy" in await t.refusal(number)
         await t.review(number, by=t.dave)
         await t.merge(number)
+
+
+async def test_a_branch_has_the_default_owners_too_until_it_changes_the_file(tmp_path):
+    async with team(tmp_path) as t:
+        old = await furnish(t, "/free/ @ada\n/.github/ @bob\n")
+        await t.branch("v1")
+        await furnish(t, "/prod/ @dave\n/.github/ @dave\n")
+        rule = {"approvals": 1, "code_owners": True}
+        await t.site.edit({WEB: {"protect": {"refs/heads/v*": rule}}})
+
+        await t.site.commit(WEB, {"prod/deploy": "2", "free/a": "2"}, branch="fix", onto=old)
+        fix = await t.open("fix", "v1")
+        assert sorted(await asked(t, fix)) == ["ada", "dave"]
+        await t.review(fix)
+        assert "@ada for free/a; @dave for prod/deploy" in await t.refusal(fix)
+
+        # A merge of the default branch that keeps the older file would make that the base's own.
+        ours = b"merge %b\n" % (await t.tip()).encode()
+        await t.site.commit(
+            WEB, {}, branch="ours", onto=old, more=ours + b"M 644 inline x\ndata 0\n"
+        )
+        number = await t.open("ours", "v1")
+        await t.review(number)
+        assert f"@dave for {FILE}" in await t.refusal(number)
+
+        await t.site.commit(WEB, {FILE: "* @carol\n"}, branch="own-file", onto=old)
+        number = await t.open("own-file", "v1")
+        await t.review(number)
+        assert f"@dave for {FILE}" in await t.refusal(number)
+        await t.review(number, by=t.dave)
+        await t.merge(number)
+        await t.merge(fix)
+
+
+async def test_a_queue_follows_the_owners_of_the_default_branch(tmp_path):
+    async with team(tmp_path) as t:
+        old = await t.tip()
+        await t.branch("v1")
+        await t.protect(approvals=None)
+        await t.site.commit(WEB, {"CODEOWNERS": "* @dave\n"})
+        await t.site.edit({WEB: {"protect": {"refs/heads/v*": {**STRICT, "code_owners": True}}}})
+        queue = Queue(t)
+        await queue.report(await t.site.commit(WEB, {"a": "1"}, branch="fix", onto=old))
+        number = await t.open("fix", "v1")
+        await t.review(number)
+        await queue.ask(number)
+        await queue.idle()
+        assert not await queue.branches()
+
+        await t.write("main", "CODEOWNERS", "* @carol\n")
+        await queue.candidate(number)
+        await t.write("main", "CODEOWNERS", "* @dave\n")
+        await queue.once(number, lambda pull: not pull.intent.is_queued)
 
 
 async def test_commits_that_undo_a_change_need_its_owner_or_a_squash(tmp_path):
