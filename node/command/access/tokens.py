@@ -169,7 +169,8 @@ def rotate(
     token, made = redone(attempt)
     _show(made, holder, name, output)
     caveat = ", unless it expires first" if token.get("ends") else ""
-    output.progress(f"the old one works until the end of tomorrow{caveat}")
+    revoke = f"gitquorum token revoke {name}~{holder.option}"
+    output.progress(f"the old one works until the end of tomorrow{caveat}; to end it now: {revoke}")
     if wallet and own and own.get("name", "").removesuffix("~") == made["name"]:
         _stay_signed_in(url, made["token"], wallet, output)
 

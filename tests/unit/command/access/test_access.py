@@ -705,3 +705,12 @@ DOCUMENTS = st.dictionaries(st.sampled_from("abc"), VALUES, max_size=3)
 @given(DOCUMENTS, DOCUMENTS)
 def test_applying_a_computed_patch_yields_the_target_document(before: Any, after: Any) -> None:
     assert merged(before, difference(before, after)) == after
+
+
+def test_a_rotation_says_how_to_revoke_the_old_token_at_once(node: AccessNode) -> None:
+    bob = Holder("bob")
+    output = Recorder()
+    tokens.rotate(node.url, bob, "read", output, days=None)
+    assert output.said[-1].endswith("gitquorum token revoke read~ --user bob")
+    tokens.revoke(node.url, bob, "read~", Recorder())
+    assert {"read", "read~"} & set(node.record("bob")["tokens"]) == {"read"}
