@@ -48,7 +48,8 @@ _KEPT_FOR_REVIEW = (
 )
 _BEGINS_REVIEWED = (
     "it moves only by a merge, so create it at a commit that a reviewed merge has put on a branch "
-    "that needs the same approvals, or at the tip of such a default branch"
+    "that needs the same approvals, or at the tip of such a default branch; for another commit, "
+    "an admin must exempt you with --skip-review"
 )
 _RESTORING = f"{INCOMPLETE_PREFIXES[0]}restore/"
 _NOT_RESTORING = (
