@@ -108,7 +108,8 @@ def history() -> History:
 
 
 def fill(cluster: Lab, work: Path) -> tuple[Person, Person, str]:
-    """Creates the accounts and repositories. Returns an admin, a colleague and the ID of a push."""
+    """Creates the accounts, the repositories, and a pull request that waits for the admin.
+    Returns that admin, a colleague and the ID of a push."""
     alice = Person.add(cluster, "alice", admin=True)
     bob = Person.add(cluster, "bob")
     edit(cluster, {"acme": {"kind": "group", "members": {"alice": "admin", "bob": "write"}}})
@@ -117,6 +118,9 @@ def fill(cluster: Lab, work: Path) -> tuple[Person, Person, str]:
     for name in ABOUT:
         bob.push(work, name, "main~2:refs/heads/main")
     bob.push(work, WIRE, "main~1:refs/heads/main")
+    bob.push(work, "acme/api", "main:refs/heads/tests")
+    bob.call("POST", "acme/api/pulls", {"title": "Add tests", "head": "tests", "base": "main"})
+    bob.call("POST", "acme/api/pulls/1/requested_reviewers", {"reviewers": ["alice"]})
     return alice, bob, alice.push(work, WIRE).transaction
 
 
@@ -125,6 +129,7 @@ def take(page: Page, name: str, path: str, until: str = "") -> None:
     It ends below the element ``until``, or else at ``HEIGHT``."""
     page.emulate_media(color_scheme="light")
     assert page.goto(path).ok, path
+    page.locator("#count").wait_for()
     height = min(
         HEIGHT, page.evaluate("document.querySelector('main').getBoundingClientRect().bottom")
     )
