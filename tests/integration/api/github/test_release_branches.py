@@ -19,6 +19,7 @@ async def begin(by, oid, status=201):
     body = {"ref": f"refs/heads/release/{oid[:8]}", "sha": oid}
     answer = await by("POST", "git/refs", body, status)
     assert status == 201 or "that a reviewed merge has put" in answer.json["message"]
+    assert status == 201 or "--skip-review" in answer.json["message"]
 
 
 async def protect(t, rules, of=WEB):
