@@ -171,9 +171,9 @@ def test_an_approved_merge_starts_at_most_eight_processes(tmp_path, monkeypatch)
     started = []
     start = Git._start
 
-    def counted(git, words, errors):
+    def counted(git, words, *rest):
         started.append(words[0])
-        return start(git, words, errors)
+        return start(git, words, *rest)
 
     monkeypatch.setattr(Git, "_start", counted)
     landing = operations.run(Git(folder), job).landing
