@@ -16,6 +16,7 @@ from node.client import rest
 from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
 from node.common.text.files import read_toml
+from node.config import Config
 from node.crypto.invitations import InvitationText, JoinRequest, Welcome
 from node.crypto.keys import KeyRefused, public_text, read_private, write_private
 from node.deploy import authority
@@ -24,6 +25,7 @@ from node.deploy.local.settings_file import settings_toml
 from node.deploy.machines import PROGRAM, UNIT, UNIT_FILE, listen_host
 from node.deploy.other_ca import expect_other_ca, keep_certificate
 from node.membership.welcome import OWN_USER, shares_host
+from node.net.listeners import open_listener
 from node.protocol.levels import HIGHEST
 from node.storage.files import fsync, write_private_text
 
@@ -88,6 +90,7 @@ def configure(
         for name in settings.keys() & {"ssh_port", "metrics_port"}:
             del settings[name]
             reporter.warning(f"{name} is not set, because another node runs on this host")
+    _drop_unusable_metrics(settings, reporter)
     keep_certificate(folder, parts.hostname or "", reporter)
     if "tls_certificate" in settings and not (folder / authority.CERTIFICATE).exists():
         if (folder / authority.CA_KEY).exists():
@@ -115,6 +118,23 @@ def configure(
         )
     write_private_text(folder / UNIT_FILE, UNIT.format(url=url, place=folder, program=PROGRAM))
     write_private_text(place.config, settings_toml(settings, made_by))
+
+
+def _drop_unusable_metrics(settings: dict[str, Any], reporter: Reporter) -> None:
+    """The address and the port were chosen for another machine. A node that cannot listen there
+    would not start."""
+    if not settings.get("metrics_port"):
+        return
+    host = settings.get("metrics_host", Config.model_fields["metrics_host"].default)
+    port = settings["metrics_port"]
+    try:
+        open_listener(host, port).close()
+    except OSError as error:
+        del settings["metrics_port"]
+        reporter.warning(
+            f"metrics_port is not set, because this machine cannot listen on port {port} of "
+            f"{host}: {error.strerror}; choose another port or metrics_host in node.toml"
+        )
 
 
 def _post(url: str, request: JoinRequest) -> bytes:
