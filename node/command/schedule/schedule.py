@@ -308,7 +308,11 @@ class _Command:
             return
         requested = request_run(self._url(), schedule["node_id"])
         schedule = await_results(self._url, requested, self._output)
-        self._output.result(_result(schedule), schedule["backup"]["detail"])
+        said = schedule["backup"]["detail"]
+        if schedule["backup"]["state"] == "warning":
+            # The warning has already shown the details.
+            said = f"{schedule['destination']} has a new backup"
+        self._output.result(_result(schedule), said)
 
     def remove(self, path: str | None) -> None:
         own = self._own_node().id

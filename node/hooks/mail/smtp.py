@@ -142,7 +142,7 @@ class SmtpServer:
             case aiosmtplib.SMTPResponseException() as refused:
                 return f"{server} answered {_codes(refused)}"
             case OSError():
-                return f"the connection to {server} failed"
+                return f"the connection to {server} failed; check smtp_url, and the firewall"
         # The remaining errors are aiosmtplib's own sentences, such as one about a missing STARTTLS.
         return f"{server} cannot be used: {error}"
 
