@@ -9,18 +9,20 @@ CPU time is counted so that a busy machine does not make a harmless file seem to
 import os
 import resource
 import signal
-import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 
 from node.workers.jobs import GIT_S, SLOW_S, Limits, Result
+from node.workers.timers import Timers
 
 SLOW_NICE = 15
 """The priority of a slow git process, which is below that of votes, fetches and quick requests."""
 RESERVE_S = 0.5
 """The CPU time that a git process must leave for the rest of the job."""
+
+_timers = cache(Timers)
 
 
 class Budget:
@@ -87,7 +89,7 @@ class Budget:
         alarm_s, _ = signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         self._walking = True
         try:
-            with _after(SLOW_S - self._walked_s, self._on_slow):
+            with _timers().after(SLOW_S - self._walked_s, self._on_slow):
                 yield
         finally:
             self._walking = False
@@ -97,15 +99,16 @@ class Budget:
 
     @contextmanager
     def running(self, pid: int) -> Iterator[float]:
-        """Limits a git process that has just started, and yields the time that it may take."""
+        """Limits a git process, and yields the time that it may take."""
         if not self.limits.signed_in:
             yield self.work_left_s
             return
-        with _after(SLOW_S, partial(_lower_priority, pid)):
-            yield self._limit(pid)
+        with _timers().after(SLOW_S, partial(_lower_priority, pid)):
+            yield self.limit(pid, walks=self._walking)
 
-    def _limit(self, pid: int) -> float:
-        if self._walking:
+    def limit(self, pid: int, *, walks: bool) -> float:
+        """Limits a git process of a signed-in caller, and returns the time that it may take."""
+        if walks:
             _set_limit(pid, resource.RLIMIT_DATA, self.limits.walk_bytes)
             return self.left_s
         left_s = self.work_left_s
@@ -119,16 +122,12 @@ class Budget:
             self._announce(self.preview() if self.preview else None)
 
 
-@contextmanager
-def _after(delay_s: float, call: Callable[[], object]) -> Iterator[None]:
-    """Calls the function in another thread if the block takes longer than ``delay_s``."""
-    timer = threading.Timer(delay_s, call)
-    timer.start()
-    try:
-        yield
-    finally:
-        timer.cancel()
-        timer.join()
+def reset_limits(pid: int) -> None:
+    """Gives a git process the limits with which it has started, before another job uses it."""
+    if hasattr(resource, "prlimit"):
+        with suppress(OSError):
+            for kind in resource.RLIMIT_CPU, resource.RLIMIT_DATA:
+                resource.prlimit(pid, kind, resource.getrlimit(kind))
 
 
 def _cpu_s() -> float:

@@ -1,5 +1,5 @@
 """Runs git for one job. Every process has limits on time and output, and exits before the call that
-started it returns.
+started it returns, unless the worker keeps it for further lookups (``processes.py``).
 
 Git receives object ids; user input is never passed as an option or a revision. Paths come after
 ``--``, and are literal.
@@ -10,32 +10,47 @@ import re
 import select
 import shlex
 import signal
-import subprocess
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import (
+    AbstractContextManager,
+    ExitStack,
+    closing,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import cached_property
 from math import inf
 from pathlib import Path
-from tempfile import TemporaryFile
-from typing import IO, Any, TypeVar
+from typing import IO, Any, NamedTuple, TypeVar
+
+from dulwich.errors import ObjectFormatException
+from dulwich.objects import parse_tree
 
 from node.common.commit_graph import is_sound
 from node.common.recorder import RECORDER
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
-from node.workers.budget import Budget
+from node.workers.budget import Budget, reset_limits
 from node.workers.charsets import decode_field, text_of, visible
 from node.workers.identities import identity_in
 from node.workers.jobs import BEYOND_GIT, Job, Limits
+from node.workers.processes import GitProcess, KeptProcesses, Words
 from node.workers.revisions import FULL_ID
 
 OUTPUT_BYTES_MAX = 8 * 1024**2
 GREP_BYTES_MAX = 2 * 1024**2
 READ_BYTES = 256 * 1024
+PIPE_BYTES = 64 * 1024
+"""An object of up to this size is always read whole, so that the process can be used again."""
 READ_AHEAD_BYTES_MAX = 1024**2
-"""``Git.locate`` reads a file of up to this size, because most jobs need it next."""
+"""``Git.entry`` reads a file of up to this size, because most jobs need it next."""
+TREE_BYTES_MAX = 256 * 1024
+"""A larger tree is left to ``git ls-tree``, which needs less memory."""
+BATCH = 500
+"""The number of names in one request to ``git cat-file``. They must fit in a pipe's buffer."""
 WORD_LENGTH_MAX = 16 * 1024
 """The maximum length of an argument to git.
 A file name in a tree can exceed the system's limit for arguments."""
@@ -51,7 +66,7 @@ _UNPARSED_AUTHORS = ("", "%aN", "(unknown)")
 FOLDER = "040000"
 SUBMODULE = "160000"
 LINK = "120000"
-_FILE_MODES = ("100644", "100755", LINK)
+_MODES = frozenset(("100644", "100755", LINK, FOLDER, SUBMODULE))
 _MODE_OF_TYPE = {"commit": SUBMODULE, "tree": FOLDER}
 T = TypeVar("T")
 Match = tuple[bytes, bytes, bytes]
@@ -103,13 +118,21 @@ class Entry:
         return self.mode not in (FOLDER, SUBMODULE)
 
 
+class Header(NamedTuple):
+    """What ``git cat-file`` says about an object."""
+
+    oid: str
+    kind: str
+    size: int
+
+
 class ObjectReader:
     """Reads many objects through one ``git cat-file --batch``. The caller limits the time."""
 
     def __init__(self, requests: int, answers: IO[bytes]) -> None:
         self._requests = requests
         self._answers = answers
-        self._has_unread_content = False
+        self.has_unread_content = False
 
     def contents(self, *names: str) -> list[bytes | None]:
         """Reads objects; a missing one is ``None``.
@@ -118,38 +141,46 @@ class ObjectReader:
         self._request(*names)
         return [self._next() for _ in names]
 
-    def object(self, name: str, bytes_max: int) -> tuple[Entry, bytes | None] | None:
-        """Reads one object, with an entry like that of ``Git.object``. If it is larger than
-        ``bytes_max``, its content is ``None``, and later reads raise ``TooMuch``."""
+    def object(self, name: str, bytes_max: int) -> tuple[Header, bytes] | None:
+        """Reads one object. If it is larger than ``bytes_max``, only that many bytes are returned,
+        and later reads raise ``TooMuch``."""
         self._request(name)
-        entry = _entry_of(self._header())
-        if entry is None:
+        header = self._header()
+        if header is None:
             return None
-        if entry.size > bytes_max:
-            self._has_unread_content = True
-            return entry, None
-        return entry, self._content(entry.size)
+        if header.size <= bytes_max:
+            return header, self._content(header.size)
+        self.has_unread_content = True
+        head = self._answers.read(bytes_max)
+        if len(head) < bytes_max:
+            raise EOFError
+        return header, head
+
+    def headers(self, names: Sequence[str]) -> list[Header | None]:
+        """Looks up objects, if the process is ``git cat-file --batch-check``."""
+        self._request(*names)
+        return [self._header() for _ in names]
 
     def _request(self, *names: str) -> None:
-        if self._has_unread_content:
+        if self.has_unread_content:
             raise TooMuch
         with suppress(BrokenPipeError):
             os.write(self._requests, "".join(f"{name}\n" for name in names).encode())
 
     def _next(self) -> bytes | None:
-        size = self._header().split()[-1]
-        if not size.isdigit():
+        header = self._header()
+        if header is None:
             return None
-        if int(size) > OUTPUT_BYTES_MAX:
-            self._has_unread_content = True
+        if header.size > OUTPUT_BYTES_MAX:
+            self.has_unread_content = True
             raise TooMuch
-        return self._content(int(size))
+        return self._content(header.size)
 
-    def _header(self) -> bytes:
-        header = self._answers.readline()
-        if not header:
+    def _header(self) -> Header | None:
+        line = self._answers.readline()
+        if not line:
             raise EOFError
-        return header
+        return _header_of(line)
 
     def _content(self, size: int) -> bytes:
         content = self._answers.read(size)
@@ -162,7 +193,9 @@ class Git:
     """Runs git in one repository.
     ``advice`` is a git command with which the user can view the same content in a clone."""
 
-    def __init__(self, folder: str, budget: Budget | None = None) -> None:
+    def __init__(
+        self, folder: str, budget: Budget | None = None, kept: KeptProcesses | None = None
+    ) -> None:
         self.budget = budget or Budget(Limits())
         self.advice = "git log"
         self.exit_code = 0
@@ -171,6 +204,8 @@ class Git:
         self._folder = folder
         self._work_tree: Path | None = None
         self._read_ahead: dict[str, bytes] = {}
+        self._kept = kept
+        self._started: dict[Words, GitProcess] = {}
         self._environment = {**os.environ, "GIT_DIR": folder, "GIT_LITERAL_PATHSPECS": "1"}
 
     @cached_property
@@ -191,6 +226,8 @@ class Git:
     def with_variables(self, **variables: str) -> "Git":
         twin = copy(self)
         twin._environment = self._environment | variables
+        twin._kept = None
+        twin._started = {}
         return twin
 
     def in_work_tree(self, git_dir: Path, work_tree: Path) -> "Git":
@@ -238,7 +275,11 @@ class Git:
     ) -> tuple[bytes, bool]:
         """Returns the output up to the limit, and whether it is complete. ``enough`` is called with
         each chunk, and can stop the read. ``stdin`` must fit in a pipe's buffer."""
-        with TemporaryFile() as errors, self._running(words, errors) as (git, left_s):
+        with (
+            self.budget.walking() if words[0] in WALKS else nullcontext(),
+            closing(self._started.pop(words, None) or self._start(words)) as git,
+            self.budget.running(git.pid) as left_s,
+        ):
             ends_at = time.monotonic() + min(left_s, for_s)
             output, complete = _read(git, stdin, ends_at, bytes_max, enough)
             code = git.wait() if complete else 0
@@ -246,51 +287,56 @@ class Git:
                 return output, False
             self.exit_code = code
             if code and not (code == 1 and may_find_nothing):
-                raise _failure(words[0], code, errors)
+                raise _failure(git, code)
         return output, complete
 
     @contextmanager
-    def reader(self) -> Iterator[ObjectReader]:
+    def ahead(self, *commands: Words) -> Iterator[None]:
+        """Starts commands whose output the block will read, so that they run beside its other work.
+        They must only read. An anonymous caller's job runs its commands one at a time."""
+        with ExitStack() as processes:
+            for words in commands if self.budget.limits.signed_in else ():
+                git = processes.enter_context(closing(self._start(words)))
+                self.budget.limit(git.pid, walks=words[0] in WALKS)
+                self._started[words] = git
+                processes.callback(self._started.pop, words, None)
+            yield
+
+    def reader(self) -> AbstractContextManager[ObjectReader]:
         """Raises ``TooMuch``, ``Unreadable``."""
-        with (
-            TemporaryFile() as errors,
-            self._running(("cat-file", "--batch"), errors) as (git, _),
-        ):
-            assert git.stdin is not None
-            assert git.stdout is not None
-            try:
-                with open(git.stdout.fileno(), "rb", READ_BYTES, closefd=False) as answers:
-                    yield ObjectReader(git.stdin.fileno(), answers)
-            except EOFError:
-                raise _failure("cat-file", git.wait(), errors) from None
+        return self._cat_file("--batch")
 
     @contextmanager
-    def _running(
-        self, words: tuple[str, ...], errors: IO[bytes]
-    ) -> Iterator[tuple["subprocess.Popen[bytes]", float]]:
-        """Yields the process, and the time that it may take."""
-        with (
-            self.budget.walking() if words[0] in WALKS else nullcontext(),
-            self._start(words, errors.fileno()) as git,
-        ):
-            try:
-                with self.budget.running(git.pid) as left_s:
-                    yield git, left_s
-            finally:
-                git.kill()
+    def _cat_file(self, mode: str) -> Iterator[ObjectReader]:
+        words = "cat-file", mode
+        kept = self._kept
+        git = (kept and kept.take(words)) or self._start(words)
+        began_at = time.monotonic()
+        is_kept = False
+        try:
+            with (
+                self.budget.running(git.pid),
+                open(git.stdout.fileno(), "rb", PIPE_BYTES, closefd=False) as answers,
+            ):
+                reader = ObjectReader(git.stdin.fileno(), answers)
+                yield reader
+            git.used_s += time.monotonic() - began_at
+            if kept is not None and not reader.has_unread_content:
+                reset_limits(git.pid)
+                is_kept = kept.keep(git)
+        except EOFError:
+            raise _failure(git, git.wait()) from None
+        finally:
+            if not is_kept:
+                git.close()
 
-    def _start(self, words: tuple[str, ...], errors: int) -> "subprocess.Popen[bytes]":
+    def _start(self, words: Words) -> GitProcess:
         if max(map(len, words)) > WORD_LENGTH_MAX:
             raise TooMuch
-        return subprocess.Popen(
-            ("git", *words),
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=errors,
-            env=_allowing_graph(self._environment) if self.reads_graph else self._environment,
-            cwd=self._work_tree,
-            bufsize=0,
-        )
+        # A kept process may later serve a write, so cat-file never gets the graph.
+        gets_graph = self.reads_graph and words[0] != "cat-file"
+        environment = _allowing_graph(self._environment) if gets_graph else self._environment
+        return GitProcess(words, environment, self._work_tree)
 
     # ------------------------------------------------------------ queries that many jobs share
 
@@ -299,14 +345,22 @@ class Git:
         Raises ``Absent``."""
         found = None
         if oid and not self.abbreviates_record(oid):
-            output = self.output("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode())
-            found = _entry_of(output)
+            with self.reader() as reader:
+                found, _ = reader.object(f"{oid}^{{}}", PIPE_BYTES) or (None, None)
         if found is None:
             if oid not in ("", word.lower()):
                 # A ref points to the object, so it should exist.
                 raise Unreadable(f"missing object {oid}")
             raise Absent(f"There is no branch, tag or commit {visible(word)}.")
-        return found
+        return Entry(_MODE_OF_TYPE.get(found.kind, "100644"), found.oid, found.size, "")
+
+    def headers(self, names: Sequence[str]) -> list[Header | None]:
+        """Looks up objects without reading their content. A missing one is ``None``."""
+        if not names:
+            return []
+        with self._cat_file("--batch-check") as reader:
+            batches = (names[at : at + BATCH] for at in range(0, len(names), BATCH))
+            return [header for batch in batches for header in reader.headers(batch)]
 
     def abbreviates_record(self, oid: str) -> bool:
         """Whether this is an abbreviated id of a commit behind a metadata ref, which must then be
@@ -328,44 +382,72 @@ class Git:
     def locate(self, job: Job[Any]) -> tuple[str, Entry]:
         """Returns the commit (empty if the job names a tree or file by id) and the entry at the
         path. Raises ``Absent``."""
-        located = self._locate_in_commit(job.oid, job.path)
-        if located:
-            return located
-
         top = self.object(job.oid, job.rev)
         commit = top.oid if top.mode == SUBMODULE else ""
         if not job.path:
             root = Entry(FOLDER, commit, 0, "") if commit else top
             return commit, root
-        if is_plain(job.path) and not top.is_file:
-            entries = self.entries(top.oid, "--", job.path)
-            if entries:
-                return commit, entries[0]
-        raise Absent(f"Path {visible(job.path)} does not exist in {visible(job.rev)}.")
+        entry = self.entry(top.oid, job.path) if is_plain(job.path) and not top.is_file else None
+        if entry is None:
+            raise Absent(f"Path {visible(job.path)} does not exist in {visible(job.rev)}.")
+        return commit, entry
 
-    def _locate_in_commit(self, oid: str, path: str) -> tuple[str, Entry] | None:
-        """Finds an ordinary file or folder of a commit with one process. Returns ``None`` in every
-        other case, because this command does not tell an absent path from a lost object."""
-        is_ordinary = is_plain(path) and path.isprintable() and len(path) < select.PIPE_BUF // 8
-        if not (is_ordinary and FULL_ID.fullmatch(oid)):
-            return None
-        folder, slash, name = path.rpartition("/")
+    def entry(self, top: str, path: str) -> Entry | None:
+        """Returns the entry at a plain path of a commit or tree."""
+        rows = self._rows(top, path.rpartition("/")[0], only=path)
+        if rows is None:
+            return next(iter(self.entries(top, "--", path)), None)
+        if not rows or not rows[0].is_file:
+            return next(iter(rows), None)
         with self.reader() as reader:
-            top, content = reader.object(oid, READ_AHEAD_BYTES_MAX) or (None, None)
-            if top is None or top.mode != SUBMODULE or content is None:
-                return None
-            _, tree = reader.object(f"{oid}:{folder}{slash}", READ_AHEAD_BYTES_MAX) or (None, None)
-            mode, found = _in_tree(tree or b"", name.encode(), ObjectFormat.of(top.oid))
-            if mode == FOLDER:
-                return top.oid, Entry(mode, found, 0, path)
-            if mode not in _FILE_MODES:
-                return None
-            file, content = reader.object(found, READ_AHEAD_BYTES_MAX) or (None, None)
-        if file is None or not file.is_file:
-            return None
-        if content is not None:
+            found = reader.object(rows[0].oid, READ_AHEAD_BYTES_MAX)
+        if found is None:
+            return rows[0]
+        file, content = found
+        if len(content) == file.size:
             self._read_ahead = {file.oid: content}
-        return top.oid, replace(file, mode=mode, path=path)
+        return replace(rows[0], size=file.size)
+
+    def children(
+        self, top: str, folder: str, bytes_max: int = OUTPUT_BYTES_MAX
+    ) -> tuple[list[Entry], bool]:
+        """Returns the entries of a folder, and whether they are complete. They are not if git has
+        run out of time, or its listing exceeds ``bytes_max``."""
+        rows = self._rows(top, folder)
+        if rows is None:
+            pathspec = ("--", f"{folder}/") if folder else ()
+            words = ("ls-tree", "-z", "-l", top, *pathspec)
+            output, complete = self.limited_output(*words, bytes_max=bytes_max)
+            return entries_of(output), complete
+        files = self.headers([row.oid for row in rows if row.is_file])
+        sizes = {file.oid: file.size for file in files if file}
+        return [
+            Entry(row.mode, row.oid, sizes.get(row.oid, 0) if row.is_file else 0, row.path)
+            for row in rows
+        ], True
+
+    def _rows(self, top: str, folder: str, only: str = "") -> list[Entry] | None:
+        """Returns a folder's entries without sizes, or ``only`` the one at this path. Returns
+        ``None`` for anything but a small, ordinary tree. That is left to ``git ls-tree``, which
+        also tells an absent folder from a lost object."""
+        if not folder.isprintable() or len(folder) >= select.PIPE_BUF // 8:
+            return None
+        prefix = folder and f"{folder}/"
+        with self.reader() as reader:
+            tree, content = reader.object(f"{top}:{prefix}", TREE_BYTES_MAX) or (None, b"")
+        if tree is None or tree.kind != "tree" or len(content) < tree.size:
+            return None
+        try:
+            listed = parse_tree(content, ObjectFormat.of(tree.oid).oid_bytes)
+            named = ((prefix + text_of(name), mode, oid) for name, mode, oid in listed)
+            rows = [
+                Entry(f"{mode:06o}", oid.decode(), 0, path)
+                for path, mode, oid in named
+                if only in ("", path)
+            ]
+        except ObjectFormatException:
+            return None
+        return rows if all(row.mode in _MODES for row in rows) else None
 
     def entries(self, *words: str) -> list[Entry]:
         return entries_of(self.output("ls-tree", "-z", "-l", *words))
@@ -433,10 +515,11 @@ class Git:
         """Returns the first ``bytes_max`` bytes of a blob."""
         if oid in self._read_ahead:
             return self._read_ahead[oid][:bytes_max]
-        output, complete = self.limited_output("cat-file", "blob", oid, bytes_max=bytes_max)
-        if not complete and len(output) < bytes_max:
-            raise TooMuch
-        return output
+        with self.reader() as reader:
+            found = reader.object(oid, max(bytes_max, PIPE_BYTES))
+        if found is None or found[0].kind != "blob":
+            raise Unreadable(f"missing object {oid}")
+        return found[1][:bytes_max]
 
 
 class _Matches:
@@ -467,24 +550,13 @@ def is_record(commit: bytes) -> bool:
     return f"\ncommitter {RECORDER} ".encode() in headers
 
 
-def _entry_of(header: bytes) -> Entry | None:
+def _header_of(line: bytes) -> Header | None:
     """Parses the line with which ``cat-file`` describes an object, or says that it is missing."""
-    *words, size = header.decode(errors="replace").split() or [""]
+    *words, size = line.decode(errors="replace").split() or [""]
     if not size.isdigit():
         return None
     oid, kind = words
-    return Entry(_MODE_OF_TYPE.get(kind, "100644"), oid, int(size), "")
-
-
-def _in_tree(tree: bytes, name: bytes, object_format: ObjectFormat) -> tuple[str, str]:
-    """Returns the mode and the ID of a tree's entry, or empty strings."""
-    entry = re.compile(rb"([0-7]+) ([^\0]+)\0(.{%d})" % object_format.oid_bytes, re.DOTALL)
-    at = 0
-    while found := entry.match(tree, at):
-        if found[2] == name:
-            return found[1].decode().zfill(len(FOLDER)), found[3].hex()
-        at = found.end()
-    return "", ""
+    return Header(oid, kind, int(size))
 
 
 def _allowing_graph(environment: dict[str, str]) -> dict[str, str]:
@@ -551,23 +623,20 @@ def seconds(text: str) -> int:
     return int(text) if text.isascii() and text.isdigit() and len(text) < 20 else 0
 
 
-def _failure(command: str, code: int, errors: IO[bytes]) -> Exception:
-    errors.seek(0)
-    said = errors.read(600).decode(errors="replace").strip()
+def _failure(git: GitProcess, code: int) -> Exception:
+    said = git.errors
     if code < 0 or BEYOND_GIT.search(said):
         return TooMuch()
-    return Unreadable(said or f"git {command} failed")
+    return Unreadable(said or f"git {git.words[0]} failed")
 
 
 def _read(
-    git: "subprocess.Popen[bytes]",
+    git: GitProcess,
     stdin: bytes,
     ends_at: float,
     bytes_max: int,
     enough: Callable[[bytes], bool],
 ) -> tuple[bytes, bool]:
-    assert git.stdin is not None
-    assert git.stdout is not None
     with suppress(BrokenPipeError):  # git has exited; its exit code gives the reason
         git.stdin.write(stdin)
     git.stdin.close()

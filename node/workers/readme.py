@@ -78,8 +78,8 @@ def follow_symlinks(git: Git, top: str, entry: Entry) -> Entry | None:
         path = posixpath.normpath(posixpath.join(posixpath.dirname(entry.path), target))
         if not is_plain(path) or not fits(path):
             break
-        found = git.entries(top, "--", path)
+        found = git.entry(top, path)
         if not found:
             break
-        entry = found[0]
+        entry = found
     return None

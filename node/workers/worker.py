@@ -22,14 +22,17 @@ from node.workers.html.job import PageJob
 from node.workers.jobs import HEAD_BYTES, MEMORY_BYTES, Limits, Result, framed
 from node.workers.objects import operations, search
 from node.workers.objects.calls import Call, Search
+from node.workers.processes import KEPT_S, KeptProcesses
 from node.workers.pulls import operations as pull_operations
 from node.workers.pulls.jobs import PullJob
 
 AnyJob = PageJob | Call | Search | PullJob | CommentsJob | CommitIdsJob
 
 
-def run(job: AnyJob, budget: Budget) -> Result:
-    git = Git(job.folder, budget)
+def run(job: AnyJob, budget: Budget, kept: KeptProcesses | None = None) -> Result:
+    if kept is not None:
+        kept.turn_to(job.folder, job.copy)
+    git = Git(job.folder, budget, kept)
     try:
         if isinstance(job, PageJob):
             return pages.run(git, job)
@@ -60,13 +63,16 @@ def main() -> None:
 
     threading.Thread(target=_end_with_node, daemon=True).start()
     _send(Result())  # tells the pool that this worker is ready
+    kept = KeptProcesses()
     while frame := _receive():
         budget = Budget(msgspec.msgpack.decode(frame, type=Limits), _announce)
         job = msgspec.msgpack.decode(_receive(), type=AnyJob)
         with budget.enforced():
-            result = run(job, budget)
+            result = run(job, budget, kept)
         result.worked_s = budget.worked_s
         _send(result)
+        if kept and not _has_input(KEPT_S):
+            kept.close()
 
 
 def _end_with_node() -> None:
@@ -81,6 +87,12 @@ def _announce(preview: Result | None) -> None:
     result = preview or Result()
     result.interim = True
     _send(result)
+
+
+def _has_input(wait_s: float) -> bool:
+    """The node sends one job at a time, so none waits in the input's buffer."""
+    readable, _, _ = select.select([sys.stdin], [], [], wait_s)
+    return bool(readable)
 
 
 def _receive() -> bytes:

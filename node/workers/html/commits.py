@@ -39,7 +39,8 @@ def log(git: Git, job: PageJob) -> PageResult:
     title = f"Commits of {job.path} at {job.rev}" if job.path else f"Commits of {job.rev}"
     git.budget.preview = lambda: PageResult(visible(title), commit=commit)
     history = History()
-    if job.path and plain and any(entry.is_file for entry in git.entries(commit, *where)):
+    entry = git.entry(commit, job.path) if job.path and plain else None
+    if entry and entry.is_file:
         git.advise("log", "--follow", job.rev, *where)
         history = history_of(git, commit, job.path, skipped + SHOWN + 1)
         oids = history.oids[skipped:]

@@ -101,16 +101,12 @@ def _enclosing(text: str) -> dict[int, range]:
 
 def _blobs(git: Git, oids: Sequence[str]) -> dict[str, bytes]:
     """Reads the blobs that are small enough to highlight, up to ``BYTES_MAX`` in all."""
-    asked = "".join(f"{oid}\n" for oid in dict.fromkeys(oids)).encode()
-    heads, _ = git.limited_output(
-        "cat-file", "--batch-check=%(objectname) %(objectsize)", stdin=asked
-    )
     wanted = []
     left = BYTES_MAX
-    for oid, size in map(str.split, heads.decode().split("\n")[:-1]):
-        if size.isdigit() and int(size) <= min(COLOURED_LENGTH_MAX, left):
-            wanted.append(oid)
-            left -= int(size)
+    for blob in filter(None, git.headers(list(dict.fromkeys(oids)))):
+        if blob.size <= min(COLOURED_LENGTH_MAX, left):
+            wanted.append(blob.oid)
+            left -= blob.size
     with git.reader() as reader:
         return {
             oid: blob

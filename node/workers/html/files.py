@@ -19,7 +19,7 @@ from node.workers.charsets import (
     text_of,
     visible,
 )
-from node.workers.git import LINK, Entry, Git
+from node.workers.git import LINK, Entry, Git, TooMuch
 from node.workers.html import submodules
 from node.workers.html.formatting import render
 from node.workers.html.highlighting import file_lines, is_crlf
@@ -116,8 +116,10 @@ def facts_of(entry: Entry, content: bytes, lines: int) -> str:
 
 
 def _folder(git: Git, job: PageJob, result: PageResult) -> None:
-    pathspec = ("--", f"{job.path}/") if job.path else ()
-    entries = sorted(git.entries(job.oid, *pathspec), key=lambda entry: entry.is_file)
+    entries, complete = git.children(job.oid, job.path)
+    if not complete:
+        raise TooMuch
+    entries.sort(key=lambda entry: entry.is_file)
     shown = entries[:ENTRIES_MAX]
     readme = find_readme(git, job.oid, entries)
     prose = _render_readme(git, job, readme, result) if readme else None

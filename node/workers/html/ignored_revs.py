@@ -35,10 +35,10 @@ class IgnoredRevs:
 
 
 def read(git: Git, commit: str) -> IgnoredRevs:
-    entries = git.entries(commit, "--", PATH)
-    if not entries or not entries[0].is_file:
+    entry = git.entry(commit, PATH)
+    if entry is None or not entry.is_file:
         return IgnoredRevs()
-    lines = decode(git.blob(entries[0].oid, BYTES_MAX)).split("\n")
+    lines = decode(git.blob(entry.oid, BYTES_MAX)).split("\n")
     without_comments = (line.partition("#")[0].strip() for line in lines)
     listed = [line for line in without_comments if line]
     full_id = re.compile(f"[0-9a-fA-F]{{{git.object_format.oid_digits}}}")

@@ -8,10 +8,6 @@ from dataclasses import dataclass
 from node.workers.charsets import decode_field
 from node.workers.git import Git, ObjectReader, Unreadable
 
-BATCH = 500
-"""The number of ids per request to git.
-The request and git's answer must each fit in a pipe's buffer."""
-
 
 @dataclass(frozen=True, slots=True)
 class Parsed:
@@ -55,16 +51,8 @@ def parse(git: Git, oids: Sequence[str]) -> list[Parsed]:
 
 def types_of(git: Git, oids: Iterable[str]) -> dict[str, str]:
     """Returns the type of each object by its full id. Absent objects are left out."""
-    lines = [f"{oid}\n" for oid in set(oids) if oid and not git.abbreviates_record(oid)]
-    found = {}
-    for at in range(0, len(lines), BATCH):
-        output = git.output(
-            "cat-file", "--batch-check", stdin="".join(lines[at : at + BATCH]).encode()
-        )
-        found.update(
-            {oid: kind for oid, kind, *size in map(str.split, output.decode().splitlines()) if size}
-        )
-    return found
+    names = [oid for oid in set(oids) if oid and not git.abbreviates_record(oid)]
+    return {each.oid: each.kind for each in git.headers(names) if each}
 
 
 def merge_base(git: Git, one: str, other: str) -> str:

@@ -5,7 +5,7 @@ from codecs import getincrementaldecoder
 from contextlib import suppress
 
 from node.github.values import Json, escaped
-from node.workers.git import LINK, SUBMODULE, Absent, Entry, Git, TooMuch, entries_of
+from node.workers.git import LINK, SUBMODULE, Absent, Entry, Git, TooMuch
 from node.workers.objects import shapes
 from node.workers.objects.calls import Call, CallResult, Refused
 from node.workers.objects.lookup import parse, types_of, valid
@@ -101,10 +101,7 @@ def _typed(git: Git, call: Call, kind: str) -> str:
 
 
 def _children(git: Git, call: Call) -> list[Entry]:
-    pathspec = ("--", f"{call.path}/") if call.path else ()
-    words = ("ls-tree", "-z", "-l", call.oid, *pathspec)
-    output, complete = git.limited_output(*words, bytes_max=1024**2)
-    entries = entries_of(output)
+    entries, complete = git.children(call.oid, call.path, bytes_max=1024**2)
     if not complete and len(entries) < FOLDER_ENTRIES_MAX:
         raise TooMuch
     return entries

@@ -9,7 +9,7 @@ import re
 import msgspec
 
 from node.github.values import Json
-from node.workers.git import Git, TooMuch
+from node.workers.git import PIPE_BYTES, Git, TooMuch, Unreadable
 from node.workers.objects import shapes
 from node.workers.objects.calls import Call, CallResult, Refused
 
@@ -34,7 +34,11 @@ def _tree_id(git: Git, call: Call) -> str:
     _, top = git.locate(call)
     if not top.is_folder:
         raise Refused(f"{call.rev} is not a tree or a commit.")
-    return git.output("rev-parse", f"{top.oid}^{{tree}}").decode().strip()
+    with git.reader() as reader:
+        found = reader.object(f"{top.oid}^{{tree}}", PIPE_BYTES)
+    if found is None:
+        raise Unreadable(f"missing the tree of {top.oid}")
+    return found[0].oid
 
 
 class _Listing:

@@ -2,11 +2,15 @@
 
 import gzip
 import json
+import resource
+import shutil
+from contextlib import closing
 
 import pytest
+from msgspec.structs import replace
 
 from node.workers import git as git_module
-from node.workers import worker
+from node.workers import processes, worker
 from node.workers.budget import Budget
 from node.workers.git import Git
 from node.workers.html import search
@@ -61,16 +65,23 @@ def commands(monkeypatch):
     started = []
     start = Git._start
 
-    def recorded(self, words, errors):
+    def recorded(self, words):
         started.append(words[0])
-        return start(self, words, errors)
+        return start(self, words)
 
     monkeypatch.setattr(Git, "_start", recorded)
     return started
 
 
-def run(job):
-    result = worker.run(job, Budget(Limits(60, 60, signed_in=True)))
+@pytest.fixture
+def kept(monkeypatch):
+    monkeypatch.setattr(processes, "USED_S_MAX", 60)
+    with closing(processes.KeptProcesses()) as made:
+        yield made
+
+
+def run(job, kept=None):
+    result = worker.run(job, Budget(Limits(60, 60, signed_in=True)), kept)
     assert (result.fault, result.unreadable) == ("", "")
     return result
 
@@ -93,13 +104,56 @@ def test_a_path_is_located_as_ls_tree_lists_it(place, path):
         assert reader.blob(listed[0].oid, len(LARGE)).decode() == FILES[path][1]
 
 
-@pytest.mark.parametrize("path", ["top", "src/plain", "src/empty"])
-def test_one_process_reads_a_small_file(place, commands, path):
-    raw = run(PageJob(*place, path, kind="blob", repository="a/b"))
-    assert raw.content.decode() == FILES[path][1]
-    run(PageJob(*place, path, kind="files", repository="a/b"))
-    run(Call(*place, path, operation="contents", api_url="", web_url=""))
-    assert commands == ["cat-file"] * 3
+@pytest.mark.parametrize("path", ["", "src", "many", "src/é @{1}"])
+@pytest.mark.parametrize("tree_bytes_max", [0, git_module.TREE_BYTES_MAX])
+def test_a_folder_is_listed_as_ls_tree_lists_it(place, path, tree_bytes_max, monkeypatch):
+    monkeypatch.setattr(git_module, "TREE_BYTES_MAX", tree_bytes_max)
+    reader = Git(place[0])
+    listed = reader.entries(place[3], *(("--", f"{path}/") if path else ()))
+    assert reader.children(place[3], path) == (listed, True)
+
+
+def test_one_process_reads_the_small_files_of_many_jobs(place, commands, kept):
+    for path in "top", "src/plain", "src/empty":
+        raw = run(PageJob(*place, path, kind="blob", repository="a/b"), kept)
+        assert raw.content.decode() == FILES[path][1]
+        run(PageJob(*place, path, kind="files", repository="a/b"), kept)
+        run(Call(*place, path, operation="contents", api_url="", web_url=""), kept)
+    assert commands == ["cat-file"]
+
+
+def test_the_rest_of_a_large_file_is_not_taken_for_the_next_one(place, kept):
+    run(PageJob(*place, "src/large", kind="blob", repository="a/b"), kept)
+    raw = run(PageJob(*place, "top", kind="blob", repository="a/b"), kept)
+    assert raw.content == b"top"
+
+
+def test_a_kept_process_does_not_show_a_hidden_pack(folder, place, kept, tmp_path):
+    copied = shutil.copytree(folder, tmp_path / "copy")
+    git("repack", "-ad", cwd=copied)
+    job = PageJob(str(copied), (), place[3], place[3], "top", kind="blob", repository="a/b")
+    assert run(job, kept).content == b"top"
+    (index,) = copied.glob("objects/pack/*.idx")
+    index.rename(index.with_suffix(".replaced"))
+    assert run(job, kept).status == 404
+
+
+def test_a_process_ends_with_the_copy_or_after_long_use(place, commands, kept, monkeypatch):
+    job = PageJob(*place, kind="archive", repository="a/b")
+    run(job, kept)
+    run(replace(job, copy=(1,)), kept)
+    assert commands == ["cat-file"] * 2
+    monkeypatch.setattr(processes, "USED_S_MAX", 0)
+    run(replace(job, copy=(1,)), kept)
+    assert not kept
+
+
+@pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="needs prlimit")
+def test_a_kept_process_loses_the_limits_of_a_walk(place, kept):
+    run(PageJob(*place, "src", kind="files", repository="a/b"), kept)
+    with closing(kept.take(("cat-file", "--batch"))) as process:
+        for kind in resource.RLIMIT_DATA, resource.RLIMIT_CPU:
+            assert resource.prlimit(process.pid, kind) == resource.getrlimit(kind)
 
 
 def test_a_large_raw_file_is_left_to_the_node(place):
