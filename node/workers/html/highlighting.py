@@ -8,17 +8,16 @@ import re
 import signal
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache, lru_cache
+from functools import cache
 from itertools import groupby
 from operator import itemgetter
 
 from markupsafe import Markup, escape
 from pygments.lexer import Lexer
-from pygments.lexers import find_lexer_class_for_filename, get_lexer_by_name, get_lexer_for_filename
 from pygments.token import Comment, Generic, Keyword, Name, Operator, String, _TokenType
-from pygments.util import ClassNotFound
 
 from node.workers.charsets import visible
+from node.workers.html import lexers
 from node.workers.html.rows import CR_MARKER
 
 _ALARMS = ((signal.ITIMER_PROF, signal.SIGPROF, 1.5), (signal.ITIMER_REAL, signal.SIGALRM, 3.5))
@@ -29,9 +28,6 @@ COLOURED_LENGTH_MAX = 512 * 1024
 
 Tokens = list[tuple[str, str]]
 """Pieces of text, each preceded by its CSS class. Plain text has an empty class."""
-
-_lexer_class = lru_cache(maxsize=16)(find_lexer_class_for_filename)
-"""A search takes a millisecond, and a diff repeats it for each side and hunk."""
 
 _SPECIAL = re.compile("[&<>'\"\n]")
 
@@ -76,9 +72,10 @@ def file_lines(text: str, name: str, left_s: float) -> tuple[list[Markup], bool]
     """Returns the file's lines as HTML, and a flag that is true if highlighting timed out."""
     shown = _shown(text)
     try:
-        with in_time(left_s), suppress(ClassNotFound, RecursionError):
-            if len(shown) <= COLOURED_LENGTH_MAX:
-                lines = _lines(_tokens(shown, get_lexer_for_filename(name)))
+        with in_time(left_s), suppress(RecursionError):
+            lexer = lexers.for_file(name) if len(shown) <= COLOURED_LENGTH_MAX else None
+            if lexer:
+                lines = _lines(_tokens(shown, lexer))
                 return _with_markers(lines, text), False
     except OutOfTime:
         return plain_lines(text), True
@@ -108,11 +105,11 @@ def line_tokens(text: str, name: str, count: int) -> list[Tokens]:
     """Returns the tokens of a file's first ``count`` lines, or none if its language is unknown.
     The caller limits the time."""
     lines: list[Tokens] = [[]]
-    lexer = _lexer_class(name)
+    lexer = lexers.for_file(name)
     if lexer is None:
         return []
     with suppress(RecursionError):
-        for _, kind, value in lexer().get_tokens_unprocessed(_shown(text)):
+        for _, kind, value in lexer.get_tokens_unprocessed(_shown(text)):
             if "\n" not in value:
                 lines[-1].append((_class(kind), value))
                 continue
@@ -132,10 +129,8 @@ def line_html(tokens: Tokens) -> Markup:
 def fenced(text: str, language: str, attributes: str) -> str:
     """Highlights a document's code block. Returns an empty string for an unknown language.
     The caller limits the time."""
-    try:
-        return "\n".join(_lines(_tokens(text, get_lexer_by_name(language))))
-    except ClassNotFound:
-        return ""
+    lexer = lexers.for_language(language)
+    return "\n".join(_lines(_tokens(text, lexer))) if lexer else ""
 
 
 def _shown(text: str) -> str:
