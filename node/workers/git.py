@@ -211,11 +211,19 @@ class Git:
     @cached_property
     def object_format(self) -> ObjectFormat:
         """Raises ``Unreadable``."""
+        return ObjectFormat.in_config(self._file("config", "configuration"))
+
+    @cached_property
+    def head(self) -> str:
+        """The full name of the default branch. Raises ``Unreadable``."""
+        return text_of(self._file("HEAD", "HEAD")).removeprefix("ref:").strip()
+
+    def _file(self, name: str, described: str) -> bytes:
         try:
-            return ObjectFormat.in_config(Path(self._folder, "config").read_bytes())
+            return Path(self._folder, name).read_bytes()
         except OSError as error:
             raise Unreadable(
-                f"not a git repository: its configuration cannot be read: {error.strerror}"
+                f"not a git repository: its {described} cannot be read: {error.strerror}"
             ) from error
 
     @property
@@ -277,7 +285,7 @@ class Git:
         each chunk, and can stop the read. ``stdin`` must fit in a pipe's buffer."""
         with (
             self.budget.walking() if words[0] in WALKS else nullcontext(),
-            closing(self._started.pop(words, None) or self._start(words)) as git,
+            closing(self._take(words)) as git,
             self.budget.running(git.pid) as left_s,
         ):
             ends_at = time.monotonic() + min(left_s, for_s)
@@ -291,13 +299,13 @@ class Git:
         return output, complete
 
     @contextmanager
-    def ahead(self, *commands: Words) -> Iterator[None]:
+    def ahead(self, *commands: Words, walks: bool = False) -> Iterator[None]:
         """Starts commands whose output the block will read, so that they run beside its other work.
         They must only read. An anonymous caller's job runs its commands one at a time."""
         with ExitStack() as processes:
             for words in commands if self.budget.limits.signed_in else ():
                 git = processes.enter_context(closing(self._start(words)))
-                self.budget.limit(git.pid, walks=words[0] in WALKS)
+                self.budget.limit(git.pid, walks=walks or words[0] in WALKS)
                 self._started[words] = git
                 processes.callback(self._started.pop, words, None)
             yield
@@ -330,6 +338,10 @@ class Git:
             if not is_kept:
                 git.close()
 
+    def _take(self, words: Words) -> GitProcess:
+        """Returns the process that ``ahead`` has started, or a new one."""
+        return self._started.pop(words) if words in self._started else self._start(words)
+
     def _start(self, words: Words) -> GitProcess:
         if max(map(len, words)) > WORD_LENGTH_MAX:
             raise TooMuch
@@ -359,8 +371,7 @@ class Git:
         if not names:
             return []
         with self._cat_file("--batch-check") as reader:
-            batches = (names[at : at + BATCH] for at in range(0, len(names), BATCH))
-            return [header for batch in batches for header in reader.headers(batch)]
+            return [header for batch in batches(names) for header in reader.headers(batch)]
 
     def abbreviates_record(self, oid: str) -> bool:
         """Whether this is an abbreviated id of a commit behind a metadata ref, which must then be
@@ -478,10 +489,12 @@ class Git:
         regex: bool = False,
         ignore_case: bool = True,
         enough: Callable[[Match], bool] = lambda match: False,
+        meanwhile: Callable[[], None] = lambda: None,
     ) -> tuple[list[Match], bool]:
         """Returns the matching lines below ``path``, and whether the search stayed within its
         limits. It ends with the first match for which ``enough`` is true. ``for_s`` limits
-        anonymous callers, and regular expressions, which can be hostile."""
+        anonymous callers, and regular expressions, which can be hostile. ``meanwhile`` is called
+        before the first match is read."""
         if regex:
             how = ["-E"]
         elif "\\" in query:
@@ -495,20 +508,22 @@ class Git:
         needs_unicode = ignore_case and not query.isascii()
         git = self.with_variables(LC_ALL="C.UTF-8") if needs_unicode else self
 
-        words = ["grep", "--threads=1", "-I", "-n", "-z", *how, "-e", query, top, "--"]
+        # Most of the time goes into inflating files, which two threads can share.
+        threads = 2 if self.budget.limits.signed_in and not regex else 1
+        words = ["grep", f"--threads={threads}", "-I", "-n", "-z", *how, "-e", query, top, "--"]
         if path:
             words.append(path)
-        if not regex:
-            for_s = self.budget.for_walk(for_s)
         found = _Matches(enough)
-        with nullcontext() if regex else self.budget.walking():
-            _, complete = git.limited_output(
-                *words,
-                for_s=for_s,
-                bytes_max=GREP_BYTES_MAX,
-                enough=found.add,
-                may_find_nothing=True,
-            )
+        with git.ahead(tuple(words), walks=not regex):
+            meanwhile()
+            with nullcontext() if regex else self.budget.walking():
+                _, complete = git.limited_output(
+                    *words,
+                    for_s=for_s if regex else self.budget.for_walk(for_s),
+                    bytes_max=GREP_BYTES_MAX,
+                    enough=found.add,
+                    may_find_nothing=True,
+                )
         return found.matches, complete or found.suffice
 
     def blob(self, oid: str, bytes_max: int) -> bytes:
@@ -542,6 +557,10 @@ class _Matches:
             at = found.end()
         self._unparsed = output[at:]
         return self.suffice
+
+
+def batches(names: Sequence[str]) -> Iterator[Sequence[str]]:
+    return (names[at : at + BATCH] for at in range(0, len(names), BATCH))
 
 
 def is_record(commit: bytes) -> bool:

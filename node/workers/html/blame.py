@@ -52,11 +52,17 @@ def show(git: Git, job: PageJob) -> PageResult:
         facts = facts_of(entry, content, len(lines))
         return PageResult(title, html, commit=commit, is_file=True, facts=facts)
 
+    def highlight() -> tuple[list[Markup], bool]:
+        return file_lines(decode(content), entry.name, git.budget.work_left_s - RESERVE_S)
+
     git.budget.preview = preview
     with nullcontext(()) if job.plain_blame else ignored.options() as options:
         words = ("blame", "--incremental", "--no-textconv", *options, commit, "--", job.path)
-        output, complete = git.limited_output(*words, for_s=git.left_s - RESERVE_S)
-    lines, hurried = file_lines(decode(content), entry.name, git.budget.work_left_s - RESERVE_S)
+        with git.ahead(words):
+            # An anonymous caller's time is short, and the commits matter more than the colours.
+            highlighted = highlight() if git.budget.limits.signed_in else None
+            output, complete = git.limited_output(*words, for_s=git.left_s - RESERVE_S)
+    lines, hurried = highlighted or highlight()
     commits = _commits_by_line(git, output)
     runs = []
     at = 0

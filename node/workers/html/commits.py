@@ -7,11 +7,12 @@ from node.workers.charsets import decode_field, visible
 from node.workers.comparison import Comparison
 from node.workers.git import SUBMODULE, Absent, Git, TooMuch, is_plain
 from node.workers.html import diffs, files
-from node.workers.html.containing import nearest_descendants, refs_containing
+from node.workers.html.containing import first_commands, nearest_descendants, refs_containing
 from node.workers.html.file_history import History, history_of
 from node.workers.html.formatting import render
 from node.workers.html.job import PageJob, PageResult
 from node.workers.identities import identity_in
+from node.workers.processes import Words
 from node.workers.signatures import split_tag_message
 
 SHOWN = 50
@@ -43,8 +44,7 @@ def log(git: Git, job: PageJob) -> PageResult:
     if entry and entry.is_file:
         git.advise("log", "--follow", job.rev, *where)
         history = history_of(git, commit, job.path, skipped + SHOWN + 1)
-        oids = history.oids[skipped:]
-        found = git.commits("--no-walk=unsorted", *oids) if oids else []
+        found = git.with_authors(history.commits[skipped:])
     else:
         found = git.commits(f"--skip={skipped}", f"-n{SHOWN + 1}", commit, *where) if plain else []
     if not found:
@@ -70,7 +70,11 @@ def one(git: Git, job: PageJob) -> PageResult:
     found = git.object(job.oid, job.rev)
     named = job.tag_oid or job.oid
     annotations = b"" if found.oid.startswith(named) else _annotations(git, job, named)
-    result = _commit(git, job, found.oid) if found.mode == SUBMODULE else files.show(git, job)
+    if found.mode == SUBMODULE:
+        with git.ahead(_message(found.oid, "%b"), *first_commands(git, found.oid)):
+            result = _commit(git, job, found.oid)
+    else:
+        result = files.show(git, job)
     result.html = annotations + result.html
     return result
 
@@ -81,9 +85,7 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
     page names the commits that lead there, among which a pull request may have landed."""
     (commit,) = git.commits("-n1", oid)
     part = "%B" if len(commit.subject) >= LONG_SUBJECT else "%b"
-    body, whole = git.limited_output(
-        "log", "-n1", f"--format={part}", oid, bytes_max=MESSAGE_BYTES_MAX
-    )
+    body, whole = git.limited_output(*_message(oid, part), bytes_max=MESSAGE_BYTES_MAX)
     empty_tree = git.object_format.empty_tree
     parent = commit.parents[0] if commit.parents else empty_tree
     diff = diffs.between(git, job, parent, commit.oid)
@@ -116,6 +118,10 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
     except TooMuch:
         hurried = True
     return PageResult(title, rendered(having=having, line=line), commit=commit.oid, hurried=hurried)
+
+
+def _message(oid: str, part: str) -> Words:
+    return "log", "-n1", f"--format={part}", oid
 
 
 def compare(git: Git, job: PageJob) -> PageResult:

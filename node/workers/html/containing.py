@@ -4,36 +4,41 @@ from node.protocol.model.candidate_refs import CandidateName
 from node.workers.charsets import text_of
 from node.workers.git import Git, TooMuch
 from node.workers.html.refs import link_names
+from node.workers.processes import Words
 
 BRANCHES_MAX = 5
 DESCENDANTS_MAX = 256
+
+
+def first_commands(git: Git, oid: str) -> tuple[Words, Words]:
+    """Returns the commands with which ``refs_containing`` begins, for ``Git.ahead``.
+    Git walks the history once for each branch, so the default branch is tried alone. Unlike
+    ``for-each-ref``, ``tag`` needs one walk for all tags."""
+    return _command("for-each-ref", oid, git.head), _command("tag", oid, "--list")
+
+
+def _command(name: str, oid: str, which: str) -> Words:
+    return name, "--format=%(refname)", "--sort=creatordate", f"--contains={oid}", which
 
 
 def refs_containing(git: Git, oid: str, for_s: float) -> list[str]:
     """Returns the default branch or, failing that, a few other branches, and then the oldest tag,
     which is the first release. Raises ``TooMuch`` after ``for_s``."""
     reserve_s = git.left_s - for_s
-    options = ("--format=%(refname)", "--sort=creatordate", f"--contains={oid}")
 
-    def listed(command: str, which: str) -> list[str]:
-        output, complete = git.limited_output(
-            command, *options, which, for_s=git.left_s - reserve_s
-        )
+    def listed(words: Words) -> list[str]:
+        output, complete = git.limited_output(*words, for_s=git.left_s - reserve_s)
         if not complete:
             raise TooMuch
         return text_of(output).split("\n")[:-1]
 
-    # Git walks the history once for each branch, so the default branch is tried alone.
-    head = text_of(git.output("symbolic-ref", "HEAD")).strip()
-    if head in listed("for-each-ref", head):
-        branches = [head]
+    of_head, of_tags = first_commands(git, oid)
+    if git.head in listed(of_head):
+        branches = [git.head]
     else:
-        branches = [
-            ref for ref in listed("for-each-ref", "refs/heads") if not CandidateName.parse(ref)
-        ]
-    # Unlike for-each-ref, this command needs one walk for all tags.
-    tags = listed("tag", "--list")
-    return list(link_names(git, branches[:BRANCHES_MAX] + tags[:1]).values())
+        of_branches = _command("for-each-ref", oid, "refs/heads")
+        branches = [ref for ref in listed(of_branches) if not CandidateName.parse(ref)]
+    return list(link_names(git, branches[:BRANCHES_MAX] + listed(of_tags)[:1]).values())
 
 
 def nearest_descendants(git: Git, oid: str, tip: str, for_s: float) -> list[str]:

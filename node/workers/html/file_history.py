@@ -8,8 +8,10 @@ the list continues with the earlier name, starting at the parent of that commit.
 from dataclasses import dataclass, field
 
 from node.workers.charsets import text_of
-from node.workers.git import Git, TooMuch
+from node.workers.git import COMMIT_FIELDS, COMMIT_FORMAT, Commit, Git, TooMuch, commits_of
 
+LOG_BYTES_MAX = 48 * 1024**2
+"""A late page lists all earlier commits too. This suffices for 80,000."""
 RESERVE_S = 1.0
 """The search for earlier names stops this long before the page's deadline, to leave time for the
 remaining work."""
@@ -17,8 +19,8 @@ remaining work."""
 
 @dataclass(slots=True)
 class History:
-    oids: list[str] = field(default_factory=list)
-    """The commit ids, newest first."""
+    commits: list[Commit] = field(default_factory=list)
+    """Newest first. They have not been passed to ``Git.with_authors``."""
     renames: dict[str, tuple[str, str]] = field(default_factory=dict)
     """Maps each commit that renamed the file to the old path and the new path."""
     hurried: bool = False
@@ -28,13 +30,13 @@ class History:
 def history_of(git: Git, commit: str, path: str, count: int) -> History:
     """Returns the newest ``count`` commits of the file. Raises ``TooMuch``."""
     history = History()
-    while (left := count - len(history.oids)) > 0:
+    while (left := count - len(history.commits)) > 0:
         try:
-            oids, additions = _log(
-                git, path, left, commit, reserve_s=RESERVE_S if history.oids else 0.0
+            found, additions = _log(
+                git, path, left, commit, reserve_s=RESERVE_S if history.commits else 0.0
             )
         except TooMuch:
-            if not history.oids:
+            if not history.commits:
                 raise
             history.hurried = True  # the commits found so far are still worth showing
             break
@@ -44,46 +46,48 @@ def history_of(git: Git, commit: str, path: str, count: int) -> History:
                 history.renames[added] = earlier, path
                 # Omit this path's older commits. They belong to another file, or to this file
                 # before an earlier rename.
-                history.oids += (
-                    oids if oids[-1] == added else _log(git, path, left, commit, f"^{parent}")[0]
+                history.commits += (
+                    found
+                    if found[-1].oid == added
+                    else _log(git, path, left, commit, f"^{parent}")[0]
                 )
                 commit = parent
                 path = earlier
                 break
         else:
-            history.oids += oids
+            history.commits += found
             break
     return history
 
 
 def _log(
     git: Git, path: str, count: int, *revisions: str, reserve_s: float = 0.0
-) -> tuple[list[str], list[tuple[str, str]]]:
+) -> tuple[list[Commit], list[tuple[str, str]]]:
     """Returns the commits of ``path``, and a (commit, parent) pair for each commit that created it.
     Git may quote the path."""
-    words = (
+    options = (f"-n{count}", COMMIT_FORMAT, "--name-status", "--no-renames")
+    output, complete = git.limited_output(
         "log",
-        f"-n{count}",
-        "--format=%H %P",
-        "--name-status",
-        "--no-renames",
+        *options,
         *revisions,
         "--",
         path,
+        for_s=git.left_s - reserve_s,
+        bytes_max=LOG_BYTES_MAX,
     )
-    output, complete = git.limited_output(*words, for_s=git.left_s - reserve_s)
     if not complete:
         raise TooMuch
-    oids: list[str] = []
-    parents: list[str] = []
-    additions: dict[str, str] = {}
-    for line in filter(None, output.split(b"\n")):
-        if b"\t" not in line:
-            oid, *parents = line.decode().split()
-            oids.append(oid)
-        elif line.startswith(b"A") and parents:
-            additions[oids[-1]] = parents[0]
-    return oids, list(additions.items())
+    # The status of a commit's files stands before the ID of the next commit.
+    fields = output.split(b"\0")
+    parts = [field.rpartition(b"\n") for field in fields[::COMMIT_FIELDS]]
+    fields[::COMMIT_FIELDS] = [oid for _, _, oid in parts]
+    commits = commits_of(b"\0".join(fields))
+    additions = [
+        (commit.oid, commit.parents[0])
+        for commit, (status, _, _) in zip(commits, parts[1:], strict=True)
+        if b"\nA\t" in status and commit.parents
+    ]
+    return commits, additions
 
 
 def _earlier_path(git: Git, history: History, parent: str, commit: str, path: str) -> str:

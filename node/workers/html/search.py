@@ -1,11 +1,10 @@
 """Searches file names, and then file contents."""
 
 import re
-from functools import partial
 from itertools import groupby
 from operator import itemgetter
 
-from markupsafe import Markup
+from markupsafe import Markup, escape
 
 from node.workers.charsets import charset_of, decode, text_of, visible
 from node.workers.git import WORD_LENGTH_MAX, Git, Match
@@ -33,24 +32,33 @@ def show(git: Git, job: PageJob) -> PageResult:
     commit, entry = git.locate(job)
     where = ("--", entry.path) if entry.path else ()
     top = commit or git.commit_id(job.oid, job.rev)
-    listing = git.output(
-        "ls-tree", "-r", "-z", "--name-only", top, *where, bytes_max=NAMES_BYTES_MAX
-    )
-    names = _names(text_of(listing).split("\0")[:-1], job.query)
     title = visible(f"Find {job.query}".strip())
-    rendered = partial(
-        render, "find.html", job, is_rendered=is_rendered, names=names[:NAMES_MAX], count=len(names)
-    )
+    names = list[str]()
+
+    def rendered(**values: object) -> bytes:
+        shown = names[:NAMES_MAX]
+        return render(
+            "find.html", job, is_rendered=is_rendered, names=shown, count=len(names), **values
+        )
 
     def preview() -> PageResult:
         html = rendered(oids={}, files=[], complete=True, searching=True)
         return PageResult(title, html, commit=commit)
 
+    def search_names() -> None:
+        words = ("ls-tree", "-r", "-z", "--name-only", top, *where)
+        listing = git.output(*words, bytes_max=NAMES_BYTES_MAX)
+        names.extend(_names(text_of(listing).split("\0")[:-1], job.query))
+
     git.budget.preview = preview
     matches = list[Match]()
     complete = True
     if job.query and not job.names_only:
-        matches, complete = git.grep(job.query, top, entry.path, GREP_S, enough=_Room().lacks)
+        matches, complete = git.grep(
+            job.query, top, entry.path, GREP_S, enough=_Room().lacks, meanwhile=search_names
+        )
+    else:
+        search_names()
     files, all_shown = _lines(matches, job.query)
     odd = [
         path
@@ -125,6 +133,5 @@ def _marked(line: str, query: str) -> Markup:
     start, end = found.span() if found else (0, 0)
     before = line[max(0, start - AROUND) : start]
     after = line[end : end + AROUND].removesuffix("\r")
-    return Markup("{}<mark>{}</mark>{}").format(
-        visible(before), visible(line[start:end]), visible(after)
-    )
+    before, marked, after = (escape(visible(part)) for part in (before, line[start:end], after))
+    return Markup(f"{before}<mark>{marked}</mark>{after}")

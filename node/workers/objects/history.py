@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Sequence
+from contextlib import nullcontext
 from itertools import islice
 
 from cachetools import FIFOCache
@@ -49,18 +50,20 @@ def log(git: Git, call: Call) -> CallResult:
     if call.path:
         words.append(call.path)
     skipped = (call.page - 1) * call.per_page
-    listing = git.output("rev-list", f"--skip={skipped}", f"-n{call.per_page + 1}", *words)
-    oids = listing.decode().split()
-    commits = [shapes.commit(call, each) for each in parse(git, oids[: call.per_page])]
-    if len(oids) <= call.per_page:
-        return result_of(commits, total=skipped + len(oids))
-
     only_count = call.per_page == 1
-    for_s = git.budget.for_walk(ONLY_COUNT_S) if only_count else COUNT_S
     key = (only_count, git.budget.limits.signed_in, *words)
-    if key not in _counts:
-        output, complete = git.limited_output("rev-list", "--count", *words, for_s=for_s)
-        _counts[key] = int(output) if complete else None
+    count = ("rev-list", "--count", *words)
+    with nullcontext() if key in _counts else git.ahead(count):
+        listing = git.output("rev-list", f"--skip={skipped}", f"-n{call.per_page + 1}", *words)
+        oids = listing.decode().split()
+        commits = [shapes.commit(call, each) for each in parse(git, oids[: call.per_page])]
+        if len(oids) <= call.per_page:
+            return result_of(commits, total=skipped + len(oids))
+        if key not in _counts:
+            for_s = git.budget.for_walk(ONLY_COUNT_S) if only_count else COUNT_S
+            output, complete = git.limited_output(*count, for_s=for_s)
+            _counts[key] = int(output) if complete else None
+
     result = result_of(commits, total=_counts[key])
     if only_count and result.total is None:
         result.cache_s = PARTIAL_CACHE_S

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from node.workers.charsets import decode_field
-from node.workers.git import Git, ObjectReader, Unreadable
+from node.workers.git import Git, ObjectReader, Unreadable, batches
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,15 +38,21 @@ def valid(text: str) -> str:
 
 def content_of(reader: ObjectReader, oid: str) -> bytes:
     """Reads an object that must exist."""
-    (content,) = reader.contents(oid)
-    if content is None:
-        raise Unreadable(f"missing object {oid}")
-    return content
+    return _required(oid, *reader.contents(oid))
 
 
 def parse(git: Git, oids: Sequence[str]) -> list[Parsed]:
     with git.reader() as reader:
-        return [Parsed.of(oid, content_of(reader, oid)) for oid in oids]
+        contents = [content for batch in batches(oids) for content in reader.contents(*batch)]
+    return [
+        Parsed.of(oid, _required(oid, content)) for oid, content in zip(oids, contents, strict=True)
+    ]
+
+
+def _required(oid: str, content: bytes | None) -> bytes:
+    if content is None:
+        raise Unreadable(f"missing object {oid}")
+    return content
 
 
 def types_of(git: Git, oids: Iterable[str]) -> dict[str, str]:

@@ -158,5 +158,5 @@ async def test_the_paginated_history_of_a_file_follows_renames(
     # The time runs out only after the rename is found.
     monkeypatch.setattr(file_history, "_earlier_path", lambda *_: "ä b")
     history = file_history.history_of(Git(str(here.client(WEB))), tip, "a", 100)
-    assert len(history.oids) == 52
+    assert len(history.commits) == 52
     assert history.hurried is True
