@@ -846,6 +846,7 @@ class Administration:
 
         self.writer = writer = RecordWriter(
             env=env,
+            storage=storage,
             replicas=replicas,
             access=access,
             writes=writes,

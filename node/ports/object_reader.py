@@ -19,6 +19,11 @@ class ObjectReader(Protocol):
         The packs come from memory or from repository ``name``."""
         ...
 
+    def blobs_in_memory(self, packs: Sequence[PackRef]) -> Mapping[Oid, bytes]:
+        """Returns the blobs of the last of these packs, if it is staged in memory and so small that
+        it may be read on the event loop (G3). Otherwise returns none."""
+        ...
+
     async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
         """Returns the content of small files in repository ``name``.
         Missing or damaged files are omitted."""

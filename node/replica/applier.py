@@ -22,7 +22,7 @@ downloading packs if necessary. Until it is closed, no later change counts as ap
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from itertools import islice
 from typing import Protocol
@@ -37,7 +37,7 @@ from node.ports.errors import DiskFull, NodeError, OutOfResources, PermissionDen
 from node.ports.journal import Loaded
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import InlinePack
-from node.protocol.model.change import ADMINISTRATIVE, REPLACING, Change, ChangeKind
+from node.protocol.model.change import ADMINISTRATIVE, REPLACING, Change, ChangeKind, PackRef
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.protocol.model.table import SMALL_MAX
@@ -136,6 +136,11 @@ class Applier:
     @property
     def synced(self) -> int:
         return self._syncer.synced
+
+    @property
+    def newest_packs(self) -> Sequence[PackRef]:
+        """The packs of the newest change, if that is not written out yet."""
+        return self._waiting[-1][0].packs if self._waiting else ()
 
     def packs_needed(self) -> set[str] | None:
         """Return the packs needed by the on-disk value and the waiting changes, or ``None`` while

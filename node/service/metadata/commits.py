@@ -2,31 +2,25 @@
 tree.
 
 A commit's Git tree has an LFS pointer for each large file that its message adds, so garbage
-collection keeps those files (L5). One ``git log`` reads a whole ref. The node builds every object
-itself, so dulwich writes the pack and the index without git.
+collection keeps those files (L5). One ``git log`` reads a whole ref.
 """
 
-import hashlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from io import BytesIO
 from typing import Any
-
-from dulwich.object_format import get_object_format
-from dulwich.pack import UnpackedObject, write_pack_data, write_pack_index_v2
 
 from node.common.recorder import RECORDER
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
-from node.protocol.model.ids import Digest, Oid
+from node.protocol.model.ids import Oid
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.object_format import ObjectFormat
+from node.service.write.built_packs import pack_of
 
 LOG_FORMAT = "%H %P%n%B"
 LOOP_BYTES_MAX = 128 * 1024
 """Refs of up to this size are processed on the event loop."""
 
 _PACK_HEADER_BYTES = 12
-_TYPES = {b"commit": 1, b"tree": 2, b"blob": 3}
 
 _Objects = dict[bytes, tuple[bytes, bytes]]
 """The type and the content of objects, by binary ID."""
@@ -114,8 +108,7 @@ class PackBuilder:
         return MetadataCommit(oid, message, parents)
 
     def finish(self, tips: Iterable[MetadataCommit]) -> tuple[PackRef, InlinePack]:
-        """Returns a pack of the new objects that the tips reach.
-        Its index is the one that ``git index-pack`` would write."""
+        """Returns a pack of the new objects that the tips reach."""
         objects: _Objects = {}
         unseen = list(tips)
         while unseen:
@@ -124,25 +117,7 @@ class PackBuilder:
             if created:
                 objects |= created
                 unseen += commit.parents
-        records = (
-            UnpackedObject(_TYPES[kind], sha=name, decomp_chunks=[data])
-            for name, (kind, data) in objects.items()
-        )
-        pack_file = BytesIO()
-        index_file = BytesIO()
-        entries, checksum = write_pack_data(
-            pack_file, records, get_object_format(self._format.value), num_records=len(objects)
-        )
-        write_pack_index_v2(
-            index_file, sorted((name, *entry) for name, entry in entries.items()), checksum
-        )
-        pack = pack_file.getvalue()
-        index = index_file.getvalue()
-        pack_sha256, index_sha256 = (
-            Digest(hashlib.sha256(each).hexdigest()) for each in (pack, index)
-        )
-        ref = PackRef(f"pack-{checksum.hex()}", pack_sha256, len(pack), index_sha256, len(index))
-        return ref, InlinePack(pack_sha256, pack, index)
+        return pack_of(objects, self._format)
 
     def _add(self, objects: _Objects, kind: bytes, content: bytes) -> bytes:
         """Adds an object, and returns its binary ID."""

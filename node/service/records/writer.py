@@ -11,14 +11,18 @@ from node.catalog.repository_edits import Tags
 from node.peers.catalog import Edit
 from node.ports.errors import Busy, NodeError, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.change import ChangeKind, RefUpdate, Request
+from node.protocol.messages import InlinePack
+from node.protocol.model.change import ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
-from node.replica.parts import Environment
+from node.protocol.repack import size_of
+from node.replica.parts import Environment, Storage
 from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
+from node.service.write.built_packs import pack_of
 from node.service.write.command import Command, PushRequest
 from node.service.write.push import Pushes, as_stream
 from node.service.write.pusher import RecordPusher
@@ -27,6 +31,12 @@ from node.service.write.unused_key import UnusedKey
 from node.service.write.writes import Writes
 
 TRIES = 20
+
+SMALL_TAGS_MAX = 64
+SMALL_BYTES_MAX = 32 * 1024
+SMALL_NAME_BYTES_MAX = 200
+"""A write within these limits is packed on the event loop, travels in its prepare (O1), and has
+only names that a file can have. Any other is made as a push."""
 
 
 class NotWritten(ReadUnavailable):
@@ -48,12 +58,14 @@ class RecordWriter:
     def __init__(
         self,
         env: Environment,
+        storage: Storage,
         replicas: Replicas,
         access: Access,
         writes: Writes,
         pushes: Pushes,
     ) -> None:
         self._env = env
+        self._storage = storage
         self._replicas = replicas
         self._access = access
         self._writes = writes
@@ -73,7 +85,8 @@ class RecordWriter:
         # Otherwise it is rejected.
         if refs is old or all(refs.get(tag) == old.get(tag) for tag in tags):
             tags = tags | dropped_by(self._access.stored, tags)
-        pack, oids = packed([content for content in tags.values() if content is not None])
+        contents = [content for content in tags.values() if content is not None]
+        oids = {content: ObjectFormat.SHA1.oid_of(b"blob", content) for content in contents}
         commands = [
             Command(
                 tag,
@@ -85,8 +98,11 @@ class RecordWriter:
         ]
         key = unused.key if unused else None
         searched_to = unused.searched_to if unused else None
-        register = await self._register_with(oids.values())
-        if register:  # no pack is needed, so git is not run
+        register = (await self._replicas.get(ACCESS_REPOSITORY.key)).register
+        is_stored = self._has_all(register, oids.values())
+        if is_stored or (old and oids and _is_small(tags)):  # git is not run
+            packs = [] if is_stored else [_pack_of(oids)]
+            await self._storage.store.stage_inline(packs, own=True)
             updates = tuple(RefUpdate(RefName(each.ref), each.old, each.new) for each in commands)
             request = Request(
                 self._env.entropy.txn_id(),
@@ -94,8 +110,10 @@ class RecordWriter:
                 self._env.config.me,
                 self._env.clock.wall_ms(),
                 updates,
+                packs=tuple(pack for pack, _ in packs),
                 key=key,
                 marked=register.marked,
+                dropped=register.dropped,
             )
             return await self._writes.submit(
                 WriteRequest(
@@ -104,12 +122,14 @@ class RecordWriter:
                     request,
                     admit,
                     atomic=True,
+                    inline_bytes=sum(size_of(pack) for pack, _ in packs),
                     searched_to=searched_to,
                 )
             )
         if not old:
             # REJECTED only means that the register already exists.
             await self._writes.create_internal(ACCESS_REPOSITORY, actor, admit)
+        pack, _ = packed(contents)
         return await self._pushes.run(
             PushRequest(
                 ACCESS_REPOSITORY,
@@ -122,16 +142,13 @@ class RecordWriter:
             RecordPusher(actor, admit),
         )
 
-    async def _register_with(self, oids: Collection[Oid]) -> Register | None:
-        """Returns the register if its tags are known to point to all of these blobs.
+    def _has_all(self, register: Register, oids: Collection[Oid]) -> bool:
+        """Whether the register's tags are known to point to all of these blobs.
         They then stay stored for as long as its mark is the latest (K3)."""
         shared = self._access.shared
-        if not oids or not all(oid in shared for oid in oids):
-            return None
-        tags = {oid: shared[oid][0] for oid in oids}
-        register = (await self._replicas.get(ACCESS_REPOSITORY.key)).register
-        has_all = all(register.refs.get(tag) == Ref(oid) for oid, tag in tags.items())
-        return register if has_all else None
+        return bool(oids) and all(
+            oid in shared and register.refs.get(shared[oid][0]) == Ref(oid) for oid in oids
+        )
 
     async def change(
         self,
@@ -175,3 +192,16 @@ class RecordWriter:
             actor,
             lambda access: {cluster_tag(key): blob for key, blob in edit(access.lists).items()},
         )
+
+
+def _is_small(tags: Tags) -> bool:
+    return (
+        len(tags) <= SMALL_TAGS_MAX
+        and sum(len(content or b"") for content in tags.values()) <= SMALL_BYTES_MAX
+        and all(len(tag.encode()) <= SMALL_NAME_BYTES_MAX for tag in tags)
+    )
+
+
+def _pack_of(oids: Mapping[bytes, Oid]) -> tuple[PackRef, InlinePack]:
+    blobs = {bytes.fromhex(oid): (b"blob", content) for content, oid in oids.items()}
+    return pack_of(blobs, ObjectFormat.SHA1)

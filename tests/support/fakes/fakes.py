@@ -622,6 +622,9 @@ class FakeObjects:
         found = (self.small.get(pack.sha256) or here.get(pack.sha256) for pack in packs)
         return tuple(inline for inline in found if inline is not None)
 
+    def blobs_in_memory(self, packs: Sequence[PackRef]) -> Mapping[Oid, bytes]:
+        return {}
+
     async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
         """Reads blobs from the packs, which must be in git's real format."""
         self.check("read_blobs")

@@ -6,8 +6,9 @@ from pathlib import Path
 
 from node.protocol.model.ids import Oid
 from node.protocol.model.object_format import ObjectFormat
-from node.storage.git.packs.packfile import MalformedPack, Pack
+from node.storage.git.packs.packfile import EntryKind, MalformedPack, Pack
 from node.storage.git.process import Git
+from node.storage.git.receive.small_pack import SmallPack
 
 
 def read_blobs(
@@ -27,6 +28,19 @@ def read_blobs(
             if all(_is(oid, content) for oid, content in found.items()):
                 return found
     return _by_git(git, folder, oids)
+
+
+def blobs_of(pack: bytes, object_format: ObjectFormat) -> Mapping[Oid, bytes]:
+    """Returns the blobs of a very small pack, and none for any other."""
+    try:
+        objects = SmallPack(pack, object_format).objects
+    except MalformedPack:
+        return {}
+    return {
+        Oid(name.hex()): found.content
+        for name, found in objects.items()
+        if found.kind is EntryKind.BLOB
+    }
 
 
 def _is(oid: str, content: bytes) -> bool:

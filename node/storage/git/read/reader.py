@@ -19,7 +19,7 @@ from node.storage.git.packs.reachability import reached_among
 from node.storage.git.packs.scratch_repository import ScratchRepository, in_scratch
 from node.storage.git.packs.stage import DiskStage
 from node.storage.git.process import Git
-from node.storage.git.read.blobs import read_blobs
+from node.storage.git.read.blobs import blobs_of, read_blobs
 from node.storage.git.read.upload_pack import (
     NICE,
     export,
@@ -52,6 +52,10 @@ class DiskReader:
             return tuple(held)
         from_disk = await self._threads.run(self._repositories.locations.read_packs, name, others)
         return (*held, *from_disk)
+
+    def blobs_in_memory(self, packs: Sequence[PackRef]) -> Mapping[Oid, bytes]:
+        held = self._stage.small.get(packs[-1].sha256) if packs else None
+        return blobs_of(held.pack, packs[-1].object_format) if held else {}
 
     async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
         newest = self._repositories.newest_pack.get(name) or ""
