@@ -21,9 +21,7 @@ from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, Right, right_to_record
 from node.access.terms import Term
 from node.access.visibility import VISIBILITIES
-from node.protocol.model.change import Request
 from node.protocol.model.ids import RepoId, number_of
-from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 
 COUNTED_MAX = 20_000
@@ -196,11 +194,3 @@ async def _names(
     ) as pages:
         async for page in pages:
             yield [each for each in page if each[1] != unlisted]
-
-
-async def change_after(req: ApiRequest, name: RepositoryName, version: int) -> Request | None:
-    """Returns the request behind the first change after ``version``, or ``None`` if there is no
-    such change."""
-    for entry in await req.service.inspector.history(name, version, 1):
-        return entry.change.requests[0]
-    return None

@@ -139,15 +139,15 @@ async def by_id(req: ApiRequest) -> Response:
 async def show(req: ApiRequest, status: int = 200) -> Response:
     register = req.register
     name = await req.target()
-    first = await listing.change_after(req, name, register.deleted_at_version)
-    last = await listing.change_after(req, name, register.position.version - 1)
+    first = await req.service.inspector.stamp_after(name, register.deleted_at_version)
+    last = await req.service.inspector.stamp_after(name, register.position.version - 1)
     created = timestamp(first.at_ms // 1000 if first else 0)
     changed = timestamp(last.at_ms // 1000 if last else 0)
     history = {
         "created_at": created,
         "updated_at": changed,
         "pushed_at": changed,
-        "fork": bool(first and first.parent),
+        "fork": bool(first and first.is_fork),
     }
     return req.answer(summary(req, register) | history, status)
 
@@ -179,7 +179,7 @@ async def create(req: ApiRequest) -> Response:
         if is_refused and not new.register.refs:  # a refused request must leave no repository
             await req.service.names.delete(await new.target(), by=req.by, key=None)
         raise
-    await new.read_repository()
+    await new.read_after(None if asked.auto_init else outcome)
     return await show(new, 201)
 
 

@@ -38,6 +38,7 @@ from node.common.platform.capacity import Capacity
 from node.common.tasks import offloaded
 from node.config import Config
 from node.facade import Service
+from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
 from node.protocol.model.register import Register
@@ -204,6 +205,14 @@ class ApiRequest(PageRequest):
             require_complete(self.found)
         self.headers |= position_headers(self.found.position)
         self.headers |= consistency_headers(fresh.consistency)
+
+    async def read_after(self, written: Outcome | None) -> None:
+        """Like ``read_repository``, after this request's own write. That has asked a majority, so
+        its version includes every change that was acknowledged before the request."""
+        if written is None or written.position is None:
+            return await self.read_repository()
+        await self.read_repository(Freshness(Consistency.LOCAL, written.position.version))
+        self.headers |= consistency_headers(LATEST.consistency)
 
     @property
     def reads(self) -> bool:

@@ -209,8 +209,8 @@ async def forks_among(req: PageRequest, names: Sequence[RepositoryName]) -> set[
 
     async def read(name: RepositoryName) -> None:
         with suppress(NodeError):
-            entries = await req.service.inspector.history(name, 0, 1)
-            if any(entry.change.requests[0].parent for entry in entries):
+            created = await req.service.inspector.stamp_after(name, 0)
+            if created and created.is_fork:
                 forks.add(name.key)
 
     def may_be_fork(name: RepositoryName) -> bool:

@@ -16,6 +16,7 @@ from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.replica.applier import Applier
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
+from node.replica.stamps import Stamps
 from node.replica.waiting_clients import WaitingClients
 
 _AFFECTS_PLACEMENT = (ChangeKind.CREATE, ChangeKind.DELETE, ChangeKind.HANDOVER)
@@ -51,6 +52,7 @@ class Commits:
         self._applier = applier
         self._answers = answers
         self._tasks = tasks
+        self.stamps = Stamps()
         self.certified: Position | None = None
         """The position of the last certified commit, cached to check duplicate commits without
         reading history."""
@@ -86,9 +88,11 @@ class Commits:
                 self._activity.transfers.touch(change.repository)
 
         if effect.snapshot:
+            self.stamps.clear()
             self._applier.skip_to(effect.register)
             self._storage.skipped.set()
         else:
+            self.stamps.add(change)
             self._applier.add(change, effect.register)
         for subscriber in self._activity.commit_subscribers:
             subscriber(effect)

@@ -219,6 +219,7 @@ class ReplicaHost:
             answers=self._answers,
             tasks=self._tasks,
         )
+        self.stamps = self._commits.stamps
         self._staging = Staging(
             storage.store, cluster.peers, activity.files, self.packs, self.feed, self._tasks
         )
@@ -399,14 +400,18 @@ class ReplicaHost:
         return self._catching_up.progresses or self.coordinator.progresses(self._env.clock.now())
 
     def expect_push(self) -> None:
-        """Claims a round (C13) and writes objects out for git (F2), while a client is still
-        building its pack.
+        """Claims a round, and writes objects out for git (F2), while a client is still building its
+        pack."""
+        self.claim_early()
+        self._applier.write_out_objects_soon(WRITE_OUT_S)
+
+    def claim_early(self) -> None:
+        """Claims a round for a write that is about to be submitted (C13).
 
         The coordinator knows only of changes that this node has accepted. An unanswered request or
         a catch-up therefore prevents the claim, because the owner may be busy."""
         if not (self._messaging.owed or self.lags):
             self.feed(Announced())
-        self._applier.write_out_objects_soon(WRITE_OUT_S)
 
     async def submit(self, submitted: Submitted, watch: Stopwatch | None = None) -> Outcome:
         """Submit a client's request, and return its outcome. This takes at most its limit plus the
@@ -612,6 +617,9 @@ class ReplicaHost:
         """
         if not oids:
             return {}
+        held = self._storage.store.reader.blobs_in_memory(self._applier.newest_packs)
+        if all(oid in held for oid in oids):
+            return {oid: held[oid] for oid in oids}
         on_disk = await self._applier.write_out_objects(WRITE_OUT_S)
         if on_disk < register.position.version:
             raise ReadUnavailable(

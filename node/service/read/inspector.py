@@ -13,6 +13,7 @@ from node.protocol.model.names import RepositoryName
 from node.replica.history import HistoryReader
 from node.replica.parts import ClusterView, Storage
 from node.replica.replicas import Replicas
+from node.replica.stamps import Stamp
 from node.service.read.reads import Reads
 
 
@@ -93,6 +94,19 @@ class Inspector:
             return await self._storage.journal.history(name.key, since, limit)
         last = min(since + limit, found.position.version)
         return await self._history.page(name.key, found.voters, range(since + 1, last + 1))
+
+    async def stamp_after(self, name: RepositoryName, since: int) -> Stamp | None:
+        """Describes the first change that ``history`` would return."""
+        replica = await self._replicas.get(name.key)
+        version = max(since, replica.register.deleted_at_version) + 1
+        is_usable = replica.has_copy and not replica.aside
+        if is_usable and (stamp := replica.stamps.get(version)):
+            return stamp
+        for entry in await self.history(name, since, 1):
+            if is_usable:
+                replica.stamps.add(entry.change)
+            return Stamp.of(entry.change)
+        return None
 
     async def size_bytes(self, name: RepositoryName) -> int:
         replica = await self._replicas.get(name.key)
