@@ -85,5 +85,5 @@ async def _renamed(req: ApiRequest, name: RepositoryName) -> ApiRequest:
         raise fixed.invalid(f"Cannot rename the repository: {taken}.") from taken
     records.require_saved(req, outcome)
     req = replace(req, created=req.name)
-    await req.read_repository()
+    await req.read_after(outcome)
     return req

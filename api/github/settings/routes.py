@@ -1,6 +1,7 @@
 """The routes for settings, and the rights that each route requires.
 Team handlers do their own permission checks."""
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -22,6 +23,7 @@ from api.github.settings import (
 )
 from api.web.addresses import ADMIN, FETCH
 from node.access.records import Group, User
+from node.common.tasks import cancel_all
 
 Handler = Callable[[ApiRequest], Awaitable[object]]
 """A handler returns the response's content, a complete response, or ``None`` for an empty
@@ -31,18 +33,26 @@ response."""
 async def serve(handler: Handler, req: ApiRequest) -> Response:
     """Refreshes the access records from a majority first, because a stale 404 would make Terraform
     recreate a resource."""
-    if req.found is None and "repo" in req.parts:
-        await req.read_repository()
-    access = req.service.access
-    if not access.open:
-        is_write = req.signed_in and not req.reads
-        await (access.refresh_for_write() if is_write else access.refresh())
+    refreshing = asyncio.create_task(_refresh(req))
+    try:
+        if req.found is None and "repo" in req.parts:
+            await req.read_repository()
+        await refreshing
+    finally:
+        await cancel_all([refreshing])
     content = await handler(req)
     if isinstance(content, Response):
         return content
     if content is None:
         return req.answer(None, 204)
     return req.answer(content, 201 if req.request.method == "POST" else 200)
+
+
+async def _refresh(req: ApiRequest) -> None:
+    access = req.service.access
+    if not access.open:
+        is_write = req.signed_in and not req.reads
+        await (access.refresh_for_write() if is_write else access.refresh())
 
 
 async def _constant(content: object, req: ApiRequest) -> object:

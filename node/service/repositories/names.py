@@ -459,6 +459,9 @@ class NameService:
         """Checks that the repository exists, and that enough of its voters are reachable to finish
         the change."""
         await self._reads.require_exists(name, Consistency.LINEARIZABLE)
+        # The rounds for the list and the label are claimed beside the read (C13).
+        await self._writes.expect_write(ACCESS_REPOSITORY)
+        await self._writes.expect_write(name)
         found = await self._cluster.locator.find(name.key, fresh=True)
         if not found.exists:
             raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
@@ -505,7 +508,7 @@ class NameService:
             return made.tags
 
         # The label's round is claimed while the list is written (C13).
-        await self._writes.expect_push(RepositoryName.parse(repository))
+        await self._writes.expect_write(RepositoryName.parse(repository))
         try:
             written = await self.transitions.change(who.name, tags, admit, unused)
         except NotWritten as error:

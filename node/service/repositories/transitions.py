@@ -120,7 +120,7 @@ class Transitions:
             tags = edit(access.updated(cleared) if cleared else access)
             return cleared | tags if tags else {}
 
-        await self._writes.expect_push(ACCESS_REPOSITORY)
+        await self._writes.expect_write(ACCESS_REPOSITORY)
         for _ in range(TRIES):
             try:
                 return await self._writer.change(actor, after_labeled, admit, unused)

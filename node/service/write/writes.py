@@ -348,12 +348,23 @@ class Writes:
     async def expect_push(self, name: RepositoryName) -> None:
         """Prepares for a push by a client that has the right to push and asks for the refs.
         Failures are left to the push."""
+        if replica := await self._writable(name):
+            replica.expect_push()
+
+    async def expect_write(self, name: RepositoryName) -> None:
+        """Like ``expect_push``, for a write for which git does not run."""
+        if replica := await self._writable(name):
+            replica.claim_early()
+
+    async def _writable(self, name: RepositoryName) -> ReplicaHost | None:
+        """Returns the replica if it is loaded at once, and can take a write."""
         with suppress(NodeError, TimeoutError):
             async with asyncio.timeout(LOAD_S):
                 replica = await self._replicas.get(name.key)
             is_voter = replica.register.exists and replica.votes
             if is_voter and not self._disk.refuses(name.key, ChangeKind.UPDATE):
-                replica.expect_push()
+                return replica
+        return None
 
     async def missing_quorum(self, name: RepositoryName, *, confirmed: bool) -> str:
         """Returns why a push could not reach its quorum now, or an empty string. ``confirmed``
