@@ -8,7 +8,7 @@ pause, logs the traceback (rate-limited), and reports the task in /health for as
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Sized
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Sized
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
@@ -122,6 +122,16 @@ async def cancel_all(tasks: Collection[asyncio.Task[Any]]) -> None:
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def side_by_side(first: Awaitable[object], second: Coroutine[Any, Any, object]) -> None:
+    """Awaits both at once, but fails as if they ran in turn."""
+    task = asyncio.create_task(second)
+    try:
+        await first
+        await task
+    finally:
+        await cancel_all([task])
 
 
 async def offloaded(items: Sized, work: Callable[[], T]) -> T:

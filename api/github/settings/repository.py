@@ -79,8 +79,12 @@ async def replace_topics(req: ApiRequest) -> Json:
 
 async def _renamed(req: ApiRequest, name: RepositoryName) -> ApiRequest:
     """Renames the repository, and returns a copy of the request that refers to the new name."""
+    # ``routes.serve`` has read the repository, and the access records unless the cluster is open.
+    confirmed = not req.is_open
     try:
-        outcome = await req.service.names.rename(await req.target(), name, by=req.by)
+        outcome = await req.service.names.rename(
+            await req.target(), name, by=req.by, confirmed=confirmed
+        )
     except NameTaken as taken:
         raise fixed.invalid(f"Cannot rename the repository: {taken}.") from taken
     records.require_saved(req, outcome)

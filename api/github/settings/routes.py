@@ -1,7 +1,6 @@
 """The routes for settings, and the rights that each route requires.
 Team handlers do their own permission checks."""
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -23,7 +22,7 @@ from api.github.settings import (
 )
 from api.web.addresses import ADMIN, FETCH
 from node.access.records import Group, User
-from node.common.tasks import cancel_all
+from node.common.tasks import side_by_side
 
 Handler = Callable[[ApiRequest], Awaitable[object]]
 """A handler returns the response's content, a complete response, or ``None`` for an empty
@@ -33,13 +32,10 @@ response."""
 async def serve(handler: Handler, req: ApiRequest) -> Response:
     """Refreshes the access records from a majority first, because a stale 404 would make Terraform
     recreate a resource."""
-    refreshing = asyncio.create_task(_refresh(req))
-    try:
-        if req.found is None and "repo" in req.parts:
-            await req.read_repository()
-        await refreshing
-    finally:
-        await cancel_all([refreshing])
+    if req.found is None and "repo" in req.parts:
+        await side_by_side(req.read_repository(), _refresh(req))
+    else:
+        await _refresh(req)
     content = await handler(req)
     if isinstance(content, Response):
         return content

@@ -156,15 +156,18 @@ class RecordWriter:
         edit: Callable[[AccessState], Tags],
         admit: Admit = always,
         unused: UnusedKey | None = None,
+        *,
+        refreshed: bool = False,
     ) -> Outcome | None:
         """Apply ``edit`` to the newest records, write the result, and read it back. Return ``None``
-        if nothing changes.
+        if nothing changes. ``refreshed`` means that the caller has just refreshed the records.
 
         Raises:
             NotWritten, ReadUnavailable, Busy, and whatever ``edit`` and ``admit`` raise.
         """
-        for _ in range(TRIES):
-            await self._access.refresh_for_write()
+        for attempt in range(TRIES):
+            if attempt or not refreshed:
+                await self._access.refresh_for_write()
             old = self._access.refs
             tags = edit(self._access.stored)
             if all(content is None and tag not in old for tag, content in tags.items()):

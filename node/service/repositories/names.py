@@ -34,7 +34,7 @@ from node.catalog.owner_edits import present_name
 from node.catalog.repositories import TRASH_DAYS, Listing, Lists, requested_name, trash_record
 from node.catalog.repository_edits import Tags
 from node.catalog.wiki_edits import Followed
-from node.common.tasks import Tasks
+from node.common.tasks import Tasks, side_by_side
 from node.peers.catalog import live_listing
 from node.ports.errors import (
     AccessRefused,
@@ -310,8 +310,8 @@ class NameService:
                 await self._writes.require_history(ACCESS_REPOSITORY, since=version_on_arrival)
                 if await self._writes.done_before(ChangeKind.UPDATE, ACCESS_REPOSITORY, unused.key):
                     raise _already_deleted(name)
-            await self._check_exists(name)
-            return await self._decided(name.key, who, edit, admit, unused)
+            await self._prepare(name)
+            return await self._decided(name.key, who, edit, admit, unused, refreshed=True)
 
         try:
             return await with_current_search(search_and_write)
@@ -332,9 +332,11 @@ class NameService:
         *,
         by: Credential,
         keep_access: bool = False,
+        confirmed: bool = False,
     ) -> Outcome | None:
         """Renames a repository, which requires ``ADMIN`` on both owners.
-        Returns ``None`` if it already has that name."""
+        Returns ``None`` if it already has that name. ``confirmed`` means that this request has just
+        read both the repository and the access records from a majority."""
 
         async def admit() -> Who:
             await self._access.require(by, Right.ADMIN, name)
@@ -348,12 +350,15 @@ class NameService:
             return wiki_edits.renamed(access, name.key, new, step, keep_access=keep_access)
 
         who = await admit()
-        await self._check_exists(name)
+        if confirmed:
+            await self._check_exists(name, fresh=False)
+        else:
+            await self._prepare(name)
         wiki = wiki_edits.wiki_of(self._access.stored, self._catalog.name_of(name.key))
         with await self._quotas.reserve_transfer(
             name.key, new.owner_id, wiki and self._catalog.id_of(wiki)
         ):
-            return await self._transition(name.key, who, edit, admit)
+            return await self._transition(name.key, who, edit, admit, refreshed=True)
 
     # ------------------------------------------------------------ the trash
 
@@ -455,14 +460,18 @@ class NameService:
         Rights on the repository alone do not count."""
         return await self._access.require(by, Right.ADMIN, RepositoryName.parse(repository))
 
-    async def _check_exists(self, name: RepositoryName) -> None:
+    async def _prepare(self, name: RepositoryName) -> None:
+        """Asks a majority for both the repository and the list."""
+        await side_by_side(self._check_exists(name), self._access.refresh_for_write())
+
+    async def _check_exists(self, name: RepositoryName, *, fresh: bool = True) -> None:
         """Checks that the repository exists, and that enough of its voters are reachable to finish
         the change."""
         await self._reads.require_exists(name, Consistency.LINEARIZABLE)
         # The rounds for the list and the label are claimed beside the read (C13).
         await self._writes.expect_write(ACCESS_REPOSITORY)
         await self._writes.expect_write(name)
-        found = await self._cluster.locator.find(name.key, fresh=True)
+        found = await self._cluster.locator.find(name.key, fresh=fresh)
         if not found.exists:
             raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
         down = sorted(self._cluster.peers.heartbeats.unanswering.intersection(found.voters.nodes))
@@ -482,8 +491,10 @@ class NameService:
         edit: Callable[[AccessState], Followed],
         admit: Callable[[], Awaitable[Who]],
         unused: UnusedKey | None = None,
+        *,
+        refreshed: bool = False,
     ) -> Outcome:
-        outcome = await self._transition(repository, who, edit, admit, unused)
+        outcome = await self._transition(repository, who, edit, admit, unused, refreshed=refreshed)
         assert outcome is not None, "a change of state is always written"
         return outcome
 
@@ -494,6 +505,8 @@ class NameService:
         edit: Callable[[AccessState], Followed],
         admit: Callable[[], Awaitable[Who]],
         unused: UnusedKey | None = None,
+        *,
+        refreshed: bool = False,
     ) -> Outcome | None:
         """Writes and finishes a transition. Returns ``None`` if nothing changes."""
         made = Followed({})
@@ -510,7 +523,9 @@ class NameService:
         # The label's round is claimed while the list is written (C13).
         await self._writes.expect_write(RepositoryName.parse(repository))
         try:
-            written = await self.transitions.change(who.name, tags, admit, unused)
+            written = await self.transitions.change(
+                who.name, tags, admit, unused, refreshed=refreshed
+            )
         except NotWritten as error:
             return without_position(error.outcome)
         if written is None:

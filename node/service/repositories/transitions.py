@@ -105,6 +105,8 @@ class Transitions:
         edit: Callable[[AccessState], Tags],
         admit: Admit = always,
         unused: UnusedKey | None = None,
+        *,
+        refreshed: bool = False,
     ) -> Outcome | None:
         """Calls ``RecordWriter.change``. If an earlier transition blocks the change, makes sure of
         its label first, and clears its ``pending`` in the same write.
@@ -121,9 +123,11 @@ class Transitions:
             return cleared | tags if tags else {}
 
         await self._writes.expect_write(ACCESS_REPOSITORY)
-        for _ in range(TRIES):
+        for attempt in range(TRIES):
             try:
-                return await self._writer.change(actor, after_labeled, admit, unused)
+                return await self._writer.change(
+                    actor, after_labeled, admit, unused, refreshed=refreshed and not attempt
+                )
             except Unfinished as earlier:
                 listing = self._catalog.get(earlier.repository)
                 if listing is None or not listing.pending or listing.last is None:

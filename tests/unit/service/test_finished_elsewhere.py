@@ -24,9 +24,9 @@ def overtake(cluster, node, afterwards=None):
     change = transitions.change
     finished = []
 
-    async def change_and_wait(*arguments):
+    async def change_and_wait(*arguments, **options):
         transitions.change = change
-        written = await change(*arguments)
+        written = await change(*arguments, **options)
         await other.runtime.cluster.catalog.refresh()
         finished.append(await other.service.names.transitions.finish(NAME.key))
         if afterwards:

@@ -100,9 +100,9 @@ async def test_a_former_name_can_be_taken_at_once():
 
 @simulated
 async def test_both_rounds_of_a_rename_are_claimed_beside_other_work():
-    """The round trips are two reads, the write of the list, and the label."""
+    """The round trips are both reads at once, the write of the list, and the label."""
     async with with_web() as (cluster, _):
         now = asyncio.get_running_loop().time
         began_at = now()
         committed(await Client(cluster, B).rename(WEB, SITE))
-        assert round((now() - began_at) / (2 * LATENCY_S)) == 4
+        assert round((now() - began_at) / (2 * LATENCY_S)) == 3
