@@ -40,9 +40,6 @@ PAGE = 128
 QUEUE_MAX = 4096
 """The maximum number of jobs that one pass queues. The next pass finds the rest."""
 PASS_S = 1.0
-SETTLE_S = 0.25
-"""The delay between a change and the next pass. A pass flushes the journal, which would hold up the
-remaining steps of a creation or a rename."""
 IDLE_PASS_S = 3600.0
 REST_SHARE = 20
 """After a pass, the rebalancer pauses for this multiple of the event loop time used by the pass."""
@@ -199,7 +196,6 @@ class Rebalancer:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(min(IDLE_PASS_S, again_at - self._env.clock.now())):
                         await changed.wait()
-                        await asyncio.sleep(SETTLE_S)
 
     # ------------------------------------------------------------ finding work
 
