@@ -210,12 +210,13 @@ async def _json_or_raw(req: ApiRequest, result: CallResult) -> ASGIApp:
 
 
 def _filters(req: ApiRequest) -> tuple[str, ...]:
-    options = ["--basic-regexp", "--regexp-ignore-case"]
+    options = list[str]()
     for name in ("author", "committer"):
         value = req.query(name)
         if value:
             end = ">" if "@" in value else "@"
-            options.append(f"--{name}=<{literal_pattern(value)}{end}")
+            pattern = f"<{literal_pattern(value)}{end}"
+            options += "--basic-regexp", "--regexp-ignore-case", f"--{name}={pattern}"
     for name, option in (("since", "--max-age"), ("until", "--min-age")):
         value = req.query(name)
         if value:

@@ -141,9 +141,9 @@ class ObjectReader:
         self._request(*names)
         return [self._next() for _ in names]
 
-    def object(self, name: str, bytes_max: int) -> tuple[Header, bytes] | None:
-        """Reads one object. If it is larger than ``bytes_max``, only that many bytes are returned,
-        and later reads raise ``TooMuch``."""
+    def object(self, name: str, bytes_max: int) -> tuple[Header, bytes | None] | None:
+        """Reads one object. If it is larger than ``bytes_max``, its content is ``None``, and later
+        reads raise ``TooMuch``. Git would have to resolve a whole delta to send its first byte."""
         self._request(name)
         header = self._header()
         if header is None:
@@ -151,10 +151,7 @@ class ObjectReader:
         if header.size <= bytes_max:
             return header, self._content(header.size)
         self.has_unread_content = True
-        head = self._answers.read(bytes_max)
-        if len(head) < bytes_max:
-            raise EOFError
-        return header, head
+        return header, None
 
     def headers(self, names: Sequence[str]) -> list[Header | None]:
         """Looks up objects, if the process is ``git cat-file --batch-check``."""
@@ -415,7 +412,7 @@ class Git:
         if found is None:
             return rows[0]
         file, content = found
-        if len(content) == file.size:
+        if content is not None:
             self._read_ahead = {file.oid: content}
         return replace(rows[0], size=file.size)
 
@@ -445,8 +442,8 @@ class Git:
             return None
         prefix = folder and f"{folder}/"
         with self.reader() as reader:
-            tree, content = reader.object(f"{top}:{prefix}", TREE_BYTES_MAX) or (None, b"")
-        if tree is None or tree.kind != "tree" or len(content) < tree.size:
+            tree, content = reader.object(f"{top}:{prefix}", TREE_BYTES_MAX) or (None, None)
+        if tree is None or tree.kind != "tree" or content is None:
             return None
         try:
             listed = parse_tree(content, ObjectFormat.of(tree.oid).oid_bytes)
@@ -531,10 +528,15 @@ class Git:
         if oid in self._read_ahead:
             return self._read_ahead[oid][:bytes_max]
         with self.reader() as reader:
-            found = reader.object(oid, max(bytes_max, PIPE_BYTES))
-        if found is None or found[0].kind != "blob":
+            file, content = reader.object(oid, READ_AHEAD_BYTES_MAX) or (None, None)
+        if file is None or file.kind != "blob":
             raise Unreadable(f"missing object {oid}")
-        return found[1][:bytes_max]
+        if content is not None:
+            return content[:bytes_max]
+        output, complete = self.limited_output("cat-file", "blob", oid, bytes_max=bytes_max)
+        if not complete and len(output) < bytes_max:
+            raise TooMuch
+        return output
 
 
 class _Matches:
@@ -643,6 +645,8 @@ def seconds(text: str) -> int:
 
 
 def _failure(git: GitProcess, code: int) -> Exception:
+    if code == -signal.SIGBUS:  # git maps packs into memory
+        return Unreadable("a pack was truncated, or the disk cannot read it")
     said = git.errors
     if code < 0 or BEYOND_GIT.search(said):
         return TooMuch()

@@ -33,10 +33,9 @@ def run(git: Git, job: CommitIdsJob) -> CommitIdsResult:
     oids = {}
     with suppress(TooMuch), git.reader() as reader:
         for name in job.names:
-            commit, content = reader.object(f"{name}^{{commit}}", COMMIT_BYTES_MAX) or (None, b"")
-            is_whole = commit is not None and len(content) == commit.size
+            commit, content = reader.object(f"{name}^{{commit}}", COMMIT_BYTES_MAX) or (None, None)
             # Git also accepts a branch with such a name.
-            if commit and is_whole and commit.oid.startswith(name) and not is_record(content):
+            if commit and commit.oid.startswith(name) and content and not is_record(content):
                 oids[name] = commit.oid
     is_complete = len(oids) == len(job.names)
     return CommitIdsResult(oids=oids, cache_s=inf if is_complete else 0)

@@ -53,7 +53,9 @@ def log(git: Git, call: Call) -> CallResult:
     only_count = call.per_page == 1
     key = (only_count, git.budget.limits.signed_in, *words)
     count = ("rev-list", "--count", *words)
-    with nullcontext() if key in _counts else git.ahead(count):
+    # A filtered list may walk the whole history, and then needs no count.
+    counts_ahead = not (call.path or call.filters or key in _counts)
+    with git.ahead(count) if counts_ahead else nullcontext():
         listing = git.output("rev-list", f"--skip={skipped}", f"-n{call.per_page + 1}", *words)
         oids = listing.decode().split()
         commits = [shapes.commit(call, each) for each in parse(git, oids[: call.per_page])]

@@ -2,9 +2,11 @@
 
 import gzip
 import json
+import os
 import resource
 import shutil
 from contextlib import closing
+from io import BytesIO
 
 import pytest
 from msgspec.structs import replace
@@ -12,7 +14,7 @@ from msgspec.structs import replace
 from node.workers import git as git_module
 from node.workers import processes, worker
 from node.workers.budget import Budget
-from node.workers.git import Git
+from node.workers.git import Git, Header, ObjectReader
 from node.workers.html import search
 from node.workers.html.job import PageJob
 from node.workers.jobs import Limits
@@ -136,6 +138,36 @@ def test_a_kept_process_does_not_show_a_hidden_pack(folder, place, kept, tmp_pat
     (index,) = copied.glob("objects/pack/*.idx")
     index.rename(index.with_suffix(".replaced"))
     assert run(job, kept).status == 404
+
+
+def test_a_pack_that_is_truncated_under_a_kept_process_is_damage(folder, place, kept, tmp_path):
+    copied = shutil.copytree(folder, tmp_path / "copy")
+    git("repack", "-ad", cwd=copied)
+    job = PageJob(str(copied), (), place[3], place[3], "top", kind="blob", repository="a/b")
+    assert run(job, kept).content == b"top"
+    (pack,) = copied.glob("objects/pack/*.pack")
+    pack.chmod(0o644)
+    os.truncate(pack, 0)
+    assert worker.run(job, Budget(Limits(60, 60, signed_in=True)), kept).unreadable
+
+
+def test_the_size_of_a_large_file_is_known_without_its_content(tmp_path):
+    """Git sends the header at once, but may lack the memory for the content of a large delta."""
+    header = Header("1" * 40, "blob", 300 * 1024**2)
+    with (tmp_path / "requests").open("wb") as requests:
+        reader = ObjectReader(requests.fileno(), BytesIO("{} {} {}\n".format(*header).encode()))
+        assert reader.object(header.oid, 1024) == (header, None)
+
+
+def test_the_beginning_of_a_large_file_is_read(place):
+    reader = Git(place[0])
+    (entry,) = reader.entries(place[3], "--", "src/large")
+    assert reader.blob(entry.oid, 5) == b"xxxxx"
+
+
+def test_a_short_filtered_list_of_commits_walks_once(place, commands):
+    assert run(Call(*place, "top", operation="log", api_url="", web_url="")).total == 1
+    assert commands.count("rev-list") == 1
 
 
 def test_a_process_ends_with_the_copy_or_after_long_use(place, commands, kept, monkeypatch):
