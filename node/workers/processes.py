@@ -18,6 +18,8 @@ USED_S_MAX = SLOW_S
 """A process is kept only until it has been in use for this long. That limits its memory, and the
 CPU time that is not charged to the job that has caused it."""
 
+_SUFFIXES = ".idx", ".pack"
+
 Words = tuple[str, ...]
 
 
@@ -67,26 +69,24 @@ class GitProcess:
 
 class KeptProcesses:
     """Holds at most one idle process for each command, all of them in one repository.
-    A kept process sees the same objects as a new one, because it ends when the packs change."""
+    A kept process sees the same objects as a new one: git looks for new packs before it reports an
+    object as missing, and the process ends when a pack is hidden or replaced."""
 
     def __init__(self) -> None:
         self._idle: dict[Words, GitProcess] = {}
-        self._view: object = None
+        self._repository: tuple[str, tuple[int, ...]] | None = None
+        self._packs: set[tuple[str, int]] = set()
 
     def __bool__(self) -> bool:
         return bool(self._idle)
 
     def turn_to(self, folder: str, copy: tuple[int, ...]) -> None:
         """Ends the processes that must not serve a job with this ``folder`` and ``copy``."""
-        view: object
-        try:
-            packs = Path(folder, "objects", "pack").stat()
-            view = folder, copy, packs.st_ino, packs.st_ctime_ns
-        except OSError:
-            view = object()
-        if view != self._view:
+        packs = _packs_in(folder)
+        if (folder, copy) != self._repository or not packs >= self._packs:
             self.close()
-        self._view = view
+        self._repository = folder, copy
+        self._packs = packs
 
     def take(self, words: Words) -> GitProcess | None:
         process = self._idle.pop(words, None)
@@ -107,3 +107,12 @@ class KeptProcesses:
         while self._idle:
             _, process = self._idle.popitem()
             process.close()
+
+
+def _packs_in(folder: str) -> set[tuple[str, int]]:
+    """Returns the names and inodes of the packs and their indexes."""
+    try:
+        with os.scandir(f"{folder}/objects/pack") as files:
+            return {(each.name, each.inode()) for each in files if each.name.endswith(_SUFFIXES)}
+    except OSError:
+        return set()

@@ -170,6 +170,22 @@ def test_a_short_filtered_list_of_commits_walks_once(place, commands):
     assert commands.count("rev-list") == 1
 
 
+def test_a_kept_process_finds_a_new_pack(folder, place, commands, kept, tmp_path):
+    copied = shutil.copytree(folder, tmp_path / "copy")
+    job = PageJob(str(copied), (), "main", place[3], "src", kind="files", repository="a/b")
+    run(job, kept)
+    script = "commit refs/heads/new\ncommitter A <a@b> 2 +0000\ndata 0\n"
+    script += "M 644 inline new\ndata 5\nfresh\n"
+    git("-c", "fastimport.unpackLimit=0", "fast-import", cwd=copied, stdin=script.encode())
+    assert list(copied.glob("objects/pack/*.idx"))
+    new = git("rev-parse", "new", cwd=copied).decode().strip()
+    commands.clear()
+    assert run(replace(job, oid=new[:10], path="new", kind="blob"), kept).content == b"fresh"
+    call = Call(str(copied), (), "new", new, operation="contents", api_url="", web_url="")
+    assert [each["size"] for each in json_of(run(call, kept))] == [5]
+    assert not commands
+
+
 def test_a_process_ends_with_the_copy_or_after_long_use(place, commands, kept, monkeypatch):
     job = PageJob(*place, kind="archive", repository="a/b")
     run(job, kept)
