@@ -93,6 +93,8 @@ class Scene:
     async def compare(self, node, healthy):
         """Asks with and without the help of peers."""
         for is_cut in self.random.sample([False, True], 2):
+            if is_cut:  # the node would otherwise remember the creation, and ask no peer
+                (await self.cluster[node].replica(RepositoryName.parse(WEB))).stamps.clear()
             for name, read in self.readers().items():
                 if is_cut and name.startswith("audit"):  # it asks no peer
                     continue
