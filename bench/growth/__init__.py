@@ -1,2 +1,1 @@
-"""Measures how costs grow with idle repositories and with refs.
-The results are in ``docs/internals/performance.md``."""
+"""Measures how costs grow with idle repositories and with refs."""

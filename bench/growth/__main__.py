@@ -1,5 +1,4 @@
-"""Measures one curve on three nodes without a broker, and prints it as a table for
-``docs/internals/performance.md``.
+"""Measures one curve on three nodes without a broker, and prints it as a table.
 
     .venv/bin/python -m bench.growth idle|refs [--sizes 1000,100000] [--json]
 
