@@ -309,7 +309,7 @@ def test_later_backups_copy_only_the_missing_packs(
         good = (path / file).read_bytes()
         (path / file).write_bytes(good[:-9] + bytes([good[-9] ^ 1]) + good[-8:])
         capsys.readouterr()
-        with pytest.raises(CommandError, match="1 files"):
+        with pytest.raises(CommandError, match="1 damaged file"):
             verify(path, output)
         (found,) = json.loads(capsys.readouterr().out)["damaged"]
         assert found["file"] == file
