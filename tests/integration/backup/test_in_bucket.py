@@ -186,7 +186,7 @@ def test_noted_damage_is_replaced_once_with_a_key_that_cannot_overwrite(node, se
     server.limited_keys["reader"] = ("GET",)
     with refused(Exit.FAILED, "could not be noted"):
         verify(destination(server, access_key="reader"), Recorder())
-    with refused(Exit.FAILED, "damaged: the next backup copies"):
+    with refused(Exit.FAILED, "damaged file: the next backup copies"):
         verify(where, Recorder())
 
     assert backup(node.url, where, None, Recorder())["large_files_copied"] == 1
