@@ -37,9 +37,9 @@ def _small_archives(monkeypatch):
 
 
 @asynccontextmanager
-async def edited_often(folder, nodes):
+async def edited_often(folder, nodes, keep_s=0.05):
     """Yields a cluster, and the blob of a record's first version."""
-    settings = {"access": "tokens", "replaced_packs_keep_s": 0.05}
+    settings = {"access": "tokens", "replaced_packs_keep_s": keep_s}
     async with InProcessCluster(nodes, disks=folder, **settings) as cluster:
         committed(await Client(cluster, A, OPERATOR).create(WEB))
         await describe(cluster, "first")
@@ -150,7 +150,8 @@ async def test_another_voter_steps_in_once_an_archive_is_overdue(tmp_path, monke
 
 
 async def test_names_and_rights_can_be_written_during_and_after_a_collection(tmp_path):
-    async with edited_often(tmp_path, (A,)) as (cluster, first):
+    # Another sweep may replace the listed packs before the test has read them, so they must stay.
+    async with edited_often(tmp_path, (A,), keep_s=600) as (cluster, first):
         box = cluster[A]
         client = Client(cluster, A, OPERATOR)
         replica = await box.replica(ACCESS_REPOSITORY)
