@@ -19,6 +19,7 @@ from node.service.read.reads import Consistency
 from tests.stateful.pulls.model import Person, Request
 from tests.stateful.pulls.oracle import require
 from tests.support.github import WEB
+from tests.support.waiting import until
 
 SHARE = 0.2
 """How often one of these steps follows another step."""
@@ -50,6 +51,8 @@ class Marks:
     async def take_a_step(self):
         request = self.s.request
         if request and request.state == "open" and self.random.random() < self.share:
+            # The cluster asks the code owners some time after a push, which changes their pages.
+            await until(lambda: not self.service.pulls.owners._pushed)
             steps = self.mention, self.load, self.mark_now, self.mark_later, self.mark_too_late
             step = self.random.choice(steps)
             self.s.trace.append(step.__name__)
