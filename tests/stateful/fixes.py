@@ -171,7 +171,7 @@ _FIXES = (
         "mirror-restored",
         "restore_a_mirrored_repository",
         "A mirror pauses for a restored repository.",
-        rewritten(delivery, "_check_complete", ("if span.restored_at and", "if False and")),
+        rewritten(delivery, "_check_complete", ("if ids and", "if False and")),
     ),
 )
 FIXES = {fix.name: fix for fix in _FIXES} | of_rights.FIXES

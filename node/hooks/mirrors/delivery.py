@@ -510,6 +510,7 @@ def _check_complete(remote: Remote, register: Register, span: Span, permits: Per
             "the repository is incomplete: "
             "if its import or restore was interrupted, run that again",
         )
-    restore = permits.id_of_restore(span.restored_at)
-    if span.restored_at and restore not in permits.given:
-        raise _paused(remote.mirror, "the repository is paused, because it was restored", restore)
+    # A restore takes several pushes, and the pause that an admin ends may date from any of them.
+    ids = [permits.id_of_restore(version) for version in span.restored]
+    if ids and set(ids).isdisjoint(permits.given):
+        raise _paused(remote.mirror, "the repository is paused, because it was restored", ids[-1])

@@ -47,8 +47,8 @@ class Span:
     """The refs that have at some point had the value which they have at the target."""
     relabeled: bool = False
     """Whether the repository was renamed or undeleted, so that the target may lack any ref."""
-    restored_at: int = 0
-    """The last version that a restore has written, or 0."""
+    restored: list[int] = field(default_factory=list)
+    """The versions that a restore has written."""
     uploaded: set[Digest] = field(default_factory=set)
     """The large files that were uploaded here."""
 
@@ -96,7 +96,7 @@ class MirrorHistory:
                 span.uploaded |= _uploaded(change)
             for request in change.requests:
                 if (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX):
-                    span.restored_at = change.position.version
+                    span.restored.append(change.position.version)
                 for update in request.updates:
                     equal_at = progress.left.get(update.ref, progress.version)
                     if self.is_sent(update.ref) and change.base.version >= equal_at:

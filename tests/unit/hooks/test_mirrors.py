@@ -644,6 +644,22 @@ async def test_a_restored_repository_is_resumed_whatever_time_the_restore_has():
             assert cluster.theirs[MAIN] == oid(number)
 
 
+@simulated
+async def test_one_resume_is_enough_for_a_restore_that_went_on_after_the_pause():
+    async with MirrorCluster() as cluster:
+        await cluster.mirror("bob/*")
+        await cluster.reaches("current")
+        for number in (1, 2):
+            command = Command(RefName(MAIN), oid(number - 1), oid(number))
+            key = f"{RESTORED_PUSH_KEY_PREFIX}{number}"
+            name = RepositoryName.parse("bob/web")
+            await push_to(cluster.service, name, [command], by=ADA, key=key)
+            await cluster.reaches("paused")
+        await cluster.service.mirrors.resume(BOB, "copy")
+        await cluster.reaches("current")
+        assert cluster.theirs[MAIN] == oid(2)
+
+
 def test_the_access_log_and_a_restore_do_not_call_a_mirror_a_webhook():
     record = {"kind": "hook", "format": "mirror", "url": WEB, "repos": ["bob/web"]}
     assert next(words(None, record)) == "added a push mirror"
