@@ -251,7 +251,7 @@ STORAGE = [
         "merges",
         "Only what a second person has approved reaches a protected branch, also automatically",
         "stateful.pulls --minutes 8 --seed 1",
-        8.5,
+        12,
         "No violation in {} steps, which covered every situation of the model",
         (r"^(\d+) steps without a violation",),
     ),

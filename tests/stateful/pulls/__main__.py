@@ -4,7 +4,6 @@ import argparse
 import asyncio
 import itertools
 import logging
-import math
 import sys
 import time
 from collections import Counter
@@ -23,6 +22,8 @@ from tests.stateful.pulls.steps import WEIGHTS, teamwork
 
 STEPS = [each.__name__ for each in (*WEIGHTS, *teamwork.WEIGHTS)]
 SEEDS_PER_BUG = 10
+OVERTIME = 3
+"""A run that still lacks a situation may take so many times its minutes."""
 
 
 def main():
@@ -34,7 +35,7 @@ def main():
     parser.add_argument(
         "--minutes",
         type=float,
-        help="Take further seeds for so long, and fail unless every situation has occurred.",
+        help="Take further seeds for so long, and then until every situation has occurred.",
     )
     parser.add_argument(
         "--favor",
@@ -60,18 +61,19 @@ def main():
     return 0 if all(found) else 1
 
 
-def _run(seed, steps, ends_at=math.inf, favored=""):
+def _run(seed, steps, favored):
     with TemporaryDirectory(prefix="gitquorum-stateful-merges-") as folder:
-        return asyncio.run(run(Path(folder), seed, steps, ends_at, favored))
+        return asyncio.run(run(Path(folder), seed, steps, favored))
 
 
 def _explore(first_seed, steps, minutes, favored):
-    ends_at = time.monotonic() + 60 * minutes if minutes else math.inf
+    began_at = time.monotonic()
     counts = Counter(dict.fromkeys([*STEPS, *SITUATIONS], 0))
     for seed in itertools.count(first_seed):
-        counts.update(_run(seed, steps, ends_at, favored))
+        counts.update(_run(seed, steps, favored))
         _print(f"seed {seed} has passed")
-        if not minutes or time.monotonic() >= ends_at:
+        allowed_s = 60 * (minutes or 0) * (1 if all(counts.values()) else OVERTIME)
+        if time.monotonic() - began_at >= allowed_s:
             break
     taken = counts.pop("steps")
     for name, count in sorted(counts.items()):

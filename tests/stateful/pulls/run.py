@@ -1,7 +1,5 @@
 """Takes a seed's steps on a new node. Even seeds add automatic merges, CI and code owners."""
 
-import math
-import time
 from contextlib import AsyncExitStack
 
 from tests.stateful.pulls import steps
@@ -68,7 +66,7 @@ SITUATIONS = (
 """What a long run must cover."""
 
 
-async def run(folder, seed, count, ends_at=math.inf, favored=""):
+async def run(folder, seed, count, favored=""):
     """Returns how often each step and situation has occurred. Raises ``Violation``.
     ``favored`` names a step that is taken much more often."""
     is_teamwork = seed % 2 == 0 or favored in (each.__name__ for each in steps.teamwork.WEIGHTS)
@@ -97,8 +95,6 @@ async def run(folder, seed, count, ends_at=math.inf, favored=""):
                 error.add_note(f"python -m tests.stateful.pulls {options}")
                 raise
             scenario.counts["steps"] += 1
-            if time.monotonic() >= ends_at:
-                break
         return scenario.counts
 
 
