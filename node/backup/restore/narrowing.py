@@ -15,6 +15,7 @@ from node.access.hooks.hook_events import EVENTS
 from node.access.hooks.hooks import PREFIX, patterns_of
 from node.access.records import CREDENTIAL_PREFIX, NAME_LISTS, ROLES, Protection
 from node.answers.records import ShownRecord
+from node.backup.restore.protection import without_interim_rules
 from node.client.records import renames_in
 
 Json = dict[str, Any]
@@ -94,7 +95,8 @@ class _Narrowing:
         if later_name is None:
             return saved
         if later_name:
-            return self._common(saved, self._later.records.get(later_name, {}))
+            later = self._later.records.get(later_name, {})
+            return self._common(saved, without_interim_rules(later))
         trashed = self._later.trashed.get(name, {})
         kept = {field: value for field, value in trashed.items() if field in ("grants", "protect")}
         return self._common(saved, kept)

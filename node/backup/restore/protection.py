@@ -48,6 +48,20 @@ def other_run(record: ShownRecord, digest: str) -> ShownRun | None:
     return None if run == _run(digest) else run
 
 
+def without_interim_rules(record: ShownRecord) -> ShownRecord:
+    """Returns the record without the rules that only last until its restore has ended."""
+    run = record.get("unfinished")
+    if run is None or run["kind"] != "restore":
+        return record
+    rules = record.get("protect", {}).items()
+    lasting = {pattern: rule for pattern, rule in rules if rule != _interim_rule()}
+    return {**record, "protect": lasting}
+
+
+def _interim_rule() -> ShownRule:
+    return ShownRule(push=["admin"])
+
+
 def _run(digest: str) -> ShownRun:
     return ShownRun(kind="restore", source=digest)
 
@@ -131,9 +145,7 @@ class Protections:
         return _is_interim(self.record(name), digest)
 
     def _interim(self, name: str) -> ShownRecord:
-        rules = {
-            pattern: ShownRule(push=["admin"]) for pattern in self._final[name].get("protect", ())
-        }
+        rules = {pattern: _interim_rule() for pattern in self._final[name].get("protect", ())}
         return {"about": IN_PROGRESS, "protect": rules} if rules else {"about": IN_PROGRESS}
 
     def _write(self, name: str, patch: Patch) -> None:

@@ -59,6 +59,16 @@ def test_a_repository_keeps_only_the_access_that_both_give(saved, later, kept):
     assert result_of(WEB, saved, later) == kept
 
 
+def test_the_interim_rules_of_an_interrupted_restore_close_nothing():
+    saved = {"protect": {"HEAD": {"statuses": ["ci"]}, "refs/tags/*": {"push": ["admin", "bob"]}}}
+    later = {
+        "protect": {"HEAD": {"push": ["admin"]}, "refs/tags/*": {"push": ["bob"]}},
+        "unfinished": {"kind": "restore", "source": "a" * 64},
+    }
+    kept = {"HEAD": {"statuses": ["ci"]}, "refs/tags/*": {"push": ["bob"]}}
+    assert result_of(WEB, saved, later) == {"protect": kept}
+
+
 def test_a_replaced_login_stays_unlinked():
     saved = {"kind": "user", "links": {"okta": "old", "entra": "same"}}
     later = {"kind": "user", "links": {"okta": "new", "entra": "same"}}
