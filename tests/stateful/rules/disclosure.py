@@ -8,7 +8,7 @@ from tests.stateful.scenario import NoEffect, require
 
 SECRET = "refs/heads/secret"
 _FETCH = {"Content-Type": "application/x-git-upload-pack-request", "Git-Protocol": "version=2"}
-_ANONYMOUS = {"Authorization": ""}
+_ANONYMOUS = {"Authorization": None}
 
 
 @rule(1)
