@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
 
+from node.backup.folder.backup_set import FORMAT_MAX
 from tests.support.cluster.harness import NODES, Cluster, Work
 from tests.support.cluster.lfs import cloned, track
 from tests.support.cluster.seaweedfs import (
@@ -107,7 +108,7 @@ def check_backups(
     largest = max(objects, key=lambda each: each["Size"])
     assert decrypted(largest["Key"]) == files["file-0"]
     manifest = decrypted("git/backups/000003.json.age").partition(b"\n")[2]
-    assert json.loads(manifest)["format"] == 6
+    assert json.loads(manifest)["format"] == FORMAT_MAX
     yield "the stock age decrypts a manifest, and a large file that was uploaded in parts"
 
     run("restore", *where, "--only", name, "--as", f"{name}-restored")
