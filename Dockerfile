@@ -1,8 +1,8 @@
-# A node. Build arguments: BASE_IMAGE, any Debian or Ubuntu with Python >= 3.11 and pip (python:3.13-slim).
+# A node. Build arguments: BASE_IMAGE, any Debian or Ubuntu with Python >= 3.15 and pip (python:3.15-slim).
 #
 # One process per container, not root, and it writes nowhere but under /data. tini is process 1: it hands SIGTERM on, and
 # reaps what git leaves behind when a git process is killed at its limits.
-ARG BASE_IMAGE=python:3.13-slim
+ARG BASE_IMAGE=python:3.15-slim
 
 # What the last stage and the building stages share. Nothing is installed that the base image has already.
 FROM ${BASE_IMAGE} AS base

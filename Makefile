@@ -1,5 +1,5 @@
 # The two commands of the README are `make up` and `make test`; both do all the set-up they need. `make help` lists the rest.
-# Settings: NODES=5  PORT=3101  BROKER=direct  PYTHON=python3.12  TESTS=tests/unit  WORKERS=4
+# Settings: NODES=5  PORT=3101  BROKER=direct  PYTHON=python3.15  TESTS=tests/unit  WORKERS=4
 
 GITQUORUM = .venv/bin/gitquorum
 PY = .venv/bin/python
@@ -151,7 +151,7 @@ generate-%: setup ## a generated part of docs/, such as generate-openapi or gene
 fixtures: setup clients ## record a release's compatibility fixtures; RELEASE=COMMIT CHECKOUT=PATH
 	$(PY) -m tests.compatibility.record $(RELEASE) $(CHECKOUT)
 
-images: ## substitutes for the container images, from Debian's packages (root)
+images: ## substitutes for the container images, from Debian's packages (root, micromamba)
 	@tools/images
 
 setup: system .venv/.installed ## git, rabbitmq-server if permitted, .venv with locked dependencies
@@ -206,7 +206,7 @@ CONDA = micromamba create --quiet --yes --channel conda-forge --prefix $(CURDIR)
 	$(@D)/bin/pip install --quiet kubernetes-validate
 	git archive 0252c061 chart | tar -xC $(@D)
 
-LOCK = uv pip compile --universal --generate-hashes --python-version 3.11 --no-header --no-annotate
+LOCK = uv pip compile --universal --generate-hashes --python-version 3.15 --no-header --no-annotate
 
 lock: ## the lock files anew from pyproject.toml (needs uv): all, and of that what the image runs and is built with
 	$(LOCK) pyproject.toml --group dev -o requirements.lock

@@ -118,7 +118,7 @@ services:
     build:
       context: .
       args:
-        BASE_IMAGE: ${BASE_IMAGE:-python:3.13-slim}
+        BASE_IMAGE: ${BASE_IMAGE:-python:3.15-slim}
     hostname: node-1
     environment:
       <<: *environment

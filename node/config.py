@@ -9,7 +9,7 @@ reads the environment.
 import re
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from ipaddress import ip_network
+from ipaddress import IPv6Network, ip_network
 from pathlib import Path
 from typing import Annotated, ClassVar, Literal, Self
 from urllib.parse import urlsplit
@@ -998,7 +998,7 @@ class Config(BaseSettings):
                 raise ValueError(
                     f"{entry} would let every client claim any address: list only the proxies"
                 )
-            if network.version == 6 and network.network_address.ipv4_mapped:
+            if isinstance(network, IPv6Network) and network.network_address.ipv4_mapped:
                 raise ValueError(f"write {entry} as an IPv4 address or network")
         return value
 

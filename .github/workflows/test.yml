@@ -21,6 +21,9 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: make lint
 
   test:
@@ -31,5 +34,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       # This installs RabbitMQ with the runner's passwordless sudo. The tests do not run as root.
       - run: make test

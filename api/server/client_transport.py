@@ -84,8 +84,6 @@ class ClientTransport(asyncio.Transport):
         else:
             head = self._corked
             self._corked = None
-            # Avoid writelines: on Python 3.12.1 and 3.13.0, it can leave a dead socket registered
-            # with the loop.
             self._inner.write(b"".join((head, data)))
 
     def drop(self, size: int) -> None:

@@ -226,11 +226,9 @@ class Connection(HttpToolsProtocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._connections.leaving.discard(self)
         self._phase = ConnectionPhase.DISCARDING
-        # After a reset, uvicorn would leave its timer running, and so keep this object alive.
-        self._unset_keepalive_if_required()
         super().connection_lost(exc)
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes) -> None:  # type: ignore[override]
         if self._phase is ConnectionPhase.DISCARDING:
             self.transport.drop(len(data))
             return

@@ -156,7 +156,7 @@ class Updater:
         host = os.environ["KUBERNETES_SERVICE_HOST"]
         port = int(os.environ["KUBERNETES_SERVICE_PORT"])
         tls = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
-        # Python 3.13 sets it, and older clusters' certificates do not comply.
+        # Python sets it, and older clusters' certificates do not comply.
         tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
         headers = {
             "Authorization": f"Bearer {(ACCOUNT / 'token').read_text().strip()}",

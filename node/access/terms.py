@@ -182,7 +182,7 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
         for rule in protect_of(value).values()
         for each in rule.names.difference(ROLES)
     )
-    held = (
+    held: tuple[Token | Key | Job, ...] = (
         *tokens_of(value).values(),
         *keys_of(value).values(),
         *getattr(value, "jobs", {}).values(),

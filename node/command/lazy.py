@@ -22,7 +22,8 @@ class LazyGroup(TyperGroup):
     command objects."""
 
     def __init__(self, **settings: Any) -> None:
-        super().__init__(**settings | {"no_args_is_help": True, "rich_markup_mode": "rich"})
+        settings.update(no_args_is_help=True, rich_markup_mode="rich")
+        super().__init__(**settings)
         self._entries = self.commands = _Commands(self.commands)
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:

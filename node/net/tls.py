@@ -1,8 +1,8 @@
-"""Builds every TLS context, so that the checks do not depend on the version of Python.
+"""Builds every TLS context, so that all of them make the same checks.
 
-A certificate is accepted if git and curl would accept it. From 3.13 on, Python's default context
-also enforces RFC 5280 strictly, and refuses a CA without ``keyUsage``, which is what
-``openssl req -x509`` makes. Before 3.13, it refuses a trusted intermediate CA whose root it lacks.
+A certificate is accepted if git and curl would accept it. Python's default context also enforces
+RFC 5280 strictly, and refuses a CA without ``keyUsage``, which is what ``openssl req -x509`` makes.
+A plain context refuses a trusted intermediate CA whose root it lacks.
 
 Commands import this module, so it needs only the standard library.
 """

@@ -508,8 +508,6 @@ class Heartbeats:
 
     async def _is_hurried(self, node: NodeId, pause_s: float) -> bool:
         with suppress(TimeoutError):
-            # Avoid ``wait_for``: in Python 3.11 it loses a cancellation that arrives just after the
-            # event was set.
             async with asyncio.timeout(pause_s):
                 return await self._hurry[node].wait()
         return False

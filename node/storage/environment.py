@@ -15,8 +15,6 @@ from node.ports.errors import UnsupportedEnvironment
 from node.storage.git.process import find_git
 from node.storage.journal.schema import check_sqlite
 
-PYTHON_MIN = (3, 11)
-
 
 class Requirement(NamedTuple):
     """The result of one check. ``fix`` is empty if the requirement is met."""
@@ -50,16 +48,11 @@ def _system() -> Requirement:
 
 def _python() -> Requirement:
     found = f"{platform.python_version()} ({sys.executable})"
-    fix = "install gitquorum with another Python"
-    if sys.version_info < PYTHON_MIN:
-        return Requirement(
-            "python",
-            f"a node needs Python {PYTHON_MIN[0]}.{PYTHON_MIN[1]} or newer, and this is {found}",
-            fix,
-        )
     if platform.system() == "Linux" and not hasattr(resource, "prlimit"):
         return Requirement(
-            "python", f"a node needs resource.prlimit, which Python {found} lacks", fix
+            "python",
+            f"a node needs resource.prlimit, which Python {found} lacks",
+            "install gitquorum with another Python",
         )
     return Requirement("python", found)
 

@@ -17,7 +17,7 @@ from tests.support.cluster.harness import Ran, run
 ROOT = Path(__file__).resolve().parents[2]
 PULL_TIMEOUT_S = 300.0
 BUILD_TIMEOUT_S = 600.0
-PYTHON_IMAGES = ("python:3.13-slim", "local/python:3.11-slim")
+PYTHON_IMAGES = ("python:3.15-slim", "local/python:3.15-slim")
 RABBITMQ_IMAGES = ("rabbitmq:4-management", "local/rabbitmq:3-management")
 """Candidate images in order of preference: the public image, then a local substitute for machines
 without a registry."""

@@ -42,7 +42,7 @@ Docker would let every user listen on port 443."""
 _RECIPE = r"""
 FROM {base}
 RUN apt-get update -qq \
- && apt-get install -y -qq --no-install-recommends systemd systemd-sysv dbus git git-lfs make openssh-client python3-venv \
+ && apt-get install -y -qq --no-install-recommends systemd systemd-sysv dbus git git-lfs make openssh-client \
  && rm -f /usr/sbin/policy-rc.d /etc/machine-id /var/lib/dbus/machine-id && touch /etc/machine-id \
  && systemctl mask apt-daily.timer apt-daily-upgrade.timer
 COPY *.lock /var/cache/wheels/

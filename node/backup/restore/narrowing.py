@@ -220,7 +220,7 @@ def _credentials(
 def _with_limits(saved: Json, later: Json) -> Json:
     """Returns a credential with the limits of both, or nothing if they exclude each other."""
     may = min(saved.get("may", "write"), later.get("may", "write"), key=_SCOPES.index)
-    result = saved | {"may": may, "refs": []}
+    result: Json = saved | {"may": may, "refs": []}
     for field in ("ends", "expires_at"):
         times = [each[field] for each in (saved, later) if each.get(field)]
         result[field] = min(times, key=datetime.fromisoformat, default=None)

@@ -4,7 +4,7 @@ from another CA."""
 import time
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 from urllib.parse import urlsplit
 
 import typer
@@ -58,7 +58,8 @@ def set_public_url(
     with as_owner_of(home.folder):
         before = StoredConfig.from_file(home.config)
         host = canonical_host(parts.hostname or "")
-        values = {"public_url": url, "host_names": list(dict.fromkeys((*before.host_names, host)))}
+        host_names = list(dict.fromkeys((*before.host_names, host)))
+        values: dict[str, Any] = {"public_url": url, "host_names": host_names}
         config = StoredConfig(**before.model_dump() | values)
         own_ca = authority.in_use(home.folder)
         covered = _covers(config.tls_certificate, host)

@@ -393,7 +393,9 @@ class NodeService:
             read_public(key)
         try:
             member = Member(id=node, url=record.url, public_keys=("",))
-            Config(**self._config.model_dump() | {"node_id": node, "members": (member,)})
+            values = self._config.model_dump()
+            values.update(node_id=node, members=(member,))
+            Config(**values)
         except ValueError as error:
             raise RecordRefused(plain(error)) from error
         return replace(record, url=member.url)

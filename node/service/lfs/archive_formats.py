@@ -120,8 +120,7 @@ class ZipWriter:
         info.file_size = member.size  # zipfile chooses the 64-bit format by this size
         if member.size and self._level:
             info.compress_type = zipfile.ZIP_DEFLATED
-            # This attribute is public only from Python 3.13.
-            info._compresslevel = self._level  # type: ignore[attr-defined]
+            info.compress_level = self._level
         self._content = self._zip.open(info, "w")
         self._content.write(_raw(member.linkname))
 
@@ -143,7 +142,7 @@ class _ZipMember(zipfile.ZipInfo):
     _IS_UTF_8 = 0x800
 
     def _encodeFilenameFlags(self) -> tuple[bytes, int]:
-        flags = self.flag_bits & ~self._IS_UTF_8  # Python 3.15 sets it for every member
+        flags = self.flag_bits & ~self._IS_UTF_8  # zipfile sets it for every member
         try:
             name = self.filename.encode()
         except UnicodeEncodeError:

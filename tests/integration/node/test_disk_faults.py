@@ -179,8 +179,7 @@ async def test_repositories_can_be_deleted_but_not_created_when_disk_space_is_lo
 
 
 async def test_the_failure_detector_can_be_cancelled_while_a_probe_is_pending() -> None:
-    """Python 3.11's ``wait_for`` can swallow the cancellation, which would keep the node from
-    stopping."""
+    """A lost cancellation would keep the node from stopping."""
     config = InProcessCluster((A, B), heartbeat_s=30.0, suspect_after_s=60.0).config(A)
     journal = MemoryJournal(A)
     clock = SystemClock()

@@ -11,7 +11,7 @@ from node.client.rest import request
 from tests.support.cluster.harness import git
 from tests.support.cluster.lab import lab
 
-PACKAGE = "@octokit/rest@21"
+PACKAGE = "@octokit/rest@22"
 
 
 def main():

@@ -20,7 +20,7 @@ USAGE = x509.KeyUsage(
     encipher_only=False,
     decipher_only=False,
 )
-"""Since Python 3.13, a CA certificate must declare its key usage."""
+"""For Python's default context, a CA certificate must declare its key usage."""
 
 
 def certify(

@@ -168,7 +168,6 @@ async def test_headers_and_body_of_a_response_are_sent_in_one_write(
 
 
 async def test_a_late_response_does_not_register_a_closed_socket_with_the_event_loop() -> None:
-    """In Python 3.12 and 3.13, writelines registers a socket even if it is about to be closed."""
     loop = asyncio.get_running_loop()
     ours, theirs = socket.socketpair()
     inner, _ = await loop.create_connection(asyncio.Protocol, sock=ours)
