@@ -22,7 +22,7 @@ origin."""
 
 _RANGE = re.compile(rb"bytes=(?:([0-9]{1,18})-([0-9]{1,18})?|-([0-9]{1,18}))")
 
-Pieces = AsyncGenerator[bytes | Stored, None]
+Pieces = AsyncGenerator[bytes | Stored]
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from tests.support.cluster.remote import Remote
 from tests.support.cluster.stock_git import git
@@ -21,11 +20,10 @@ QUIET_S = 0.05
 """The pause before each measurement, because voters are still busy with a push when its client gets
 the response."""
 
-Key = TypeVar("Key")
 Work = Callable[[], object]
 
 
-def measure(
+def measure[Key](
     works: Mapping[Key, Iterator[Work]], rounds: int, quiet_s: float = QUIET_S, warm_up: int = 1
 ) -> dict[Key, list[float]]:
     """Returns the seconds of each round, by workload.

@@ -97,7 +97,7 @@ class _Lookup:
         self._cancelled = True
         return self._task.cancel()
 
-    def _report(self, task: "asyncio.Future[Any]") -> None:
+    def _report(self, task: asyncio.Future[Any]) -> None:
         if not task.cancelled():
             result = task.exception() or task.result()
             if not self._cancelled:
@@ -202,7 +202,7 @@ class Session:
             raise LinkLost(f"{what}: {describe(result)}", getattr(result, "reply_code", 0))
         return result
 
-    async def _first(self, wanted: "asyncio.Future[Any]", timeout_s: float, what: str) -> Any:
+    async def _first(self, wanted: asyncio.Future[Any], timeout_s: float, what: str) -> Any:
         waiting: set[asyncio.Future[Any]] = {wanted, self.lost}
         await asyncio.wait(waiting, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
         if wanted.done():
@@ -440,6 +440,6 @@ def _inner(error: BaseException) -> BaseException | None:
     return found if isinstance(found, BaseException) else None
 
 
-def _resolve(future: "asyncio.Future[Any]", value: Any) -> None:
+def _resolve(future: asyncio.Future[Any], value: Any) -> None:
     if not future.done():
         future.set_result(value)

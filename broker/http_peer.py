@@ -124,7 +124,7 @@ class HttpPeer:
             raise self._mapped(error, watch) from error
         return bytes(answer)
 
-    async def download(self, word: str, body: bytes, stall_s: float) -> AsyncGenerator[bytes, None]:
+    async def download(self, word: str, body: bytes, stall_s: float) -> AsyncGenerator[bytes]:
         watch = ConnectionWatch(self._dialer.first_s)
         try:
             async with await self._start_download(word, body, stall_s, watch) as response:
@@ -284,7 +284,7 @@ def _code_in(body: bytes) -> str:
     """Returns the code of a problem document, or an empty string. A proxy may send any body."""
     try:
         return msgspec.json.decode(body, type=_Problem).code
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return ""
 
 

@@ -944,7 +944,7 @@ class Config(BaseSettings):
         return (init_settings, env_settings, source)
 
     @classmethod
-    def from_file(cls, path: Path) -> "Config":
+    def from_file(cls, path: Path) -> Config:
         """Read ``path``; the environment overrides it. Relative paths in it are relative to its
         folder.
 

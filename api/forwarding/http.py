@@ -126,7 +126,7 @@ class HttpForwarding:
         return routed
 
     async def _serve(
-        self, app: ASGIApp, scope: Scope, body: "_Body", send: Send, retry: Retry
+        self, app: ASGIApp, scope: Scope, body: _Body, send: Send, retry: Retry
     ) -> bool:
         """Serves or forwards the request. Returns true if it must start over after an outage."""
         reads = _only_reads(scope)
@@ -214,7 +214,7 @@ def _only_reads(scope: Scope) -> bool:
 
 
 async def _read_unless_degraded(
-    app: ASGIApp, request: RoutedRequest, scope: Scope, body: "_Body", send: Send
+    app: ASGIApp, request: RoutedRequest, scope: Scope, body: _Body, send: Send
 ) -> None:
     """Runs a read. Cancels it and raises ``Elsewhere`` if this node turns out to be degraded before
     the response has begun. Raises ``_StartOver`` if it waits for a repository's home, and an

@@ -155,7 +155,7 @@ class Upstream:
             f"no node that stores this repository accepted the request ({said}); try again"
         )
 
-    async def _with_retries(self, request: Outgoing) -> AsyncGenerator["_Attempt", None]:
+    async def _with_retries(self, request: Outgoing) -> AsyncGenerator[_Attempt]:
         async with aclosing(self._attempts(request)) as attempts:
             async for attempt in attempts:
                 yield attempt
@@ -163,7 +163,7 @@ class Upstream:
                     attempt.renew()
                     yield attempt
 
-    async def _attempts(self, request: Outgoing) -> AsyncGenerator["_Attempt", None]:
+    async def _attempts(self, request: Outgoing) -> AsyncGenerator[_Attempt]:
         for node in request.stand_ins:
             yield self._attempt(node, request, offer=True)
 
@@ -183,7 +183,7 @@ class Upstream:
         if last is not None:
             yield self._attempt(last, request, offer=False)
 
-    def _attempt(self, node: NodeId, request: Outgoing, *, offer: bool) -> "_Attempt":
+    def _attempt(self, node: NodeId, request: Outgoing, *, offer: bool) -> _Attempt:
         return _Attempt(self.routing, self._dialer, self._progress, node, request, offer=offer)
 
     def accept(self, scope: Scope) -> tuple[RoutedRequest, TxnId, bytes]:

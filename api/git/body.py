@@ -65,9 +65,7 @@ class RequestBody:
         self._received = 0
         self.ended = not self._declared.strip(b"0") and b"transfer-encoding" not in headers
 
-    async def pieces(
-        self, bytes_max: int, what: str, advice: str = ""
-    ) -> AsyncGenerator[bytes, None]:
+    async def pieces(self, bytes_max: int, what: str, advice: str = "") -> AsyncGenerator[bytes]:
         """Yields the decoded body, which may be at most ``bytes_max`` long. ``what`` names the body
         in error messages, and ``advice`` is added to the message for a body that is too long.
 
@@ -110,7 +108,7 @@ class RequestBody:
             async with asyncio.timeout(time_s):
                 while not self.ended and skipped < bytes_max:
                     skipped += len(await self._next())
-        except (TimeoutError, BodyRefused):
+        except TimeoutError, BodyRefused:
             return  # the connection is closed after this response anyway
 
     async def gone(self) -> None:
@@ -142,7 +140,7 @@ class RequestBody:
             )
         return body
 
-    def _inflater(self) -> "_Inflater | None":
+    def _inflater(self) -> _Inflater | None:
         if self._encoding in (b"", b"identity"):
             return None
         if self._encoding in (b"gzip", b"x-gzip"):

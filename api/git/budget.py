@@ -140,7 +140,7 @@ class Share:
         self._held = 0
         self._key: Hashable = None
 
-    def __enter__(self) -> "Share":
+    def __enter__(self) -> Share:
         return self
 
     def __exit__(self, *_: object) -> None:

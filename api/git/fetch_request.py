@@ -237,7 +237,7 @@ def _is_limited(words: set[bytes]) -> bool:
     return not words.isdisjoint((b"filter", b"deepen", b"deepen-since", b"deepen-not"))
 
 
-def _add(asked: "_Hash", line: bytes | Special) -> None:
+def _add(asked: _Hash, line: bytes | Special) -> None:
     """Hashes the line with its framing, so that different lists of lines hash differently."""
     asked.update(b"run %d %b" % (len(line), line) if isinstance(line, Run) else framed(line))
 

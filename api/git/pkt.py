@@ -131,7 +131,7 @@ def packet_size(digits: bytes) -> int:
     Raises ``BadPktLine``."""
     try:
         high, low = unhexlify(digits)
-    except (NotHex, ValueError):
+    except NotHex, ValueError:
         raise BadPktLine(f"bad line length: {digits!r}") from None
     size = high << 8 | low
     if size == 3 or size > PACKET_BYTES_MAX:

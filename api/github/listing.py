@@ -169,7 +169,7 @@ async def _turn(req: ApiRequest) -> AsyncIterator[None]:
 
 async def _readable(
     req: ApiRequest, owner: str, wanted: Filter, after: str
-) -> AsyncGenerator[list[RepoId], None]:
+) -> AsyncGenerator[list[RepoId]]:
     """Yields the IDs of matching repositories in pages, sorted by name.
     Omits repositories that the caller may not read."""
 
@@ -183,7 +183,7 @@ async def _readable(
 
 async def _names(
     req: ApiRequest, owner: str, within: Reach | None, after: str
-) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
+) -> AsyncGenerator[list[tuple[RepoId, RepoId]]]:
     access = req.access_state
     directory = req.service.directory
     # The native API hides it too.

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from io import BytesIO
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -45,7 +45,7 @@ from node.protocol.model.register import Register
 from node.protocol.timing import Timing
 from node.service.read.reads import Consistency
 from node.workers.lanes import Lanes
-from node.workers.objects.calls import Body, Call, CallResult, Refused, decoded
+from node.workers.objects.calls import Call, CallResult, Refused, decoded
 from node.workers.pool import Workers
 
 PREFIX = "/api/v3"
@@ -62,7 +62,6 @@ QUERY_CREDIT_S = 1.0
 NO_REV = Rev("", "")
 LATEST = Freshness(Consistency.LINEARIZABLE)
 
-Item = TypeVar("Item")
 
 _MEDIA = re.compile(r"application/vnd\.github(?:\.\w+)?\.(raw|object|sha|diff|patch|html)\b")
 _PULL_HEAD = re.compile(r"refs/pull/[0-9]+/head")
@@ -122,7 +121,7 @@ class Backend:
     @asynccontextmanager
     async def open(
         self, request: Request, fresh: Freshness = LATEST, *, streams: bool = False
-    ) -> AsyncIterator["ApiRequest"]:
+    ) -> AsyncIterator[ApiRequest]:
         """Prepares an authorized request. For a write, reads the request body.
         For a read, looks up the repository."""
         if self.workers is None:
@@ -249,7 +248,7 @@ class ApiRequest(PageRequest):
         found = _MEDIA.search(self.request.headers.get("accept", ""))
         return found[1] if found else ""
 
-    def decode_body(self, shape: type[Body]) -> Body:
+    def decode_body[Body](self, shape: type[Body]) -> Body:
         """Decodes a few fields of the body. Workers decode the large fields."""
         try:
             return decoded(self.body, shape)
@@ -302,7 +301,7 @@ class ApiRequest(PageRequest):
         size = self.number("per_page", 0, max(100, default))
         return Paging(page, size or default)
 
-    def page_of(self, items: Sequence[Item]) -> Sequence[Item]:
+    def page_of[Item](self, items: Sequence[Item]) -> Sequence[Item]:
         """Returns the requested page of a list, and sets the ``Link`` header."""
         paging = self.paging()
         self.link(paging, len(items))

@@ -2,7 +2,6 @@
 
 from dataclasses import dataclass, replace
 from http import HTTPStatus
-from typing import TypeVar
 
 import msgspec
 from starlette.types import Scope
@@ -27,8 +26,6 @@ from node.service.read.reads import Bounded, Consistency
 MEDIA_TYPE = b"application/vnd.git-lfs+json"
 JSON_BYTES_MAX = 256 * 1024
 RECENT_S = 1.0
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +73,7 @@ class Call:
             self.exchange.consistency = Consistency.LINEARIZABLE  # as the write will be
         return register
 
-    async def json(self, shape: type[T]) -> T:
+    async def json[T](self, shape: type[T]) -> T:
         """Decodes the body. The LFS media type is required, so that a cross-site HTML form cannot
         abuse a saved password."""
         media_type, _, _ = self.exchange.headers.get(b"content-type", b"").partition(b";")

@@ -11,7 +11,7 @@ import asyncio
 import json
 import re
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from starlette.requests import ClientDisconnect, Request
@@ -20,12 +20,10 @@ from api.problems import Problem, problem
 from node.common.text.files import InvalidFile, decode
 from node.config import Config
 
-T = TypeVar("T")
-
 _UNICODE = re.compile(r"(charset=(us-ascii|utf-?8|utf-?(16|32)(-?[lb]e)?))?")
 
 
-async def read_json(request: Request, shape: type[T], config: Config, bytes_max: int = 0) -> T:
+async def read_json[T](request: Request, shape: type[T], config: Config, bytes_max: int = 0) -> T:
     """Checks the media type, reads the body and decodes it.
     The default limit is ``json_bytes_max``. Raises ``Problem``."""
     check_media_type(request)
@@ -107,7 +105,7 @@ def as_utf8(body: bytes) -> bytes:
         raise problem("malformed-json", f"{error}.") from error
 
 
-def decode_json(body: bytes, shape: type[T]) -> T:
+def decode_json[T](body: bytes, shape: type[T]) -> T:
     """Decodes into ``shape``, a flat ``msgspec.Struct`` that forbids unknown fields.
 
     Raises:

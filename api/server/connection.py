@@ -133,7 +133,7 @@ class Connections:
         for connection in tuple(self.leaving):
             connection.check(now, crowded=True)
 
-    def release(self, connection: "Connection") -> bool:
+    def release(self, connection: Connection) -> bool:
         """Frees a refused client's slot at once.
         Returns False if too many refused connections are still open."""
         self.served.discard(connection)

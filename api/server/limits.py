@@ -56,7 +56,7 @@ class Limits:
     first_request_s: float = 1.0
     """How long a stopping server waits for the first request on a new connection."""
 
-    def for_forwarding(self) -> "Limits":
+    def for_forwarding(self) -> Limits:
         """Returns the higher limits for a forwarded request. The peer adds headers, a path prefix
         and a copy of the host name. It also escapes the client's data, which can make that data
         several times longer."""
@@ -68,7 +68,7 @@ class Limits:
         )
 
     @classmethod
-    def of(cls, config: Config) -> "Limits":
+    def of(cls, config: Config) -> Limits:
         return cls(
             connections_max=config.connections_max,
             body_stall_s=config.body_timeout_s,

@@ -175,7 +175,7 @@ async def _send_filled(
 ) -> None:
     """Sends the rewritten archive. git's acknowledgment, progress and errors pass through."""
 
-    async def tar() -> AsyncGenerator[bytes, None]:
+    async def tar() -> AsyncGenerator[bytes]:
         while packet := await _packet(answer):
             await _write(exchange, pkt(packet))
         await _write(exchange, FLUSH_PKT)

@@ -120,7 +120,7 @@ class Channel:
             async with asyncio.timeout_at(until_at):
                 await readable.wait()
             return self._data.recv(bytes_max)
-        except (TimeoutError, BlockingIOError):
+        except TimeoutError, BlockingIOError:
             return None
         except ConnectionError:
             return b""
@@ -138,7 +138,7 @@ class Channel:
     def unread(self, data: bytes) -> None:
         self._unread = data + self._unread
 
-    def pieces(self, bytes_max: int, what: str) -> AsyncGenerator[bytes, None]:
+    def pieces(self, bytes_max: int, what: str) -> AsyncGenerator[bytes]:
         """Yields input until the caller stops reading. The timeouts for HTTP request bodies apply.
         Raises ``BodyRefused``."""
         body = RequestBody(self._receive, _OPEN_ENDED, self._config)
@@ -146,7 +146,7 @@ class Channel:
 
     async def packets(
         self, bytes_max: int, what: str, share: Share
-    ) -> AsyncGenerator[bytes | Special, None]:
+    ) -> AsyncGenerator[bytes | Special]:
         """Yields packets, and charges their size to ``share``.
         Closing the iterator leaves the remaining input unread."""
         parser = PktParser(bytes_max)

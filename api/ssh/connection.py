@@ -65,7 +65,7 @@ class SshConnection:
             return True
         return asyncio.get_running_loop().time() - self._idle_since < NEXT_COMMAND_S
 
-    async def run(self, admit: Callable[["SshConnection", str], bool]) -> None:
+    async def run(self, admit: Callable[[SshConnection, str], bool]) -> None:
         """Serves the connection.
         After sign-in, it calls ``admit``, which returns whether the connection may stay."""
         try:
@@ -77,7 +77,7 @@ class SshConnection:
         finally:
             await self._running.end()
 
-    async def _serve_client(self, admit: Callable[["SshConnection", str], bool]) -> None:
+    async def _serve_client(self, admit: Callable[[SshConnection, str], bool]) -> None:
         try:
             by = await self._sign_in()
             who = identify(self._access.state, by, self._access.now)

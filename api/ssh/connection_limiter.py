@@ -3,17 +3,14 @@ When the limit is reached, the client with the most connections loses its oldest
 
 from math import inf
 from time import monotonic
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 
 class Evictable(Protocol):
     def evict(self) -> None: ...
 
 
-Who = TypeVar("Who", bound=Evictable)
-
-
-class ConnectionLimiter(Generic[Who]):
+class ConnectionLimiter[Who: Evictable]:
     """A connection is evicted only if it is ``sure_s`` old, or its client has ``lead`` more
     connections than the new client."""
 

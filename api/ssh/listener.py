@@ -213,7 +213,7 @@ class SshListener:
         """Handles the errors of accepting a connection and of starting its process."""
         try:
             yield
-        except (BlockingIOError, ConnectionError):
+        except BlockingIOError, ConnectionError:
             self._signing_in.refused += 1
         except OSError as error:
             # Out of file descriptors: close the port, or the event loop would retry accept

@@ -135,7 +135,7 @@ async def _open(req: PageRequest, right: Right) -> None:
     try:
         async with asyncio.timeout(MAJORITY_S):
             register = await req.service.reads.read(name, wanted, client=req.client)
-    except (ReadUnavailable, TimeoutError):
+    except ReadUnavailable, TimeoutError:
         register = await req.service.reads.read(name, Consistency.LOCAL)
         req.old = True
 

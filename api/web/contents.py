@@ -25,7 +25,7 @@ from api.web.revisions import (
 from node.access.rules import Right
 from node.workers.charsets import visible
 from node.workers.html.job import PageJob, PageResult
-from node.workers.jobs import Job, R
+from node.workers.jobs import Job, Result
 from node.workers.links import fits
 from node.workers.repository_jobs import RepositoryJobs
 
@@ -162,7 +162,7 @@ def _own_urls(req: PageRequest) -> tuple[str, ...]:
     )
 
 
-async def run_job(
+async def run_job[R: Result](
     req: PageRequest,
     job_of: Callable[..., Job[R]],
     rev: Rev,

@@ -8,7 +8,6 @@ several lists.
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import Generic, TypeVar
 from urllib.parse import urlencode
 
 from api.web import page_request
@@ -16,13 +15,11 @@ from api.web.page_request import PageRequest
 from node.access import parts
 from node.protocol.model.names import FULL_NAME_LENGTH_MAX
 
-Row = TypeVar("Row")
-
 SUFFIX = "_from"
 
 
 @dataclass(frozen=True, slots=True)
-class Listed(Generic[Row]):
+class Listed[Row]:
     """One page of a list."""
 
     parameter: str
@@ -39,7 +36,7 @@ def start_of(req: PageRequest, name: str) -> str:
     return start if name == "tokens" or start.startswith("/") else start.lower()
 
 
-def listed(
+def listed[Row](
     req: PageRequest, name: str, rows: Iterable[tuple[str, Row]], following: str = ""
 ) -> Listed[Row]:
     """Takes one page from ``rows``, which begin at ``start_of``.
@@ -54,7 +51,7 @@ def listed(
     )
 
 
-def entries(req: PageRequest, name: str, given: Mapping[str, Row]) -> Listed[Row]:
+def entries[Row](req: PageRequest, name: str, given: Mapping[str, Row]) -> Listed[Row]:
     """Returns one page of a record's members, grants or tokens."""
     start = start_of(req, name)
     first = [(start, given[start])] if start and start in given else []

@@ -86,7 +86,7 @@ class PageStream:
         """Access may have been revoked since the request began."""
         try:
             await require_visible(self._req, self._req.name)
-        except (NotFound, NodeError):
+        except NotFound, NodeError:
             return False
         return True
 

@@ -6,7 +6,6 @@ import time
 from collections.abc import Sequence
 from functools import partial
 from itertools import cycle
-from typing import TypeVar
 
 import urllib3
 
@@ -29,8 +28,6 @@ NAME = "app"
 INDEXES_S = 600
 GRAPH_OBJECTS = GRAPH_LAG * Config.model_fields["bitmap_objects"].default
 
-T = TypeVar("T")
-
 
 class Site:
     """Prepares requests. The work that it returns reads the whole answer, but does not parse it."""
@@ -47,7 +44,7 @@ class Site:
             headers={"Authorization": f"token {token}"}, retries=False, timeout=120
         )
 
-    def either(self, ours: T, theirs: T) -> T:
+    def either[T](self, ours: T, theirs: T) -> T:
         return theirs if isinstance(self.repository, GiteaRepository) else ours
 
     def page(self, path: str) -> Work:

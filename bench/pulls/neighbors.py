@@ -105,7 +105,7 @@ def _prepare(target: Repository, source: Source) -> Sequence[int]:
 
 
 @contextmanager
-def _looping(send: Send) -> Iterator["Synchronized[int]"]:
+def _looping(send: Send) -> Iterator[Synchronized[int]]:
     """Repeats a request in another process, and yields the number of answers."""
     stop = multiprocessing.Event()
     answers = multiprocessing.Value("i", 0)
@@ -120,7 +120,7 @@ def _looping(send: Send) -> Iterator["Synchronized[int]"]:
     assert answers.value, "a reader has sent nothing"
 
 
-def _repeat(send: Send, stop: Event, answers: "Synchronized[int]") -> None:
+def _repeat(send: Send, stop: Event, answers: Synchronized[int]) -> None:
     http = urllib3.PoolManager(retries=False, timeout=60)
     while not stop.is_set():
         send(http)

@@ -12,7 +12,6 @@ from functools import partial
 from itertools import cycle, islice
 from pathlib import Path
 from subprocess import CalledProcessError
-from typing import TypeVar
 
 from bench.real.history import History, edits
 from bench.real.meter import Meter
@@ -42,8 +41,6 @@ OWN = "pushers, a repository each"
 CREATE = "create a repository"
 IN_BLOCKS = (PUSH, FETCH, SSH, PROTECTED, CREATE)
 """The rows in which a server's turn has ``BLOCK`` rounds. In the others, it has one."""
-
-Item = TypeVar("Item")
 
 
 class Cases:
@@ -299,7 +296,7 @@ class Cases:
         return in_turn(self._servers)
 
 
-def in_turn(servers: Mapping[str, Item]) -> list[tuple[str, Item]]:
+def in_turn[Item](servers: Mapping[str, Item]) -> list[tuple[str, Item]]:
     return random.sample(list(servers.items()), len(servers))
 
 

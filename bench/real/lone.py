@@ -31,7 +31,7 @@ class Usage:
     syncs: int
     cpu_s: float
 
-    def __sub__(self, other: "Usage") -> "Usage":
+    def __sub__(self, other: Usage) -> Usage:
         return Usage(
             self.seconds - other.seconds, self.syncs - other.syncs, self.cpu_s - other.cpu_s
         )

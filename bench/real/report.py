@@ -96,7 +96,8 @@ def _table(title: str, rows: Mapping[str, Mapping[str, object]], columns: Iterab
     ]
     first, *widths = (max(map(len, texts)) for texts in zip(*lines, strict=True))
     padded = [
-        "   ".join([name.ljust(first), *map(str.rjust, texts, widths)]) for name, *texts in lines
+        "   ".join([name.ljust(first), *map(str.rjust, texts, widths, strict=True)])
+        for name, *texts in lines
     ]
     return "\n".join([title, *padded]) if used else ""
 

@@ -18,7 +18,7 @@ class Actor(NamedTuple):
     label: str = ""
 
     @classmethod
-    def parse(cls, name: str) -> "Actor":
+    def parse(cls, name: str) -> Actor:
         holder, slash, label = name.rpartition("/")
         return cls(holder, label) if slash else cls(name)
 

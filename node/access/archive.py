@@ -168,7 +168,7 @@ def _matches(block: Block, wanted: set[bytes]) -> list[bytes]:
         return []
     try:
         blobs = msgspec.msgpack.decode(zlib.decompress(block.packed), type=list[bytes])
-    except (zlib.error, msgspec.DecodeError):
+    except zlib.error, msgspec.DecodeError:
         return []
     return [blob for key, blob in zip(keys, blobs, strict=False) if key in wanted]
 

@@ -12,7 +12,6 @@ module reveal record contents. The caller stores the result only if the records 
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -70,7 +69,6 @@ at the same moment."""
 _CREDENTIALS = {"tokens": "a token", "keys": "a key", "jobs": "a CI job", "links": "a login"}
 """The fields of a record whose labels must all differ, and what an entry of each is called."""
 
-Given = TypeVar("Given", Job, Key)
 Changed = dict[str, Record | None]
 """The new records by name. ``None`` deletes the record's tag."""
 
@@ -198,7 +196,9 @@ def stamped(
     maker, who may still be able to use it. A cluster admin may specify a different maker, which
     imports need to do."""
 
-    def stamp(before: Mapping[str, Given], after: Mapping[str, Given]) -> dict[str, Given]:
+    def stamp[Given: (Job, Key)](
+        before: Mapping[str, Given], after: Mapping[str, Given]
+    ) -> dict[str, Given]:
         result = dict(after)
         for label, each in after.items():
             old = before.get(label)

@@ -4,7 +4,7 @@ Entries are read on demand."""
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from heapq import merge
-from typing import Annotated, Any, Literal, NamedTuple, Protocol, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, Protocol
 
 import msgspec
 
@@ -13,7 +13,6 @@ from node.protocol.model.ids import RefName
 
 Role = Literal["read", "write", "admin"]
 Field = Literal["members", "grants", "tokens"]
-Value = TypeVar("Value")
 
 PART_PREFIX = "refs/tags/part/"
 DROPPED_PREFIX = f"{PART_PREFIX}dropped/"
@@ -64,7 +63,7 @@ class Source(Protocol):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Entries(Mapping[str, Value]):
+class Entries[Value](Mapping[str, Value]):
     """The entries of one part, in the order of their keys.
     An unreadable entry counts as absent, so it grants nothing."""
 
@@ -75,7 +74,7 @@ class Entries(Mapping[str, Value]):
     edits: Mapping[str, bytes | None] = field(default_factory=dict, repr=False)
     """The changes that have not been written yet. ``part`` already accounts for them."""
 
-    def changed(self, changes: Mapping[str, Value | None]) -> "Entries[Value]":
+    def changed(self, changes: Mapping[str, Value | None]) -> Entries[Value]:
         """Returns the entries with these changes, in which ``None`` removes an entry."""
         blobs = {
             key: None if value is None else msgspec.json.encode(value)
@@ -144,7 +143,7 @@ class Entries(Mapping[str, Value]):
         return hash(self.part)
 
 
-def inline(entries: Mapping[str, Value]) -> Mapping[str, Value]:
+def inline[Value](entries: Mapping[str, Value]) -> Mapping[str, Value]:
     """Returns the entries if the record itself stores them, and otherwise none."""
     return {} if isinstance(entries, Entries) else entries
 

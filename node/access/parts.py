@@ -19,11 +19,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any
 
-from node.access.entries import Entries, Field, Part, Source, Value, entry_tag, inline
+from node.access.entries import Entries, Field, Part, Source, entry_tag, inline
 from node.access.records import (
     RECORD_BYTES_MAX,
     Record,
-    Some,
     collections_of,
     encode,
     parts_of,
@@ -37,20 +36,20 @@ INLINE_MAX = 100
 ID_BYTES = 12
 
 
-def after(entries: Mapping[str, Value], start: str = "") -> Iterator[tuple[str, Value]]:
+def after[Value](entries: Mapping[str, Value], start: str = "") -> Iterator[tuple[str, Value]]:
     """Yields the entries whose keys sort after ``start``, in order."""
     if isinstance(entries, Entries):
         return entries.after(start)
     return ((key, entries[key]) for key in sorted(entries) if key > start)
 
 
-def page(
+def page[Value](
     entries: Mapping[str, Value], start: str = "", limit: int = 100
 ) -> list[tuple[str, Value]]:
     return list(islice(after(entries, start), limit))
 
 
-def changed(
+def changed[Value](
     entries: Mapping[str, Value], changes: Mapping[str, Value | None]
 ) -> Mapping[str, Value]:
     """Returns the entries with these changes, in which ``None`` removes an entry.
@@ -60,14 +59,16 @@ def changed(
     return {key: value for key, value in {**entries, **changes}.items() if value is not None}
 
 
-def bound(record: Some, source: Source) -> Some:
+def bound[Some: Record](record: Some, source: Source) -> Some:
     """Returns a decoded record in the form that readers use, in which each part is a mapping.
     ``stored`` is the reverse."""
     views = {field: Entries[Any](field, part, source) for field, part in parts_of(record).items()}
     return with_fields(record, {**views, "parts": {}}) if views else record
 
 
-def split(record: Some, new_id: Callable[[], str], before: Record | None = None) -> Some:
+def split[Some: Record](
+    record: Some, new_id: Callable[[], str], before: Record | None = None
+) -> Some:
     """Moves the fields that have outgrown the record to new parts. A long field of an earlier
     release stays until it grows, because the move is a large write, which must not hold up a
     revocation."""
@@ -109,7 +110,7 @@ def tags_of(records: Mapping[str, Record | None]) -> dict[RefName, bytes | None]
     return tags
 
 
-def excerpt(record: Some, keys: Mapping[Field, Iterable[str]]) -> Some:
+def excerpt[Some: Record](record: Some, keys: Mapping[Field, Iterable[str]]) -> Some:
     """Returns a record that has no parts.
     Of each part's entries, it has only those with the given keys."""
     views = {

@@ -35,7 +35,7 @@ class Reach:
     """The visibilities whose repositories are all included, each with the source of their names."""
 
     @classmethod
-    def of(cls, access: AccessState, holder: str) -> "Reach":
+    def of(cls, access: AccessState, holder: str) -> Reach:
         """Collects the repositories that a holder may read by visibility, ownership or a grant.
         Ignores admin status."""
         holders = [
@@ -50,7 +50,7 @@ class Reach:
         return cls(frozenset(f"{each}/" for each in holders if each), tuple(granted), visible)
 
     @classmethod
-    def having(cls, access: AccessState, kind: Term) -> "Reach":
+    def having(cls, access: AccessState, kind: Term) -> Reach:
         """Collects the repositories with an index term, such as the public ones."""
         return cls(frozenset(), (partial(access.names, kind, ""),))
 

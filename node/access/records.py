@@ -7,7 +7,7 @@ a field could mean ignoring a restriction.
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 from zlib import crc32
 
 import msgspec
@@ -360,7 +360,6 @@ class RepositoryRecord(_Strict, frozen=True):
 
 
 Record = User | Group | Removed | RepositoryRecord | Hook
-Some = TypeVar("Some", bound=Record)
 
 Name = OwnerId | RepoId | HookName
 """The name of a record. Only a repository's name contains a slash."""
@@ -442,7 +441,7 @@ def encode(record: Record) -> bytes:
     return msgspec.json.encode(stored(record))
 
 
-def stored(record: Some) -> Some:
+def stored[Some: Record](record: Some) -> Some:
     """Returns a record as its tag stores it: in place of the entries of a part, it names the part
     (``parts.py``)."""
     views = {
@@ -464,7 +463,7 @@ def size_of(record: Record) -> int:
     return len(encode(record))
 
 
-def with_fields(record: Some, fields: Mapping[Any, object]) -> Some:
+def with_fields[Some: Record](record: Some, fields: Mapping[Any, object]) -> Some:
     return msgspec.structs.replace(record, **fields) if fields else record
 
 

@@ -216,7 +216,7 @@ class Credential:
     (``tickets.py``)."""
 
     @classmethod
-    def of(cls, secret: str) -> "Credential":
+    def of(cls, secret: str) -> Credential:
         return cls(sha256_of(secret))
 
 

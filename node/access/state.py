@@ -17,7 +17,7 @@ from datetime import datetime
 from heapq import merge
 from itertools import groupby, takewhile
 from operator import attrgetter
-from typing import Any, NamedTuple, Protocol, Self, TypeVar
+from typing import Any, NamedTuple, Protocol, Self
 
 from node.access import parts
 from node.access.credentials.tokens import Token
@@ -30,7 +30,6 @@ from node.access.records import (
     Record,
     Removed,
     RepositoryRecord,
-    Some,
     User,
     tag_of,
     tokens_of,
@@ -51,9 +50,6 @@ from node.protocol.levels import HIGHEST
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.refs import RefTable
 from node.protocol.model.table import Table
-
-Key = TypeVar("Key")
-Item = TypeVar("Item")
 
 CACHED_BYTES_MAX = 4 << 20
 """Limits each cache of decoded tags, by the size of their blobs.
@@ -156,7 +152,7 @@ class AccessState:
     """The cluster's active level, which decides whose credentials stop with their maker."""
     _caches: _Caches = field(default_factory=_Caches, repr=False)
 
-    def updated(self, blobs: Mapping[RefName, bytes | None]) -> "AccessState":
+    def updated(self, blobs: Mapping[RefName, bytes | None]) -> AccessState:
         """Returns a copy with the changed tags applied in memory. A ``None`` value deletes a tag.
 
         Raises:
@@ -175,7 +171,7 @@ class AccessState:
 
     def followed_by(
         self, blobs: Blobs, index: FrozenIndex, changed: Collection[RefName]
-    ) -> "AccessState":
+    ) -> AccessState:
         """Returns the records of a later version, in which only the ``changed`` tags differ.
         The other tags stay cached."""
         later = AccessState(blobs, index)
@@ -212,7 +208,7 @@ class AccessState:
         size = ENTRY_BYTES + len(stored.blob)
         return cache.get(stored.tag) or cache.put(stored.tag, self.bound(record), size)
 
-    def bound(self, record: Some) -> Some:
+    def bound[Some: Record](self, record: Some) -> Some:
         """Makes the parts of a decoded record readable.
         Records that the state returns are bound already."""
         source = self._caches.parts or _Parts(self.blobs, self.index)
@@ -475,7 +471,7 @@ class AccessState:
         return stored.problem if stored is not None and stored.value is None else None
 
 
-class _View(Mapping[Key, Item]):
+class _View[Key, Item](Mapping[Key, Item]):
     """A mapping whose items are read on demand."""
 
     __slots__ = ("_keys", "_lookup")

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from datetime import date, datetime
-from typing import Annotated, Any, NotRequired, TypedDict, TypeVar
+from typing import Annotated, Any, NotRequired, TypedDict
 
 SHA1 = "0f" * 20
 DIGEST = "9c" * 32
@@ -12,13 +12,12 @@ TIME = "2026-11-23T01:02:03.456000Z"
 Time = Annotated[str, datetime]
 Day = Annotated[str, date]
 
-Answer = TypeVar("Answer")
 
 EXAMPLES: dict[str, dict[str, Any]] = {}
 """The example of each answer, by the name of its class."""
 
 
-def example(value: dict[str, Any]) -> Callable[[type[Answer]], type[Answer]]:
+def example[Answer](value: dict[str, Any]) -> Callable[[type[Answer]], type[Answer]]:
     """A class decorator that gives an answer its example."""
 
     def register(shape: type[Answer]) -> type[Answer]:

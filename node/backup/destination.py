@@ -42,7 +42,7 @@ class Destination:
             )
 
     @staticmethod
-    def of(where: "Path | Destination") -> "Destination":
+    def of(where: Path | Destination) -> Destination:
         """A path stands for a folder that is not encrypted."""
         return where if isinstance(where, Destination) else Destination(_plain(where))
 

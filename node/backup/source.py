@@ -6,7 +6,6 @@ from contextlib import suppress
 from functools import cached_property, partial
 from http import HTTPStatus
 from tempfile import SpooledTemporaryFile
-from typing import TypeVar
 
 import msgspec
 
@@ -41,8 +40,6 @@ SILENCE_S = 30.0
 IN_MEMORY_BYTES_MAX = 4 * 1024**2
 """A larger snapshot is received into a temporary file."""
 CREATION_DIGITS = 16
-
-Got = TypeVar("Got")
 
 
 class Source:
@@ -217,7 +214,9 @@ class Source:
         store = partial(_store, [(file.size_bytes, "lfs", file.sha256)], folder)
         return bool(self._find(f"/{repository}/files/{file.sha256}", repository, store))
 
-    def _find(self, path: str, repository: RepoId, read: Callable[[Response], Got]) -> Got | None:
+    def _find[Got](
+        self, path: str, repository: RepoId, read: Callable[[Response], Got]
+    ) -> Got | None:
         """Like ``_get``, but returns ``None`` if the node has no such item."""
         try:
             return self._get(path, repository, read)
@@ -226,7 +225,7 @@ class Source:
                 return None
             raise
 
-    def _get(self, path: str, what: str, read: Callable[[Response], Got]) -> Got:
+    def _get[Got](self, path: str, what: str, read: Callable[[Response], Got]) -> Got:
         repeats = Repeats()
         while True:
             try:
@@ -236,7 +235,7 @@ class Source:
                 if is_final or not repeats.again(str(error)):
                     raise
 
-    def _once(self, path: str, what: str, read: Callable[[Response], Got]) -> Got:
+    def _once[Got](self, path: str, what: str, read: Callable[[Response], Got]) -> Got:
         headers = authorization(self.url) | self._headers
         with self._connection.request("GET", f"/snapshots{path}", headers) as answer:
             if answer.status not in (HTTPStatus.OK, HTTPStatus.NO_CONTENT):

@@ -30,10 +30,10 @@ HOUR_MS = 60 * MINUTE_MS
 DAY_MS = 24 * HOUR_MS
 SKEW_MS = 5 * MINUTE_MS
 """How far a time may be in the future before it counts as wrong."""
-GRACE_MS: Mapping["Task", int] = {"backup": 2 * HOUR_MS, "verification": 2 * DAY_MS}
+GRACE_MS: Mapping[Task, int] = {"backup": 2 * HOUR_MS, "verification": 2 * DAY_MS}
 """How much later than its interval a run may end before it is overdue."""
-FIRST_PAUSE_MS: Mapping["Task", int] = {"backup": 15_000, "verification": 5 * MINUTE_MS}
-PAUSE_MS_MAX: Mapping["Task", int] = {"backup": HOUR_MS, "verification": DAY_MS}
+FIRST_PAUSE_MS: Mapping[Task, int] = {"backup": 15_000, "verification": 5 * MINUTE_MS}
+PAUSE_MS_MAX: Mapping[Task, int] = {"backup": HOUR_MS, "verification": DAY_MS}
 INCOMPLETE_TRIES = 3
 """A run that adds an incomplete backup is repeated only this often before its next regular time.
 Each such backup counts among those that are kept, and would displace an older one."""
@@ -129,7 +129,7 @@ class Schedule(_Record, frozen=True):
     def results(self, task: Task) -> Results:
         return self.backup if task == "backup" else self.verification
 
-    def with_results(self, task: Task, results: Results) -> "Schedule":
+    def with_results(self, task: Task, results: Results) -> Schedule:
         if task == "backup":
             return replace(self, backup=results)
         return replace(self, verification=results)
@@ -146,7 +146,7 @@ def offset_minutes(zone: str, at_ms: int) -> int | None:
     """Returns how far the zone is ahead of UTC at that time, or ``None`` if it is unknown."""
     try:
         local = datetime.fromtimestamp(at_ms / 1000, ZoneInfo(zone))
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         return None
     return (local.utcoffset() or timedelta()) // timedelta(minutes=1)
 

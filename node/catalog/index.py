@@ -144,7 +144,7 @@ class FrozenIndex:
         self._index.update(changes or {})
         self.terms = self._index.terms if changes or saved is None else saved.terms
 
-    def changed(self, changes: Changes) -> "FrozenIndex":
+    def changed(self, changes: Changes) -> FrozenIndex:
         """Returns a copy with these changes. Terms in memory are merged into one layer once there
         are many changes. A copy costs as much as all changes, and a merge as much as all terms, so
         the limit grows with the root of their number."""
@@ -178,7 +178,7 @@ class IndexVersion:
         self._later: tuple[Changes, IndexVersion] | None = None
         """The changes that lead back from the next version to this one, and that version."""
 
-    def updated(self, changes: Changes) -> "IndexVersion":
+    def updated(self, changes: Changes) -> IndexVersion:
         """Changes the index, and returns its new version.
         Each change must reverse the present state of its term."""
         if not changes:

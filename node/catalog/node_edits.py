@@ -3,7 +3,6 @@ Each returns the new list, or raises an error that suggests what to do."""
 
 import re
 from collections.abc import Mapping
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -20,8 +19,6 @@ REGION_PATTERN = r"^[a-z][a-z0-9-]{0,31}$"
 """A region's name has to fit into ref names and repository ids."""
 ACTIVE_MIN = 3
 """If ``replicas`` is ``all``, a drain must leave at least this many active nodes."""
-
-Value = TypeVar("Value")
 
 
 class NodeChangeRefused(Exception):
@@ -260,5 +257,5 @@ def _with(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
     return replace(nodes, nodes={**nodes.nodes, node: record})
 
 
-def _without(values: Mapping[NodeId, Value], node: NodeId) -> dict[NodeId, Value]:
+def _without[Value](values: Mapping[NodeId, Value], node: NodeId) -> dict[NodeId, Value]:
     return {name: value for name, value in values.items() if name != node}

@@ -79,7 +79,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def grown(self) -> bool:
         return len(self.nodes) > len(self.founders)
 
-    def supersedes(self, other: "NodeList") -> bool:
+    def supersedes(self, other: NodeList) -> bool:
         """Whether this node list is newer than ``other`` (I5).
 
         The higher version wins unless it lacks an admitted node, because a rolled-back founder may
@@ -89,7 +89,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
             self.version > other.version or self.has_admitted_more(other)
         )
 
-    def with_new_keys_of(self, other: "NodeList") -> "NodeList":
+    def with_new_keys_of(self, other: NodeList) -> NodeList:
         """Takes over the replaced keys and the removals of ``other``, so that no list brings a
         retired key back (I8). The version grows in that case, so that heartbeats spread the
         result."""
@@ -112,7 +112,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
             return self
         return replace(self, version=self.version + 1, nodes={**self.nodes, **replaced})
 
-    def has_admitted_more(self, other: "NodeList") -> bool:
+    def has_admitted_more(self, other: NodeList) -> bool:
         """Whether this list has an admitted node that ``other`` lacks.
         Admitted nodes are never dropped from a list."""
         return not self.admitted <= other.nodes.keys()

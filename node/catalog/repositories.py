@@ -91,7 +91,7 @@ class Event(msgspec.Struct, frozen=True):
         }[self.action]
 
     @staticmethod
-    def of(text: str) -> "Event":
+    def of(text: str) -> Event:
         return msgspec.json.decode(text, type=Event)
 
 
@@ -210,7 +210,7 @@ class Lists:
     enabled: bool = False
     complete: bool = False
 
-    def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Lists":
+    def updated(self, blobs: Mapping[RefName, bytes | None]) -> Lists:
         """Returns a copy with these tags updated; ``None`` deletes a tag.
         Raises ``ValueError`` for an unreadable entry."""
         decode = cache(decode_entry)

@@ -297,7 +297,7 @@ def undeleted(
     try:
         new = RepositoryName.new(f"{name}{WIKI_SUFFIX}")
         tags |= naming.undeleted(access.updated(tags), wiki, new, own_step)
-    except (NameRefused, NameTaken):
+    except NameRefused, NameTaken:
         command = f"gitquorum repo undelete --id {wiki} --as OWNER/NAME"
         return Followed(
             tags,

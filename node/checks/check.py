@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Literal, NotRequired, Protocol, TypedDict, TypeVar
+from typing import Any, Literal, NotRequired, Protocol, TypedDict
 
 from node.access.records import ACCESS_REPOSITORY
 from node.answers.nodes import Health
@@ -85,7 +85,7 @@ class Check:
     elsewhere: tuple[NodeCommand, ...] = ()
     """Further commands of the fix, which must be run on other machines, or outside a container."""
 
-    def at(self, node: "CheckedNode", *commands: str) -> "Check":
+    def at(self, node: CheckedNode, *commands: str) -> Check:
         """Adds commands that must be run where ``node`` is installed."""
         if node.is_here:
             return replace(self, commands=(*self.commands, *commands))
@@ -135,9 +135,6 @@ class CheckedNode(Protocol):
         """Whether the node's commands work where the advice is read."""
 
 
-_Node = TypeVar("_Node", bound=CheckedNode)
-
-
 class Reports(Protocol):
     """Each node's status. Unlike ``Mapping``, this type accepts any kind of node as the key."""
 
@@ -164,7 +161,7 @@ def by_answer(statuses: Reports, field: Compared) -> dict[Any, str]:
     )
 
 
-def grouped(answers: Mapping[_Node, object]) -> dict[Any, str]:
+def grouped[Node: CheckedNode](answers: Mapping[Node, object]) -> dict[Any, str]:
     """Maps each answer to the names of the nodes that gave it."""
     found: dict[object, list[str]] = {}
     for node, answer in answers.items():

@@ -9,14 +9,11 @@ import sys
 import weakref
 from collections.abc import ItemsView, Iterable, Iterator, MutableMapping
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from node.ports.errors import NodeError
-
-Key = TypeVar("Key", bound=str)
-Value = TypeVar("Value")
 
 PAGE = 1000
 
@@ -49,7 +46,7 @@ def temporary_writes() -> Iterator[None]:
         raise TemporaryFileFailed(error) from error
 
 
-class DiskMap(MutableMapping[Key, Value]):
+class DiskMap[Key: str, Value](MutableMapping[Key, Value]):
     """Iterates in the order of the keys, a page at a time. Values are stored as copies, so assign a
     value again after changing it. Only one thread at a time may use the mapping. Methods raise
     ``TemporaryFileFailed``."""
@@ -126,13 +123,13 @@ class DiskMap(MutableMapping[Key, Value]):
             raise TemporaryFileFailed(error) from error
 
 
-class _Items(ItemsView[Key, Value]):
+class _Items[Key: str, Value](ItemsView[Key, Value]):
     _mapping: DiskMap[Key, Value]
 
     def __iter__(self) -> Iterator[tuple[Key, Value]]:
         return ((key, self._mapping._decode(value)) for key, value in self._mapping._rows())
 
 
-def disk_set(keys: Iterable[Key] = ()) -> DiskMap[Key, bool]:
+def disk_set[Key: str](keys: Iterable[Key] = ()) -> DiskMap[Key, bool]:
     """Returns a mapping that is used as a sorted set."""
     return DiskMap(bool, ((key, True) for key in keys))

@@ -11,7 +11,7 @@ from urllib.parse import quote
 from node.answers.members import ListedNode, ListedNodes
 from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
-from node.client.rest import Body, NodeSilent, request
+from node.client.rest import NodeSilent, request
 from node.client.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.common.text.wording import counted
 from node.protocol.model.reasons import Reason, received
@@ -166,7 +166,7 @@ class PartlyChecked(CommandError):
     It continues when the request is repeated."""
 
 
-def call(
+def call[Body: Mapping[str, object]](
     url: str,
     method: str,
     path: str,

@@ -30,7 +30,7 @@ class Proxy:
     """``USER:PASSWORD``, percent-encoded."""
 
     @classmethod
-    def parse(cls, text: str) -> "Proxy":
+    def parse(cls, text: str) -> Proxy:
         """Raises ``CommandError``, which does not quote ``text``."""
         text = text.strip()
         with suppress(ValueError):

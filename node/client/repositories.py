@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Callable, Iterator
-from typing import TypeVar
 from urllib.parse import quote, urlencode
 
 from node.answers.names import Trashed, TrashPage
@@ -21,8 +20,6 @@ UPLOAD_ADVICE = (
 LONG_PAGE = 1000
 TRASH = "/-/trash"
 SELFCHECK_REPOSITORY = "gitquorum/selfcheck"
-
-Name = TypeVar("Name")
 
 
 def format_field(object_format: ObjectFormat | None) -> dict[str, str]:
@@ -68,7 +65,7 @@ def repository_name(text: str) -> RepositoryName:
     return parsed_name(RepositoryName.parse, text)
 
 
-def parsed_name(parse: Callable[[str], Name], text: str) -> Name:
+def parsed_name[Name](parse: Callable[[str], Name], text: str) -> Name:
     """Reports a name that ``parse`` refuses as a usage error."""
     try:
         return parse(text)

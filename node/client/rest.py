@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from ssl import SSLCertVerificationError, SSLContext, SSLError
-from typing import Any, Protocol, TypeVar, cast, overload
+from typing import Any, Protocol, cast, overload
 from urllib.parse import quote, urlsplit
 
 from urllib3 import BaseHTTPResponse
@@ -59,11 +59,6 @@ LOCAL = {"X-Gitquorum-Consistency": "local"}
 LINEARIZABLE = {"X-Gitquorum-Consistency": "linearizable"}
 
 WHERE_TOKENS_ARE = "(sign in with: gitquorum login URL, or set GITQUORUM_TOKEN)"
-
-Body = TypeVar("Body", bound=Mapping[str, object])
-Paged = TypeVar("Paged", bound=Page)
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 
 class Secrets(Protocol):
@@ -195,7 +190,7 @@ class NodeAnswer:
                 return str(said)
         return f"HTTP {self.status}"
 
-    def body_as(self, shape: type[Body]) -> Body:
+    def body_as[Body: Mapping[str, object]](self, shape: type[Body]) -> Body:
         """Returns the body as the type that its route sends.
         Nothing is checked: after an error, all fields are absent."""
         return cast("Body", self.body if isinstance(self.body, dict) else {})
@@ -203,7 +198,7 @@ class NodeAnswer:
     @overload
     def require(self, what: str) -> object: ...
     @overload
-    def require(self, what: str, shape: type[Body]) -> Body: ...
+    def require[Body: Mapping[str, object]](self, what: str, shape: type[Body]) -> Body: ...
     def require(self, what: str, shape: type = object) -> object:
         """Returns the body of a successful answer.
         Otherwise, raises a ``CommandError`` that starts with ``what``."""
@@ -317,7 +312,7 @@ class Connection:
         path: str,
         headers: Mapping[str, str],
         body: bytes | Iterable[bytes] | None = None,
-    ) -> Iterator["Response"]:
+    ) -> Iterator[Response]:
         """Yields the unread response, or raises ``NodeSilent``.
         The connection stays open if the whole body is read."""
         with _network_errors(self._url):
@@ -432,7 +427,7 @@ def get(
     return request(base_url, "GET", path, headers=LOCAL if local else None, timeout_s=timeout_s)
 
 
-def get_pages(
+def get_pages[Paged: Page](
     base_url: str,
     path: str,
     what: str,
@@ -451,7 +446,7 @@ def get_pages(
         cursor = page["next"]
 
 
-def at_once(
+def at_once[Item, Result](
     call: Callable[[Item], Result], items: Sequence[Item], threads_max: int = 16
 ) -> list[Result]:
     """Applies the function to all items in parallel, and returns the results in the order of the

@@ -5,13 +5,9 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
 from contextlib import suppress
 from threading import Thread
-from typing import TypeVar
-
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 
-def in_threads(
+def in_threads[Item, Result](
     call: Callable[[Item], Result], items: Sequence[Item], threads_max: int
 ) -> list[Result]:
     """Returns the results in the order of the items. Raises the first error after all calls end."""
@@ -29,7 +25,7 @@ def ends_within(timeout_s: float | None, work: Callable[[], None]) -> bool:
     return True
 
 
-def _start(
+def _start[Item, Result](
     call: Callable[[Item], Result], items: Sequence[Item], threads_max: int
 ) -> list[Future[Result]]:
     futures = [Future[Result]() for _ in items]

@@ -5,7 +5,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol, TypedDict, TypeVar
+from typing import Any, Protocol, TypedDict
 
 from node.client.progress import Progress, Reporter
 from node.client.repeats import Repeats
@@ -26,14 +26,11 @@ class _Named(Protocol):
     def size_bytes(self) -> int: ...
 
 
-File = TypeVar("File", bound=_Named)
-
-
 class _Uploaded(TypedDict):
     version: int
 
 
-def absent_from(url: str, name: str, files: Sequence[File]) -> list[File]:
+def absent_from[File: _Named](url: str, name: str, files: Sequence[File]) -> list[File]:
     """Returns the large files that the repository lacks, or has lost.
     Raises ``CommandError`` and ``NodeSilent``."""
     absent: set[str] = set()

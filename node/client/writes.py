@@ -7,10 +7,10 @@
 
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from node.answers.common import Noted
 from node.answers.history import TransactionState
@@ -20,7 +20,6 @@ from node.client.progress import Reporter
 from node.client.repeats import Repeats
 from node.client.rest import (
     TIMEOUT_S,
-    Body,
     NodeAnswer,
     NodeSilent,
     get,
@@ -35,8 +34,6 @@ LOOKUP_S = 10.0
 It is short, because the node has already waited for slow voters."""
 POLL_S = 1.0
 REDONE_MAX = 20
-
-Result = TypeVar("Result")
 
 
 class Outdated(CommandError):
@@ -110,7 +107,7 @@ def write(
             return answer
 
 
-def redone(read_and_write: Callable[[], Result]) -> Result:
+def redone[Result](read_and_write: Callable[[], Result]) -> Result:
     """Starts over while the write is ``Outdated``.
     Each repeat means that another client's write has succeeded."""
     for _ in range(REDONE_MAX):
@@ -153,7 +150,7 @@ def show_notes(body: Noted, reporter: Reporter) -> Noted:
     return {"notes": body["notes"]} if "notes" in body else {}
 
 
-def settled(answer: NodeAnswer, failed: str, shape: type[Body]) -> Body:
+def settled[Body: Mapping[str, object]](answer: NodeAnswer, failed: str, shape: type[Body]) -> Body:
     """Returns the response body if the write was committed.
     Raises ``CommandError`` for any other outcome."""
     if answer.status == 202:

@@ -8,7 +8,7 @@ import typer
 
 from node.access.removals import Removal
 from node.answers.access import AccessChanged
-from node.client.rest import Body, NodeAnswer
+from node.client.rest import NodeAnswer
 from node.command.options import Confirm
 from node.command.output import Output
 from node.common.text.printable import printable
@@ -54,7 +54,7 @@ def show_dry_run(result: Mapping[str, object], statement: Iterable[str], output:
     )
 
 
-def preview_in(
+def preview_in[Body: Mapping[str, object]](
     answer: NodeAnswer, failed: str, shape: type[Body], *, required: bool
 ) -> Body | None:
     """Returns a node's preview. Unless it is ``required``, only a lack of rights is an error."""

@@ -3,16 +3,11 @@
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Hashable, Sequence
-from typing import Generic, TypeVar
 
 from node.common.tasks import Tasks
 
-Key = TypeVar("Key", bound=Hashable)
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
-
-class Combiner(Generic[Key, Item, Result]):
+class Combiner[Key: Hashable, Item, Result]:
     """Runs one batch at a time for each key, in the order of arrival.
     The caller must limit how many items wait."""
 

@@ -42,7 +42,7 @@ def layers_of(folder: Path) -> list[Path]:
     try:
         with (folder / CHAIN).open("rb") as file:
             chain = file.read(CHAIN_BYTES_MAX)
-    except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
+    except FileNotFoundError, NotADirectoryError, IsADirectoryError:
         return []
     if not _CHAIN.fullmatch(chain):
         return []

@@ -23,7 +23,7 @@ from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from typing import Self, TypeVar
+from typing import Self
 
 from node.common.counts import Load
 from node.common.fair_shares import FairShares
@@ -36,14 +36,12 @@ LIMIT_S = Timing().limit_s
 ANY = RepoId("")
 """The key of all requests to a limiter that does not tell repositories apart."""
 
-Name = TypeVar("Name", bound=str)
-
 
 @dataclass(slots=True, eq=False)
 class _Waiter:
     key: RepoId
     client: str
-    turn: "asyncio.Future[None]"
+    turn: asyncio.Future[None]
 
 
 class ConcurrencyLimiter:
@@ -277,7 +275,7 @@ def owner_in(repository: RepoId) -> str:
     return repository.partition("/")[0]
 
 
-def _decrement(counts: Counter[Name], name: Name) -> None:
+def _decrement[Name: str](counts: Counter[Name], name: Name) -> None:
     counts[name] -= 1
     if not counts[name]:
         del counts[name]

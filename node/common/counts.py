@@ -24,7 +24,7 @@ class Histogram:
         self.counts[bisect_left(BOUNDS_S, seconds)] += 1
         self.sum_s += seconds
 
-    def copy(self) -> "Histogram":
+    def copy(self) -> Histogram:
         copied = Histogram()
         copied.counts = self.counts.copy()
         copied.sum_s = self.sum_s

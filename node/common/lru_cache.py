@@ -4,15 +4,11 @@ import copy
 import threading
 from collections.abc import Iterable
 from operator import itemgetter
-from typing import Generic, TypeVar
 
 import cachetools
 
-Key = TypeVar("Key")
-Value = TypeVar("Value")
 
-
-class LruCache(Generic[Key, Value]):
+class LruCache[Key, Value]:
     """Evicts the least recently used entries while the total size exceeds ``size_max``, but always
     keeps the newest one."""
 
@@ -40,7 +36,7 @@ class LruCache(Generic[Key, Value]):
         with self._lock:
             self._entries.clear()
 
-    def without(self, keys: Iterable[Key]) -> "LruCache[Key, Value]":
+    def without(self, keys: Iterable[Key]) -> LruCache[Key, Value]:
         """Returns an independent copy that lacks these keys."""
         other = LruCache[Key, Value](self._size_max)
         with self._lock:

@@ -10,7 +10,7 @@ pause, logs the traceback (rate-limited), and reports the task in /health for as
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Sized
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import structlog
 
@@ -26,8 +26,6 @@ SHOWN_S = 60.0
 
 log = structlog.get_logger()
 INLINE_MAX = 1000
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -134,7 +132,7 @@ async def side_by_side(first: Awaitable[object], second: Coroutine[Any, Any, obj
         await cancel_all([task])
 
 
-async def offloaded(items: Sized, work: Callable[[], T]) -> T:
+async def offloaded[T](items: Sized, work: Callable[[], T]) -> T:
     """Runs ``work`` in a thread, or inline if ``items`` is so short that the thread would cost more
     than the work."""
     return work() if len(items) <= INLINE_MAX else await asyncio.to_thread(work)

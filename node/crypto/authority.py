@@ -52,14 +52,14 @@ class Authority:
         self.key = next(matching, None)
 
     @classmethod
-    def new(cls) -> "Authority":
+    def new(cls) -> Authority:
         key = ec.generate_private_key(ec.SECP256R1())
         name = common_name(f"{AUTHORITY_NAME} {secrets.token_hex(4)}")
         unsigned = draft(name, key.public_key(), name, AUTHORITY_DAYS, ca=True)
         return cls(unsigned.sign(key, SHA256()), private_pem(key))
 
     @classmethod
-    def decode(cls, pem: bytes) -> "Authority":
+    def decode(cls, pem: bytes) -> Authority:
         return cls(x509.load_pem_x509_certificate(pem), pem)
 
     def encode(self) -> bytes:
@@ -76,7 +76,7 @@ class Authority:
     def has_issued(self, certificate: x509.Certificate) -> bool:
         try:
             certificate.verify_directly_issued_by(self.certificate)
-        except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
             return False
         return True
 
@@ -202,7 +202,7 @@ def _read_keys(folder: Path) -> bytes:
     try:
         pem = read_text(folder / CA_KEY, errors="replace").encode()
         return b"".join(private_pem(key) for key in _keys_in(pem))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return b""
 
 

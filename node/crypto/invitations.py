@@ -77,7 +77,7 @@ class InvitationText(msgspec.Struct, frozen=True, array_like=True):
         SigningKey(self.seed)
 
     @classmethod
-    def parse(cls, text: str) -> "InvitationText":
+    def parse(cls, text: str) -> InvitationText:
         """Raises ``KeyRefused``."""
         try:
             padded = text.strip().removeprefix(PREFIX) + "=="

@@ -42,7 +42,7 @@ class KeyRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             (self.sender, self.recipient, self.answer_key, self.change)
         )
 
-    def signed(self, sign: Sign) -> "KeyRequest":
+    def signed(self, sign: Sign) -> KeyRequest:
         return msgspec.structs.replace(self, signature=sign(self.statement))
 
 
@@ -77,7 +77,7 @@ class KeyAnswer(msgspec.Struct, frozen=True):
         request: KeyRequest,
         public_keys: Iterable[str],
         private: Ed25519PrivateKey,
-    ) -> "KeyAnswer":
+    ) -> KeyAnswer:
         """Decrypts the answer.
         Raises ``KeyRefused`` unless one of ``public_keys`` signed it for this request."""
         signature = sealed[:crypto_sign_BYTES]

@@ -91,7 +91,7 @@ def verify_by(keys: Iterable[VerifyKey], message: bytes, signature: bytes) -> bo
     for key in keys:
         try:
             key.verify(message, signature)
-        except (CryptoError, ValueError):  # ValueError: the signature has the wrong length
+        except CryptoError, ValueError:  # ValueError: the signature has the wrong length
             continue
         return True
     return False

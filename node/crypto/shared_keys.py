@@ -76,7 +76,7 @@ class KeyFiles:
     peers_need_ca: bool = False
 
     @classmethod
-    def of(cls, config: Config) -> "KeyFiles":
+    def of(cls, config: Config) -> KeyFiles:
         used: dict[Kind, object] = {"hook": config.uses_hook_key, "ssh": config.ssh_url}
         tls = None
         if config.tls_certificate and config.tls_key:

@@ -58,7 +58,7 @@ class ServerCertificate:
         self._checked_at = time.monotonic()
 
     @classmethod
-    def of(cls, config: Config) -> "ServerCertificate | None":
+    def of(cls, config: Config) -> ServerCertificate | None:
         """Loads the configured certificate. Returns ``None`` if the node does not use TLS."""
         if config.tls_certificate is None or config.tls_key is None:
             return None
@@ -149,7 +149,7 @@ def _fault_of(certificate: Path, key: Path, error: ssl.SSLError) -> str:
         certificates = x509.load_pem_x509_certificates(chain.encode())
         private = load_pem_private_key(read_text(key, errors="replace").encode(), None)
         matches = [each.public_key() == private.public_key() for each in certificates]
-    except (OSError, ValueError, TypeError, UnsupportedAlgorithm):
+    except OSError, ValueError, TypeError, UnsupportedAlgorithm:
         return f"tls_key: {key} is not an unencrypted private key in PEM"
     if not any(matches):
         return f"tls_key: {key} does not belong to {certificate}"

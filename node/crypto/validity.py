@@ -50,7 +50,7 @@ class Validity:
     """The issuer, if it is the cluster's own CA."""
 
     @classmethod
-    def of(cls, file: Path) -> "Validity":
+    def of(cls, file: Path) -> Validity:
         """Raises ``KeyRefused``."""
         certificate, *others = read_certificates(file)
         with suppress(KeyRefused):

@@ -208,6 +208,6 @@ def _is_open(cluster: Cluster) -> bool:
     for node in cluster.nodes:
         try:
             return read_toml(node.config).get("access") == "open"
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
     return False

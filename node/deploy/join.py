@@ -69,7 +69,7 @@ def is_invited(place: ClusterNode, invitation: InvitationText) -> bool:
             and settings["node_id"] == place.id
             and not keys.isdisjoint(invitation.inviter_keys)
         )
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return False
 
 

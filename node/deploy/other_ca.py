@@ -55,7 +55,7 @@ def _former_pair(folder: Path) -> tuple[Path, Path] | None:
         certificate = file.parent / settings["tls_certificate"]
         key = file.parent / settings["tls_key"]
         return None if issued_by_cluster(certificate.read_bytes()) else (certificate, key)
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return None
 
 

@@ -10,15 +10,12 @@ from contextlib import ExitStack, closing, contextmanager, redirect_stdout
 from functools import partial
 from io import StringIO
 from pathlib import Path
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate
 
 from node.migrations.first_journal import OLD_FORMAT, stored_format
 from node.storage.journal import inspection
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, connect_reader, open_database
 from node.storage.journal.startup import file_check
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 _IN_USE = -1
 READS_MAX = 20
@@ -42,7 +39,7 @@ class JournalReader:
         """Whether the node is running, or has crashed."""
         return Path(f"{self._database}-wal").exists()
 
-    def read(
+    def read[**P, T](
         self,
         query: Callable[Concatenate[sqlite3.Connection, P], T],
         *args: P.args,

@@ -119,7 +119,7 @@ def is_mirror(url: str, copy: LocalRepository, repository: RepositoryName, *, lo
         if copy.run("rev-parse", "--is-bare-repository") != "true":
             return False
         earlier = RepositoryName.parse("/".join(_origin(copy).removesuffix(".git").split("/")[-2:]))
-    except (LocalGitFailed, BadRepositoryName):
+    except LocalGitFailed, BadRepositoryName:
         return False
     if earlier.key == repository.key:
         return True

@@ -95,7 +95,7 @@ def _keep_if_other(path: Path, listed: Json) -> None:
     """Renames the file if it has another request with the same number."""
     try:
         created_at = datetime.fromisoformat(json.loads(path.read_bytes())["created_at"])
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError:
         return
     if created_at != datetime.fromisoformat(listed["created_at"]):
         path.replace(path.with_stem(f"{path.stem}-{created_at:%Y%m%dT%H%M%SZ}"))
@@ -107,6 +107,6 @@ def _is_current(path: Path, listed: Json) -> bool:
         saved = json.loads(path.read_bytes())
         age_s = path.stat().st_mtime - datetime.fromisoformat(listed["updated_at"]).timestamp()
         is_same = all(saved[field] == listed[field] for field in ("id", "state", "updated_at"))
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError:
         return False
     return is_same and listed["state"] != "open" and age_s > SETTLED_S

@@ -9,7 +9,6 @@ module does no I/O, and callers pass in the time.
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from node.access.hooks.hooks import Hook
@@ -30,8 +29,6 @@ COUNTED_MAX = 100
 """When hooks are listed, at most this many repositories with pending events count for each."""
 COUNTED_TOTAL_MAX = 10_000
 """The same limit for all listed hooks together."""
-
-Value = TypeVar("Value")
 
 
 class Backlogs:
@@ -151,7 +148,7 @@ def hook_of(access: AccessState, hook_id: str) -> Hook | None:
     return hook if hook and id_of(name, hook) == hook_id else None
 
 
-def _rotated(queue: OrderedDict[str, Value]) -> list[str]:
+def _rotated[Value](queue: OrderedDict[str, Value]) -> list[str]:
     first = list(islice(queue, ROTATED_MAX))
     for key in first:
         queue.move_to_end(key)

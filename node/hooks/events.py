@@ -225,7 +225,7 @@ class EventHistory:
                 break
         return moved
 
-    async def changes(self, after: int, last: int) -> AsyncGenerator[Change, None]:
+    async def changes(self, after: int, last: int) -> AsyncGenerator[Change]:
         while after < last:
             for change in await self._page(after, min(PAGE, last - after)):
                 after += 1

@@ -121,5 +121,5 @@ def retry_after_s(headers: Mapping[str, str]) -> float:
     retry = urllib3.Retry(retry_after_max=int(RETRY_AFTER_S_MAX))
     try:
         return retry.parse_retry_after(headers.get("Retry-After", "0"))
-    except (urllib3.exceptions.InvalidHeader, ValueError, OverflowError):
+    except urllib3.exceptions.InvalidHeader, ValueError, OverflowError:
         return 0.0

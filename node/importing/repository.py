@@ -137,7 +137,7 @@ def pruned_refs(url: str, job: Job, reporter: Reporter) -> list[str]:
 
 
 @contextmanager
-def _prepared(url: str, job: Job, reporter: Reporter) -> Iterator["_Import"]:
+def _prepared(url: str, job: Job, reporter: Reporter) -> Iterator[_Import]:
     location = os.path.abspath(job.source) if os.path.exists(job.source) else job.source
     with workspace(shown(location), repository_name(job.name).key, lasting=job.update) as folder:
         source = Remote(location, job.git_settings, job.quiet, job.retry)
@@ -604,5 +604,5 @@ class _Import:
             if not found.ok or repository.get("version") != self._created_version + written:
                 return False
             return request(self._url, "DELETE", f"{self._path}?permanent=true").ok
-        except (NodeSilent, CommandError):
+        except NodeSilent, CommandError:
             return False

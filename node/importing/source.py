@@ -73,7 +73,7 @@ class Remote:
                 "config", "--type=path", "--get-urlmatch", "http.sslCAInfo", shown(url)
             )
             return Path(file.removesuffix("\n")).read_text(encoding="ascii", errors="ignore")
-        except (CommandError, OSError):
+        except CommandError, OSError:
             return ""
 
     def clone(self, copy: Path, patterns: Iterable[str] = ()) -> None:

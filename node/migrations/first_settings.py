@@ -93,7 +93,7 @@ def keep_open(config_path: Path) -> bool:
 def _setting(config_path: Path, name: str) -> str:
     try:
         settings = read_toml(config_path)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""  # ``Config`` reports the error
     environment = {key.lower(): value for key, value in os.environ.items()}
     return str(environment.get(f"gitquorum_{name}", settings.get(name, "")))

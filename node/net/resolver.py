@@ -109,7 +109,7 @@ class CachingConnector(_Connector):
                     return await super()._create_connection(req, *args, **kwargs)
                 finally:
                     connecting = None
-        except (aiohttp.ClientConnectorError, TimeoutError):
+        except aiohttp.ClientConnectorError, TimeoutError:
             await _wait_briefly(host, lookup)
             if not (deadline.expired() or has_moved()):
                 raise

@@ -34,7 +34,7 @@ def state_of(connection: socket.socket) -> TcpState | None:
     try:
         info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
         retransmits, probes, unacked, data_ms, ack_ms, sent, received = _TCP_INFO.unpack(info)
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return None
     return TcpState(
         unacknowledged=unacked > 0,

@@ -63,7 +63,7 @@ class _CarryingPusher(Pusher):
 
     def __init__(
         self,
-        carrier: "Carrier",
+        carrier: Carrier,
         source: Register,
         target: Register,
         actor: str,
@@ -164,7 +164,7 @@ class Carrier:
     async def _run(
         self,
         push: Push,
-        pack: AsyncGenerator[bytes, None],
+        pack: AsyncGenerator[bytes],
         source: Register,
         target: Register,
         actor: str,
@@ -183,7 +183,7 @@ class Carrier:
 
     async def _pack(
         self, push: Push, source: Register, target: Register, tips: set[Oid], known: set[Oid]
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         if not tips:
             if push.receipt:
                 yield packed([push.receipt.content], push.receipt.object_format)[0]
@@ -287,8 +287,8 @@ def _require(outcome: Outcome) -> None:
 
 
 async def with_blob(
-    pack: AsyncGenerator[bytes, None], content: bytes, object_format: ObjectFormat
-) -> AsyncGenerator[bytes, None]:
+    pack: AsyncGenerator[bytes], content: bytes, object_format: ObjectFormat
+) -> AsyncGenerator[bytes]:
     """Yields the pack with one blob appended. See gitformat-pack(5)."""
     trailer_bytes = object_format.oid_bytes
     checksum = object_format.hasher()

@@ -119,7 +119,7 @@ class Receipt:
         return self.object_format.oid_of(b"blob", self.content)
 
     @classmethod
-    def parse(cls, content: bytes, object_format: ObjectFormat) -> "Receipt":
+    def parse(cls, content: bytes, object_format: ObjectFormat) -> Receipt:
         header, *lines = (line.split(" ") for line in content.decode().split("\n"))
         number, job, files_version = header
         processed = tuple(

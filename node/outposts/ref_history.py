@@ -143,7 +143,7 @@ async def last_pushes(
 
 async def requests_of(
     history: HistoryReader, register: Register, last: int, since: int
-) -> AsyncGenerator[Request, None]:
+) -> AsyncGenerator[Request]:
     """Yields the requests in history, newest first, from version ``last`` down to version
     ``since + 1``."""
     async with aclosing(history.backward(register, range(since + 1, last + 1))) as entries:

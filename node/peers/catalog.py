@@ -175,7 +175,7 @@ class Catalog:
         """Returns a page of (lower-case name, id) pairs of live repositories, sorted by name."""
         return [(RepoId(name), key) for name, key in self.index.page(Kind.NAME, after, limit)]
 
-    async def walk(self, kind: Kind, after: str = "") -> AsyncGenerator[RepoId, None]:
+    async def walk(self, kind: Kind, after: str = "") -> AsyncGenerator[RepoId]:
         """Yields the repositories in the index of this ``kind``.
         That index must be sorted by id."""
         while page := self.index.page(kind, after, PAGE):

@@ -107,7 +107,7 @@ class Outages:
         for given_up in [each for each in self._given_up_at if each.issubset(voters)]:
             del self._given_up_at[given_up]
 
-    def retry(self, outages_max: int = 1) -> "Retry":
+    def retry(self, outages_max: int = 1) -> Retry:
         """Returns the state for the attempts of one step. A long transfer may meet several
         outages, but must also end if its bytes never arrive."""
         return Retry(self, self._clock, self._wait_s, outages_max)

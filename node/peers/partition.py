@@ -13,7 +13,6 @@ The broker and clients stay reachable: only the link between the nodes is cut.
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing
-from typing import TypeVar
 
 import structlog
 
@@ -33,8 +32,6 @@ from node.protocol.model.ids import NodeId
 log = structlog.get_logger()
 
 ISOLATION_S_MAX = 60.0
-
-T = TypeVar("T")
 
 
 class Isolation:
@@ -152,7 +149,7 @@ class GatedPeers:
             to, timeout_s, lambda: self._inner.query_batch(to, queries, timeout_s=timeout_s)
         )
 
-    async def _gated(self, to: NodeId, timeout_s: float, ask: Callable[[], Awaitable[T]]) -> T:
+    async def _gated[T](self, to: NodeId, timeout_s: float, ask: Callable[[], Awaitable[T]]) -> T:
         try:
             async with asyncio.timeout(timeout_s):
                 await self._gate.passed()

@@ -559,7 +559,7 @@ class Peers:
 
     async def download(
         self, to: NodeId, message: AnyDownload, *, stall_s: float
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """Download bytes of a pack or a large file, over direct HTTP."""
         if not self._offering[to]:
             self._check(to)

@@ -8,7 +8,7 @@ count a group as one request.
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from node.common.tasks import cancel_all
 from node.ports.errors import PeerUnreachable
@@ -17,8 +17,6 @@ from node.protocol.messages import DirectReply, Query
 from node.protocol.model.ids import NodeId
 
 GATHER_S = 0.005
-
-T = TypeVar("T")
 
 
 class _Group:
@@ -89,7 +87,7 @@ class SharedQueries:
         finally:
             self._ended()
 
-    def _spawn(self, request: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def _spawn[T](self, request: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(request)
         self._tasks.add(task)
         task.add_done_callback(self._forget)
@@ -106,7 +104,7 @@ class SharedQueries:
             self._group.closed.set()
 
 
-async def _result(request: asyncio.Task[T]) -> T:
+async def _result[T](request: asyncio.Task[T]) -> T:
     """Awaits a shared request. Cancelling one read does not cancel the request for the others."""
     await asyncio.wait([request])
     if request.cancelled():

@@ -242,7 +242,7 @@ class Journal(Protocol):
         certificate: Certificate | None = None,
         packs: Sequence[InlinePack] = (),
         later: bool = False,
-    ) -> "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]":
+    ) -> asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]:
         """Runs ``op`` on the current record, inside the transaction. Stores the result with its
         related data: the small packs of an accepted change, or the history row, refs and
         certificate of a commit. Writes are performed, and their futures resolved, in call order. A

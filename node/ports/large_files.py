@@ -72,7 +72,7 @@ class FileStore(Protocol):
 
     def read(
         self, file: LargeFile, offset: int, *, fully: bool = False
-    ) -> AsyncGenerator[bytes | Stored, None]:
+    ) -> AsyncGenerator[bytes | Stored]:
         """Streams a file. If a read from offset 0 finds damage, it removes the file and raises
         ``FileRefused`` before the last chunk. A ``Stored`` chunk is valid until the next chunk is
         requested. With ``fully``, the check is the SHA-256 and not a noted checksum."""
@@ -135,7 +135,7 @@ class Bucket(Protocol):
         """Uploads a file. An exception from ``pieces`` is passed on."""
         ...
 
-    def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]: ...
+    def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes]: ...
 
     async def has(self, file: LargeFile) -> bool: ...
 
@@ -145,7 +145,7 @@ class Bucket(Protocol):
 
     async def set_damaged(self, files: Sequence[LargeFile]) -> None: ...
 
-    def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile, None]:
+    def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile]:
         """Yields the files that were uploaded before ``before_ms`` and whose names start with
         ``prefix``."""
         ...
@@ -156,7 +156,7 @@ class Bucket(Protocol):
 
 
 async def truncated_on_error(
-    pieces: AsyncGenerator[bytes | Stored, None],
+    pieces: AsyncGenerator[bytes | Stored],
 ) -> AsyncIterator[bytes | Stored]:
     """Streams a large file, and stops silently on an error.
     The reader notices the missing bytes; other code logs damage."""

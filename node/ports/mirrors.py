@@ -52,7 +52,7 @@ class Cause(Enum):
         )
 
     @classmethod
-    def of_outage(cls, status: int) -> "Cause | None":
+    def of_outage(cls, status: int) -> Cause | None:
         """Returns the cause for an HTTP status that is no refusal, or else ``None``."""
         if HTTPStatus.BAD_GATEWAY <= status <= HTTPStatus.GATEWAY_TIMEOUT:
             return cls.TARGET_UNREACHABLE
@@ -115,7 +115,7 @@ class RefWrite(NamedTuple):
     new: Oid
 
 
-ReadFile = Callable[[LargeFile], AsyncGenerator[bytes, None]]
+ReadFile = Callable[[LargeFile], AsyncGenerator[bytes]]
 
 
 class Targets(Protocol):

@@ -36,9 +36,7 @@ class ObjectReader(Protocol):
         Returns ``None`` if not found."""
         ...
 
-    def upload_pack(
-        self, name: str, *, protocol: str, request: bytes
-    ) -> AsyncGenerator[bytes, None]:
+    def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes]:
         """Streams the answer of ``git upload-pack --stateless-rpc`` to one request, with
         back-pressure. Closing the iterator ends the process. ``protocol`` is the client's validated
         ``Git-Protocol`` header, or an empty string.
@@ -51,14 +49,14 @@ class ObjectReader(Protocol):
         ...
 
     def export(
-        self, name: str, wanted: "Export | RemoteArchive | Log | CommitList"
-    ) -> AsyncGenerator[bytes, None]:
+        self, name: str, wanted: Export | RemoteArchive | Log | CommitList
+    ) -> AsyncGenerator[bytes]:
         """Streams an export like ``upload_pack``, and raises the same errors."""
         ...
 
     def pack_between(
         self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """Packs the objects reachable from ``tips`` but not from ``known``. Looks for objects in
         both repositories, and raises the same errors as ``export``."""
         ...

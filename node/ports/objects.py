@@ -158,7 +158,7 @@ class Quarantine(Protocol):
         It may be called repeatedly, and after ``promote``."""
         ...
 
-    async def __aenter__(self) -> "Quarantine": ...
+    async def __aenter__(self) -> Quarantine: ...
 
     async def __aexit__(
         self,
@@ -183,7 +183,7 @@ class Cleanup(Protocol):
         removed."""
         ...
 
-    def folders(self) -> AsyncGenerator[str, None]:
+    def folders(self) -> AsyncGenerator[str]:
         """The names of all repositories on disk, in arbitrary order."""
         ...
 
@@ -396,7 +396,7 @@ class ObjectStore(Protocol):
         Work already running in a thread is allowed to finish."""
         ...
 
-    def spool(self) -> "Spool":
+    def spool(self) -> Spool:
         """Returns temporary storage for data shared by several readers.
         The storage is allocated on the first write."""
         ...

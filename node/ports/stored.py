@@ -47,7 +47,7 @@ def read_cached(descriptor: int, size: int, at: int) -> bytearray | None:
     return content or None
 
 
-async def as_bytes(pieces: AsyncGenerator[bytes | Stored, None]) -> AsyncGenerator[bytes, None]:
+async def as_bytes(pieces: AsyncGenerator[bytes | Stored]) -> AsyncGenerator[bytes]:
     """Copies ``Stored`` pieces into memory, for a reader that needs their content.
     Closes ``pieces``."""
     async with aclosing(pieces):

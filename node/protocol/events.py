@@ -129,7 +129,7 @@ class Submitted:
         now: float,
         *,
         waited_s: float = 0.0,
-    ) -> "Submitted":
+    ) -> Submitted:
         """Starts the deadline of a request.
         The ``waited_s`` that it has already waited count towards its limit."""
         deadline_at = now + timing.of(request).prepare_s

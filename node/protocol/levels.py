@@ -59,22 +59,22 @@ class Levels:
         Heartbeats are exempt, because they announce upgrades."""
         return self.active <= level <= self.prepared
 
-    def received(self, level: int) -> "Levels":
+    def received(self, level: int) -> Levels:
         """Raise ``sending`` to the level of a received envelope, because this node may forward the
         envelope's content."""
         return replace(self, sending=level) if level > self.sending else self
 
-    def restarted(self) -> "Levels":
+    def restarted(self) -> Levels:
         """Return the levels after a restart.
         ``sending`` is not stored, so it is assumed to equal the prepared level."""
         return replace(self, sending=self.prepared)
 
-    def withheld(self) -> "Levels":
+    def withheld(self) -> Levels:
         """Return the levels to report while this node cannot know whether its cluster has reached
         them. They raise no other node."""
         return replace(UNAWARE, supported=self.supported)
 
-    def merged(self, other: "Levels") -> "Levels":
+    def merged(self, other: Levels) -> Levels:
         """Combine two ``Levels`` by taking the maximum for each stage.
         No stage exceeds this node's ``supported`` level."""
         return Levels(

@@ -195,7 +195,7 @@ class Replica:
         for half in self._halves:
             self._deliver(half, event, now)
 
-    def _deliver(self, half: "_Half", event: Event, now: float) -> None:
+    def _deliver(self, half: _Half, event: Event, now: float) -> None:
         if half.broken:
             return
         try:

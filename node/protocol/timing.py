@@ -60,7 +60,7 @@ class Timing:
         """How long a voter may be too busy with a large change to say anything."""
         return self.of(work).prepare_s - self.prepare_s
 
-    def of(self, work: Change | Request | None) -> "Timing":
+    def of(self, work: Change | Request | None) -> Timing:
         """Return longer timeouts for a large change, because every voter must read, check and store
         each ref update (C1)."""
         factor = work.update_count / self.updates_in_time if work else 0

@@ -84,14 +84,14 @@ class Remark(NamedTuple):
         return "conversation" if self.thread == _CONVERSATION else "line"
 
     @classmethod
-    def of(cls, comment: Comment, mentions: tuple[str, ...]) -> "Remark":
+    def of(cls, comment: Comment, mentions: tuple[str, ...]) -> Remark:
         threads = {"conversation": _CONVERSATION, "line": comment.thread}
         review = comment.id if comment.kind == "review" else comment.review
         thread = threads.get(comment.kind)
         return cls(comment.id, comment.author, mentions, comment.created_ms, thread, review)
 
     @classmethod
-    def of_description(cls, pull: Pull, mentions: tuple[str, ...]) -> "Remark":
+    def of_description(cls, pull: Pull, mentions: tuple[str, ...]) -> Remark:
         return cls(description_id(pull), pull.author, mentions, pull.created_ms)
 
 

@@ -74,7 +74,7 @@ class _Budget(list[Any]):
 
 
 @cache
-def _parser() -> "MarkdownIt":
+def _parser() -> MarkdownIt:
     """Returns a parser with rules that match nothing, and only count.
     It is imported on first use, so that it does not delay a node's start."""
     from markdown_it import MarkdownIt
@@ -90,16 +90,16 @@ def _parser() -> "MarkdownIt":
     return parser
 
 
-def _count_blocks(state: "StateCore") -> None:
+def _count_blocks(state: StateCore) -> None:
     state.tokens = state.env["budget"]
 
 
-def _count_line(state: "StateBlock", *_: object) -> bool:
+def _count_line(state: StateBlock, *_: object) -> bool:
     state.env["budget"].spend()
     return False
 
 
-def _count_inline(state: "StateInline", _: bool) -> bool:
+def _count_inline(state: StateInline, _: bool) -> bool:
     """Each character of a run such as ``***`` becomes an element."""
     run = _DELIMITERS.match(state.src, state.pos)
     state.env["budget"].spend(len(run[0]) if run else 1)

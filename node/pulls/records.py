@@ -370,7 +370,7 @@ class Summary(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False
     visibility: Visibility = "private"
 
     @classmethod
-    def of(cls, pull: Pull) -> "Summary":
+    def of(cls, pull: Pull) -> Summary:
         landed = pull.evidence.commit if pull.evidence else None
         return cls(
             pull.number,

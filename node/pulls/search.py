@@ -53,7 +53,7 @@ class PullSearch:
     ascending: bool = False
 
     @classmethod
-    def parse(cls, text: str, login: str) -> "PullSearch":
+    def parse(cls, text: str, login: str) -> PullSearch:
         """``login`` replaces ``@me``. Raises ``EditRefused``."""
         terms = list(_TERM.finditer(text[:LENGTH_MAX]))
         if len(text) > LENGTH_MAX or len(terms) > TERMS_MAX:
@@ -68,7 +68,7 @@ class PullSearch:
             search = narrowed
         return search
 
-    def _with(self, key: str, value: str, login: str) -> "PullSearch | None":
+    def _with(self, key: str, value: str, login: str) -> PullSearch | None:
         lower = value.lower()
         listed = frozenset(lower.split(","))
         match key.lower():
@@ -100,13 +100,13 @@ class PullSearch:
                 return self
         return None
 
-    def _once(self, field: str, value: str) -> "PullSearch | None":
+    def _once(self, field: str, value: str) -> PullSearch | None:
         if not value or getattr(self, field) not in ("", value):
             return None
         change: dict[str, Any] = {field: value}
         return replace(self, **change)
 
-    def by_guest(self, access: AccessState, login: str) -> "PullSearch":
+    def by_guest(self, access: AccessState, login: str) -> PullSearch:
         """A guest finds all requests for its own review, but only those to others that it sees."""
         is_own = bool(login) and people.is_among(access, login, [self.reviewer])
         return replace(self, withholds_requests=bool(self.reviewer) and not is_own)

@@ -55,7 +55,7 @@ class Unanswered:
     withheld: frozenset[str] = frozenset()
     """The accounts whose requests for a review a guest does not see."""
 
-    def for_guests(self) -> "Unanswered":
+    def for_guests(self) -> Unanswered:
         """Follows ``as_guests_see``. It also omits mentions, which would reveal whether an account
         exists."""
 
@@ -66,17 +66,17 @@ class Unanswered:
 
         return Unanswered(tuple(filter(is_shown, self.notices)), latest=self.latest)
 
-    def notice_for(self, names: "Names") -> Notice | None:
+    def notice_for(self, names: Names) -> Notice | None:
         """Returns why an account is waited for. The caller checks its right to read."""
         return next(self._concerning(names), None)
 
-    def seen_by(self, names: "Names") -> str:
+    def seen_by(self, names: Names) -> str:
         """Identifies what a mark by this account would end. It is empty if there is nothing.
         Other people's marks leave it as it is."""
         reasons = sorted(f"{each.name}:{each.reason.value}" for each in self._concerning(names))
         return fingerprint(" ".join([self.latest, *reasons])) if reasons else ""
 
-    def _concerning(self, names: "Names") -> Iterator[Notice]:
+    def _concerning(self, names: Names) -> Iterator[Notice]:
         def applies(notice: Notice) -> bool:
             if notice.reason is not Reason.GROUP_REQUESTED:
                 return notice.name in names.own
@@ -106,7 +106,7 @@ class Names(NamedTuple):
     """Those, and the names of its groups."""
 
     @classmethod
-    def of(cls, access: AccessState, login: str) -> "Names":
+    def of(cls, access: AccessState, login: str) -> Names:
         own = _all_names(access, login) if login else ()
         return cls(frozenset(own), names_for(access, login))
 

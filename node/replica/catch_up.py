@@ -314,7 +314,7 @@ async def staged_history(
     known_committed: Collection[Position],
     *,
     lossy: bool = False,
-) -> AsyncGenerator[Learned, None]:
+) -> AsyncGenerator[Learned]:
     """Yields the next page of history from the first holder that has one. Stops at the first
     unavailable pack.
 
@@ -364,7 +364,7 @@ async def staged_history(
 
 async def _pages(
     peers: Peers, question: History, holders: Sequence[NodeId], failures: list[str]
-) -> AsyncGenerator[tuple[NodeId, HistoryPage], None]:
+) -> AsyncGenerator[tuple[NodeId, HistoryPage]]:
     """Yields the holders' pages as they arrive. If a holder has no history or is silent, the
     next holder is queried too. A frozen holder must not delay this node's vote on another node's
     prepare. A holder that is merely slow is waited for, because a second page would only take its
@@ -433,7 +433,7 @@ async def _staged(
     deleted_at_version: int,
     holders: tuple[NodeId, ...],
     lossy: bool,
-) -> AsyncGenerator[Learned, None]:
+) -> AsyncGenerator[Learned]:
     """Stages the packs of the changes, and yields the changes that are ready. Stops at the first
     change whose packs are unavailable. If that is the very first change, raises
     ``CatchUpFailed``."""

@@ -90,9 +90,7 @@ class HistoryReader:
         (entry,) = await self.page(register.repository, register.voters, versions)
         return entry
 
-    async def forward(
-        self, register: Register, versions: range
-    ) -> AsyncGenerator[HistoryEntry, None]:
+    async def forward(self, register: Register, versions: range) -> AsyncGenerator[HistoryEntry]:
         """Yields every change of these versions, oldest first."""
         while versions:
             entries = await self.page(register.repository, register.voters, versions[:PAGE_MAX])
@@ -102,7 +100,7 @@ class HistoryReader:
 
     async def backward(
         self, register: Register, versions: range, size: int = PAGE_MIN
-    ) -> AsyncGenerator[HistoryEntry, None]:
+    ) -> AsyncGenerator[HistoryEntry]:
         """Yields every change of these versions, newest first, and fails only on reaching a gap.
         ``size`` is how many of them the caller expects to need."""
         while versions:

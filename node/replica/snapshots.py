@@ -80,7 +80,7 @@ async def staged_snapshot(
 
 async def snapshot_pages(
     peers: Peers, here: Register, holder: NodeId
-) -> AsyncGenerator[SnapshotPage, None]:
+) -> AsyncGenerator[SnapshotPage]:
     """Fetch a snapshot's pages from ``holder``, without verifying them.
     Raises ``NoSnapshot`` or ``TransportError``."""
     question = SnapshotWanted(here.repository, here.position.version)

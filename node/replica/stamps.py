@@ -16,7 +16,7 @@ class Stamp(NamedTuple):
     is_fork: bool
 
     @classmethod
-    def of(cls, change: Change) -> "Stamp":
+    def of(cls, change: Change) -> Stamp:
         request = change.requests[0]
         return cls(change.position.version, request.at_ms, bool(request.parent))
 

@@ -245,7 +245,7 @@ class NodeRouting:
         first = self._locator.first(repository, healthy)
         return None if first == me else first
 
-    async def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
+    async def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId]:
         """Yields the nodes to try, best first. These are the voters and, for a read, the read
         replicas. The caller takes the next node only after a failure. To avoid competing claims,
         all nodes send a repository's writes to the same voter. Raises ``ReadUnavailable``."""

@@ -55,7 +55,7 @@ def _fork() -> bool:
     If the fork fails for lack of resources, only this connection is closed."""
     try:
         return os.fork() == 0
-    except (BlockingIOError, MemoryError):
+    except BlockingIOError, MemoryError:
         return False
 
 

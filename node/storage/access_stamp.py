@@ -26,7 +26,7 @@ class AccessStampFile:
     async def load(self) -> Stamp | None:
         try:
             return msgspec.json.decode(await asyncio.to_thread(self._path.read_bytes), type=Stamp)
-        except (OSError, msgspec.DecodeError, UnicodeError):
+        except OSError, msgspec.DecodeError, UnicodeError:
             return None
 
     async def save(self, stamp: Stamp) -> None:

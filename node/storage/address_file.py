@@ -49,7 +49,7 @@ async def _keep_saving(path: Path, cache: AddressCache, changed: asyncio.Event) 
 def _read(path: Path) -> dict[str, Addresses]:
     try:
         return msgspec.json.decode(read_text(path, BYTES_MAX), type=dict[str, Addresses])
-    except (OSError, InvalidFile, msgspec.DecodeError):
+    except OSError, InvalidFile, msgspec.DecodeError:
         return {}
 
 

@@ -50,7 +50,7 @@ class DiskDataStamp:
     def _load(self) -> DataStamp | None:
         try:
             stored = msgspec.json.decode(self._path.read_bytes(), type=_Stored)
-        except (OSError, msgspec.DecodeError, UnicodeError):
+        except OSError, msgspec.DecodeError, UnicodeError:
             return None
         is_copy = stored.created_ns != _created_ns(self._path)
         return DataStamp(stored.incarnation, stored.generation, stored.loss_accepted, is_copy)

@@ -53,7 +53,7 @@ def fsync(path: str | Path) -> None:
         flags = os.O_RDWR
     try:
         descriptor = os.open(path, flags)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return
     try:
         os.fsync(descriptor)

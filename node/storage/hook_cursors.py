@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from msgspec import json
 
@@ -36,8 +36,6 @@ _TABLES = (
     "CREATE TABLE IF NOT EXISTS checkpoint (journal, incarnation, sequence, sum)",
 )
 _NO_DAMAGE = ("SQLITE_FULL", "SQLITE_BUSY", "SQLITE_CANTOPEN", "SQLITE_READONLY", "SQLITE_IOERR")
-
-_T = TypeVar("_T")
 
 
 class SqliteCursors:
@@ -108,10 +106,10 @@ class SqliteCursors:
 
         await self._run(write)
 
-    async def _run(self, work: Callable[[sqlite3.Connection], _T]) -> _T:
+    async def _run[T](self, work: Callable[[sqlite3.Connection], T]) -> T:
         return await asyncio.to_thread(self._with, work)
 
-    def _with(self, work: Callable[[sqlite3.Connection], _T]) -> _T:
+    def _with[T](self, work: Callable[[sqlite3.Connection], T]) -> T:
         try:
             with closing(sqlite3.connect(self._path)) as db, db:
                 db.execute("PRAGMA synchronous = OFF")

@@ -57,17 +57,17 @@ class SqliteIndexFolder:
         self._open: list[SqliteIndexFile] = []
         self._lock = Lock()
 
-    async def open(self) -> "SqliteIndexFile | None":
+    async def open(self) -> SqliteIndexFile | None:
         return await asyncio.to_thread(self._find)
 
-    async def create(self) -> "SqliteIndexFile":
+    async def create(self) -> SqliteIndexFile:
         return await asyncio.to_thread(self._create)
 
     async def close(self) -> None:
         if self._open:
             await asyncio.to_thread(self._close)
 
-    def _find(self) -> "SqliteIndexFile | None":
+    def _find(self) -> SqliteIndexFile | None:
         with self._lock, suppress(OSError, ListUnreadable):  # the caller builds a new file
             for path in self._folder.glob("*.sqlite"):
                 file = SqliteIndexFile(path)
@@ -77,7 +77,7 @@ class SqliteIndexFolder:
                 file.close()
         return None
 
-    def _create(self) -> "SqliteIndexFile":
+    def _create(self) -> SqliteIndexFile:
         with self._lock:
             complete = [file for file in self._open if file.position is not None][1 - OPEN_MAX :]
             for file in self._open:

@@ -25,7 +25,7 @@ class DataDirectoryLock:
         self.path = path
 
     @classmethod
-    def acquire(cls, data_dir: Path) -> "DataDirectoryLock":
+    def acquire(cls, data_dir: Path) -> DataDirectoryLock:
         """Locks ``data_dir``, which is created if it does not exist.
 
         Raises:

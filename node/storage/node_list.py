@@ -46,11 +46,11 @@ class DiskFolder:
         self.founding_file = folder / f"{prefix}founding.json"
 
     @classmethod
-    def of_data(cls, data_dir: Path) -> "DiskFolder":
+    def of_data(cls, data_dir: Path) -> DiskFolder:
         return cls(data_dir, "")
 
     @classmethod
-    def of_key(cls, private_key: Path) -> "DiskFolder":
+    def of_key(cls, private_key: Path) -> DiskFolder:
         return cls(private_key.parent, f"{private_key.name}.")
 
     @property
@@ -92,7 +92,7 @@ class DiskFolder:
             blob, checksum = _read(self.founding_file, "founding")
             if sha256(blob).hexdigest() == checksum:
                 return msgspec.json.decode(blob, type=FoundingRecord)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
         except _UNREADABLE:
             pass

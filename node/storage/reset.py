@@ -95,7 +95,7 @@ def _move_data(data_dir: Path, former: Path) -> None:
 def _read(data_dir: Path) -> _Request | None:
     try:
         return msgspec.json.decode((data_dir / REQUEST).read_bytes(), type=_Request)
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         # Opening the journal will report a permission error.
         return None
     except msgspec.DecodeError as error:

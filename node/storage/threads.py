@@ -11,21 +11,16 @@ import contextlib
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import ParamSpec, TypeVar
 
 import structlog
 
 from node.ports.errors import DiskRefused
 from node.storage.errors import refusal
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
-
 log = structlog.get_logger()
 
 
-class Job(asyncio.Future[T]):
+class Job[T](asyncio.Future[T]):
     """A future for work that cannot be cancelled.
     If the awaiting task is cancelled, it still waits for the work to end."""
 
@@ -46,7 +41,7 @@ class Threads:
         self._pool = ThreadPoolExecutor(count, "objects")
         self._closed = False
 
-    async def run(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    async def run[**P, T](self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Runs ``function`` in a thread.
 
         Raises:
@@ -54,7 +49,7 @@ class Threads:
         """
         return await asyncio.wrap_future(self._submit(partial(function, *args, **kwargs)))
 
-    def finish(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Job[T]:
+    def finish[**P, T](self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Job[T]:
         """Like ``run``, but if the caller is cancelled, waits for ``function`` to finish before
         raising the cancellation."""
         job: Job[T] = Job()
@@ -62,7 +57,7 @@ class Threads:
         future.add_done_callback(partial(_resolve, job))
         return job
 
-    def submit(self, function: Callable[P, object], *args: P.args, **kwargs: P.kwargs) -> None:
+    def submit[**P](self, function: Callable[P, object], *args: P.args, **kwargs: P.kwargs) -> None:
         """Runs ``function`` in the background. A failure is logged."""
         future = self._submit(partial(function, *args, **kwargs))
         future.add_done_callback(_log_failure)
@@ -72,20 +67,20 @@ class Threads:
         self._closed = True
         self._pool.shutdown()
 
-    def _submit(self, work: Callable[[], T]) -> Future[T]:
+    def _submit[T](self, work: Callable[[], T]) -> Future[T]:
         if self._closed:
             raise DiskRefused("this node is stopping")
         return self._pool.submit(_translated, work)
 
 
-def _translated(work: Callable[[], T]) -> T:
+def _translated[T](work: Callable[[], T]) -> T:
     try:
         return work()
     except OSError as error:
         raise refusal(error) from error
 
 
-def _resolve(job: Job[T], done: Future[T]) -> None:
+def _resolve[T](job: Job[T], done: Future[T]) -> None:
     error = done.exception()
     if error is None:
         deliver = partial(job.set_result, done.result())
@@ -105,7 +100,7 @@ def _log_failure(done: Future[object]) -> None:
         log.error("work in the background failed", exc_info=error)
 
 
-async def wait_shielded(work: "asyncio.Future[T]") -> None:
+async def wait_shielded[T](work: asyncio.Future[T]) -> None:
     """Waits for ``work``, which must be bounded, even if the caller is cancelled. The caller then
     re-raises the cancellation.
 

@@ -6,7 +6,6 @@ import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import TypeVar
 
 from node.ports.errors import StorageError
 from node.ports.uses import Coverage
@@ -25,8 +24,6 @@ _TABLES = (
 )
 
 _NO_DAMAGE = ("SQLITE_FULL", "SQLITE_BUSY", "SQLITE_CANTOPEN", "SQLITE_READONLY", "SQLITE_IOERR")
-
-_T = TypeVar("_T")
 
 
 class SqliteUses:
@@ -77,7 +74,7 @@ class SqliteUses:
             lambda db: db.executemany("DELETE FROM uses WHERE credential = ?", rows).close(), None
         )
 
-    async def _if_present(self, work: Callable[[sqlite3.Connection], _T], otherwise: _T) -> _T:
+    async def _if_present[T](self, work: Callable[[sqlite3.Connection], T], otherwise: T) -> T:
         return await self._database.run(work) if self._present() else otherwise
 
     def _present(self) -> bool:
@@ -105,11 +102,11 @@ class SideDatabase:
         self.path = path
         self._setup = setup
 
-    async def run(self, work: Callable[[sqlite3.Connection], _T]) -> _T:
+    async def run[T](self, work: Callable[[sqlite3.Connection], T]) -> T:
         """Runs ``work`` in a thread, as one transaction. Raises ``StorageError``."""
         return await asyncio.to_thread(self._run, work)
 
-    def _run(self, work: Callable[[sqlite3.Connection], _T]) -> _T:
+    def _run[T](self, work: Callable[[sqlite3.Connection], T]) -> T:
         try:
             with closing(sqlite3.connect(self.path)) as db, db:
                 for statement in self._setup:

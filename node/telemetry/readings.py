@@ -10,7 +10,6 @@ from calendar import timegm
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import timedelta
 from math import inf
-from typing import TypeVar
 
 from node.answers.backups import ScheduledBackup
 from node.common import logs
@@ -36,8 +35,6 @@ from node.service.cluster.readiness import NodeReadiness, SshState
 from node.service.cluster.status import DataStatus
 from node.telemetry.text import Reading
 from node.telemetry.traces import Traces
-
-Labels = TypeVar("Labels", str, tuple[str, str])
 
 
 def of_requests(counts: Report, service: Service) -> Iterator[Reading]:
@@ -186,7 +183,9 @@ def of_backups(reports: Sequence[ScheduledBackup]) -> Iterator[Reading]:
         yield Reading("backup_unverified", 0)
 
 
-def each(name: str, values: Mapping[Labels, float | Histogram]) -> Iterator[Reading]:
+def each[Labels: (str, tuple[str, str])](
+    name: str, values: Mapping[Labels, float | Histogram]
+) -> Iterator[Reading]:
     """Yields one series for each key. Another thread may add keys concurrently."""
     for labels, value in list(values.items()):
         yield Reading(name, value, (labels,) if isinstance(labels, str) else labels)

@@ -15,7 +15,7 @@ class Comparison:
     behind: int
 
     @classmethod
-    def of(cls, git: Git, base: str, head: str) -> "Comparison":
+    def of(cls, git: Git, base: str, head: str) -> Comparison:
         found = merge_bases(git, base, head)
         return cls(head, found, _count(git, head, found), _count(git, base, found))
 

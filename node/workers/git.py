@@ -25,7 +25,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from math import inf
 from pathlib import Path
-from typing import IO, Any, NamedTuple, TypeVar
+from typing import IO, Any, NamedTuple
 
 from dulwich.errors import ObjectFormatException
 from dulwich.objects import parse_tree
@@ -68,7 +68,6 @@ SUBMODULE = "160000"
 LINK = "120000"
 _MODES = frozenset(("100644", "100755", LINK, FOLDER, SUBMODULE))
 _MODE_OF_TYPE = {"commit": SUBMODULE, "tree": FOLDER}
-T = TypeVar("T")
 Match = tuple[bytes, bytes, bytes]
 """The path, number and text of a line that ``git grep`` found."""
 _MATCH = re.compile(OID_PATTERN.encode() + rb":([^\0]*)\0(\d+)\0([^\n]*)\n")
@@ -228,19 +227,19 @@ class Git:
         """The time that is left for walks. Other work gets ``budget.work_left_s``."""
         return self.budget.left_s
 
-    def with_variables(self, **variables: str) -> "Git":
+    def with_variables(self, **variables: str) -> Git:
         twin = copy(self)
         twin._environment = self._environment | variables
         twin._kept = None
         twin._started = {}
         return twin
 
-    def in_work_tree(self, git_dir: Path, work_tree: Path) -> "Git":
+    def in_work_tree(self, git_dir: Path, work_tree: Path) -> Git:
         twin = self.with_variables(GIT_DIR=str(git_dir), GIT_WORK_TREE=str(work_tree))
         twin._work_tree = work_tree
         return twin
 
-    def with_graph(self, show: Callable[[], T]) -> T:
+    def with_graph[T](self, show: Callable[[], T]) -> T:
         """Runs a function that only reads, with the commit-graph if that is sound. No write or
         decision may depend on its result (K5). If git fails, it runs again without the graph."""
         self.reads_graph = is_sound(Path(self._folder))

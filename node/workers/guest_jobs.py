@@ -14,14 +14,14 @@ from node.access.rules import Credential
 from node.protocol.model.register import Register
 from node.service.read.published import PublishedObjects
 from node.workers.html.job import PageJob
-from node.workers.jobs import Job, R
+from node.workers.jobs import Job, Result
 from node.workers.objects.calls import Call
 from node.workers.pulls.jobs import PullJob, PullResult
 
 Run = Callable[[Job[Any]], Awaitable[Any]]
 
 
-async def run_restricted(
+async def run_restricted[R: Result](
     published: PublishedObjects, register: Register, by: Credential, job: Job[R], run: Run
 ) -> R:
     """Calls ``run`` with the job, but without the IDs that this client may not read."""

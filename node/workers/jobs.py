@@ -2,7 +2,7 @@
 
 import re
 from math import inf
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import Any, ClassVar
 
 import msgspec
 
@@ -72,10 +72,7 @@ class Result(msgspec.Struct, kw_only=True):
     """The CPU time of everything but walks."""
 
 
-R = TypeVar("R", bound=Result)
-
-
-class Job(msgspec.Struct, Generic[R], frozen=True, tag=True):
+class Job[R: Result](msgspec.Struct, frozen=True, tag=True):
     """A task on one revision of a repository.
     A job contains all of its inputs, so it also serves as the cache key."""
 

@@ -85,7 +85,7 @@ class Lanes:
         """The total time that jobs have waited for each lane."""
 
     @classmethod
-    def for_pages(cls, capacity: Capacity) -> "Lanes":
+    def for_pages(cls, capacity: Capacity) -> Lanes:
         anonymous = capacity.slots // 2
         return cls(
             "pages",
@@ -97,7 +97,7 @@ class Lanes:
         )
 
     @classmethod
-    def for_rest(cls, capacity: Capacity) -> "Lanes":
+    def for_rest(cls, capacity: Capacity) -> Lanes:
         return cls(
             "REST requests",
             capacity,

@@ -27,7 +27,7 @@ class Links:
     def __call__(self, page: str = "") -> str:
         return f"{self.root}/{self.repository}/{page}".rstrip("/")
 
-    def at(self, rev: str) -> "Links":
+    def at(self, rev: str) -> Links:
         return Links(self.repository, rev, self.root)
 
     def to(self, page: str, path: str = "", oid: str = "") -> str:

@@ -22,7 +22,7 @@ from node.common.platform.capacity import Capacity
 from node.common.platform.interpreter import REINSTALL
 from node.common.tasks import Tasks
 from node.ports.errors import Busy
-from node.workers.jobs import GIT_S, HEAD_BYTES, SIGNED_IN_S, Job, Limits, R, Result, framed
+from node.workers.jobs import GIT_S, HEAD_BYTES, SIGNED_IN_S, Job, Limits, Result, framed
 from node.workers.lanes import Lanes, Slot, Spent
 
 NICE = 10
@@ -67,7 +67,7 @@ class Workers:
         self._ending = Tasks()
         self._cache = LruCache[Job[Any], _Cached](self._capacity.cache_bytes)
 
-    async def run(
+    async def run[R: Result](
         self,
         job: Job[R],
         client: str | None,
@@ -99,7 +99,7 @@ class Workers:
         finally:
             slot.release()
 
-    async def _run_in_slot(
+    async def _run_in_slot[R: Result](
         self,
         job: Job[R],
         signed_in: bool,
@@ -144,7 +144,7 @@ class Workers:
 
     # ------------------------------------------------------------ processes
 
-    async def _run_in_process(
+    async def _run_in_process[R: Result](
         self,
         job: Job[R],
         limits: Limits,
@@ -212,7 +212,7 @@ class Workers:
                 os.killpg(process.pid, signal.SIGKILL)
         self._ending.spawn(process.communicate(b""))
 
-    def _cached(self, job: Job[R], signed_in: bool) -> R | None:
+    def _cached[R: Result](self, job: Job[R], signed_in: bool) -> R | None:
         """A signed-in caller does not get what was cut short for an anonymous one."""
         entry = self._cache.get(job)
         if entry is None:
@@ -225,7 +225,7 @@ class Workers:
         return cast(R, entry.result)
 
 
-def _out_of_time(job: Job[R], spent: Spent) -> R:
+def _out_of_time[R: Result](job: Job[R], spent: Spent) -> R:
     """Refuses a job whose request has no time left. Raises ``Busy`` if the request mostly waited
     for a core."""
     if spent.worked_s < GIT_S / 2:
@@ -233,7 +233,7 @@ def _out_of_time(job: Job[R], spent: Spent) -> R:
     return job.too_large()
 
 
-async def _result_of(
+async def _result_of[R: Result](
     process: Process, job: Job[R], slot: Slot, on_slow: Callable[[R | None], object]
 ) -> R:
     """Waits for the worker's answer, and moves a slow job out of the quick lane."""

@@ -9,7 +9,7 @@ from node.protocol.model.register import Register
 from node.service.read.contents import RepositoryContents
 from node.service.read.published import PublishedObjects
 from node.workers.guest_jobs import run_restricted
-from node.workers.jobs import Job, R
+from node.workers.jobs import Job, Result
 from node.workers.lanes import Spent
 from node.workers.pool import Workers
 
@@ -25,7 +25,7 @@ class RepositoryJobs:
     spent: Spent | None = None
     """The time that the jobs share. Without it, each job has a limit of its own."""
 
-    async def run(
+    async def run[R: Result](
         self,
         register: Register,
         job_of: Callable[[str, tuple[int, ...]], Job[R]],

@@ -54,7 +54,7 @@ def submodules_of(git: Git, top: str) -> dict[str, Submodule]:
     Returns ``{}`` if .gitmodules is absent, malformed or too large."""
     try:
         output = git.output("config", "--no-includes", f"--blob={top}:.gitmodules", "--list", "-z")
-    except (Unreadable, TooMuch):
+    except Unreadable, TooMuch:
         return {}
     settings = dict(line.partition("\n")[::2] for line in text_of(output).split("\0"))
     return {

@@ -43,7 +43,7 @@ def run(job: AnyJob, budget: Budget, kept: KeptProcesses | None = None) -> Resul
         if isinstance(job, PullJob):
             return pull_operations.run(git, job)
         return operations.run(git, job) if isinstance(job, Call) else search.run(git, job)
-    except (TooMuch, MemoryError):
+    except TooMuch, MemoryError:
         return job.result_type(starved=True) if budget.is_starved else job.too_large()
     except Unreadable as error:
         return job.result_type(unreadable=str(error))

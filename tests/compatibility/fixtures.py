@@ -237,5 +237,5 @@ def restricted(found, expected):
             key: restricted(value, expected[key]) for key, value in found.items() if key in expected
         }
     if isinstance(found, list) and isinstance(expected, list) and len(found) == len(expected):
-        return list(map(restricted, found, expected))
+        return list(map(restricted, found, expected, strict=False))
     return found

@@ -36,7 +36,7 @@ class Composed:
         self._operator = Operator(folder)
         self._acting = acting_with(self._operator)
 
-    def __enter__(self) -> "Composed":
+    def __enter__(self) -> Composed:
         self._acting.__enter__()
         return self
 

@@ -87,7 +87,7 @@ class Containers:
         self._nodes: dict[int, DockerContainer] = {}
         self._rabbitmq: RabbitMqContainer | None = None
 
-    def __enter__(self) -> "Containers":
+    def __enter__(self) -> Containers:
         with ExitStack() as stack:
             init_compose(self._folder)
             stack.enter_context(acting_with(self.operator))
@@ -148,7 +148,7 @@ class Containers:
             try:
                 ready = request(self.url(node), "GET", "/readyz?role=write", timeout_s=5)
                 health = request(self.url(node), "GET", "/health", timeout_s=5).body
-            except (NodeSilent, ConnectionError):
+            except NodeSilent, ConnectionError:
                 return False
             if (
                 not ready.ok

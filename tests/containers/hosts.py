@@ -79,7 +79,7 @@ class Host:
     def unpack(self, archive: bytes, folder: str = CHECKOUT) -> None:
         self.run(f"mkdir -p {folder} && tar -x --no-same-owner -C {folder}", stdin=archive)
 
-    def copy_to(self, other: "Host", *paths: str) -> None:
+    def copy_to(self, other: Host, *paths: str) -> None:
         command = ["docker", "exec", self.container, "tar", "-c", "-C", "/", *paths]
         other.unpack(
             subprocess.run(

@@ -283,7 +283,7 @@ class Load:
         self._unexcused: list[str] = []
 
     @contextmanager
-    def running(self) -> Iterator["Load"]:
+    def running(self) -> Iterator[Load]:
         with ThreadPoolExecutor(len(SERVERS)) as pool:
             clients = [pool.submit(self._push, name) for name in SERVERS]
             try:

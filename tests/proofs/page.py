@@ -36,7 +36,7 @@ def _row_of(proof, results):
         return Row("**Failed**")
     try:
         return Row(proof.result_of(results.log(proof).read_text(errors="replace")), __version__)
-    except (LookupError, FileNotFoundError):
+    except LookupError, FileNotFoundError:
         return Row("**No result**")
 
 

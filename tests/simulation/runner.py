@@ -45,7 +45,7 @@ class Report:
     profiles: Counter[str] = field(default_factory=Counter)
     failures: list[tuple[int, str]] = field(default_factory=list)
 
-    def add(self, other: "Report") -> None:
+    def add(self, other: Report) -> None:
         self.schedules += other.schedules
         self.reads += other.reads
         self.histories_lost += other.histories_lost

@@ -35,7 +35,7 @@ class Commit(_Immutable):
     ``prefix`` chooses the first digits of its ID, since storage may group commits by them."""
 
     number: int
-    parent: "Commit | None"
+    parent: Commit | None
     content: bytes
     is_large: bool
     """Whether the content is a large file. The tree then has a pointer to it."""

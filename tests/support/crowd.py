@@ -65,7 +65,7 @@ class Crowd:
     waits_s: list[float] = field(default_factory=list)
     refused: int = 0
 
-    def run(self) -> "Crowd":
+    def run(self) -> Crowd:
         self.uneven = Uneven(self.hop_s, self.seed, self.sync_s)
         voters = VoterSet.of(NodeId(f"node-{n + 1}") for n in range(self.nodes))
         self._sim = sim = Simulator(self.nodes, self.uneven, history=[creation(voters)])

@@ -21,12 +21,12 @@ class Figures:
         ]
 
     @classmethod
-    def of(cls, runtime: Runtime) -> "Figures":
+    def of(cls, runtime: Runtime) -> Figures:
         config = runtime.env.config
         return cls(bytes(Text(runtime.readings(), config.voters.others(config.me))))
 
     @classmethod
-    def at(cls, url: str) -> "Figures":
+    def at(cls, url: str) -> Figures:
         with urlopen(f"{url}/metrics", timeout=15) as answer:
             return cls(answer.read())
 

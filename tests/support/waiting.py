@@ -8,11 +8,8 @@ import asyncio
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
 
 import psutil
-
-Value = TypeVar("Value")
 
 
 async def until(
@@ -25,7 +22,7 @@ async def until(
             await asyncio.sleep(every_s)
 
 
-def wait(
+def wait[Value](
     condition: Callable[[], Value | None],
     timeout_s: float = 60.0,
     what: str = "the condition holds",
@@ -40,7 +37,7 @@ def wait(
     return value
 
 
-def _check(condition: Callable[[], Value | None]) -> Value | None:
+def _check[Value](condition: Callable[[], Value | None]) -> Value | None:
     with suppress(FileNotFoundError, ProcessLookupError, psutil.NoSuchProcess):
         return condition()
     return None

@@ -10,7 +10,6 @@ from collections.abc import Mapping
 from enum import Enum
 from pathlib import Path
 from types import ModuleType
-from typing import TypeVar
 
 from node.membership import states as membership
 from node.protocol.consensus import coordinator_states, session
@@ -18,13 +17,10 @@ from node.protocol.model.quorum import blocking, majority
 from node.protocol.recovery import rejoin_states
 from tools.generate.pages import ROOT, filled, write_or_check
 
-S = TypeVar("S", bound=Enum)
-T = TypeVar("T", bound=Enum)
-
 DOCUMENT = ROOT / "node/protocol/STATES.md"
 
 
-def diagram(table: Mapping[S, Mapping[T, S]], first: S, last: S) -> str:
+def diagram[S: Enum, T: Enum](table: Mapping[S, Mapping[T, S]], first: S, last: S) -> str:
     """A mermaid state diagram; triggers between the same two states share an arrow."""
     lines = ["```mermaid", "stateDiagram-v2", f"    [*] --> {first.name}"]
     for state, row in table.items():

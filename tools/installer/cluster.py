@@ -38,7 +38,7 @@ class Status:
     state: Mapping[str, Any]
 
     @classmethod
-    def read(cls, release: Release, service: Service) -> "Status":
+    def read(cls, release: Release, service: Service) -> Status:
         variables = {**service.environment, **os.environ}
         trust = {name: value for name, value in variables.items() if name in TRUST}
         command = release.program, "-C", service.config.parent, "status", "--json"

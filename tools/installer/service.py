@@ -32,7 +32,7 @@ class Service:
     """The unit's variables, which override the settings in ``config``."""
 
     @classmethod
-    def find(cls) -> "Service | None":
+    def find(cls) -> Service | None:
         """Returns ``None`` if the machine has no unit, or does not run systemd."""
         if not shutil.which("systemctl"):
             return None

@@ -124,7 +124,7 @@ def _size_without_texts(asked: _Body) -> int:
     return len(msgspec.json.encode(asked)) - len(msgspec.json.encode(texts))
 
 
-def _resolve(source: Json, info: "GraphQLResolveInfo[Work]", **arguments: Any) -> Any:
+def _resolve(source: Json, info: GraphQLResolveInfo[Work], **arguments: Any) -> Any:
     work = info.context
     resolver = RESOLVERS.get(f"{info.parent_type.name}.{info.field_name}")
     if resolver is None:

@@ -80,7 +80,7 @@ class SerialExecutor(Executor[None]):
         self,
         return_type: GraphQLList[GraphQLOutputType],
         field_details_list: FieldDetailsList,
-        info: "GraphQLResolveInfo[Work]",
+        info: GraphQLResolveInfo[Work],
         path: Path,
         result: Iterable[Any],
         position_context: None,

@@ -1,7 +1,6 @@
 """What the routes of pull requests share: the caller, the path's numbers, and a write's result."""
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import msgspec
 
@@ -17,8 +16,6 @@ from node.service.pulls.store import Stored
 from node.service.pulls.writes import Caller, Written
 
 DIGITS_MAX = 16
-
-Value = TypeVar("Value")
 
 
 class Body(msgspec.Struct, forbid_unknown_fields=True):
@@ -49,7 +46,9 @@ async def stored_pull(req: ApiRequest) -> Stored:
     return await req.service.pulls.reader.get(req.register, number_in(req))
 
 
-async def written(req: ApiRequest, write: Callable[[Caller], Awaitable[Written[Value]]]) -> Value:
+async def written[Value](
+    req: ApiRequest, write: Callable[[Caller], Awaitable[Written[Value]]]
+) -> Value:
     """Makes a write, and raises unless it is committed."""
     with as_problems():
         done = await write(caller_of(req, await req.target()))

@@ -4,18 +4,15 @@ The link to the next page has the last name, so following it skips nothing."""
 import asyncio
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import TypeVar
 
 from api.github.request import ApiRequest
-
-Item = TypeVar("Item")
 
 COUNTED_MAX = 300
 """A list is counted, and so gets a link to its last page, only if it ends within this many items
 after the requested page."""
 
 
-async def page_of(
+async def page_of[Item](
     req: ApiRequest, listed: Callable[[str], Iterator[tuple[str, Item]]]
 ) -> list[Item]:
     """Returns the requested page, and sets the ``Link`` header.

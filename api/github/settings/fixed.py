@@ -17,7 +17,6 @@ from api.problems import Problem, problem, shortened
 from node.access.visibility import Visibility
 from node.protocol.features import Feature
 from node.protocol.model.ids import RepoId
-from node.workers.objects.calls import Body
 
 REPOSITORY: Mapping[str, object] = {
     **dict.fromkeys(
@@ -114,7 +113,7 @@ def require_access_control(req: ApiRequest) -> None:
         )
 
 
-def decode(
+def decode[Body](
     req: ApiRequest, shape: type[Body], fixed: Mapping[str, object], ignored: Collection[str] = ()
 ) -> Body:
     """Decodes the fields of ``shape``.

@@ -4,7 +4,7 @@ Only operators may change it, as a new node's key grants operator rights."""
 from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 import msgspec
 from fastapi import Path, Request, Response
@@ -35,8 +35,6 @@ from node.service.cluster.nodes import (
 PATH = "/-/nodes"
 BODY_BYTES_MAX = 2048
 
-Body = TypeVar("Body")
-NodeBody = TypeVar("NodeBody", bound="InviteNode | UpdateNode")
 NodeName = Annotated[str, Path(description="The node's id.", examples=["node-4"])]
 
 
@@ -235,10 +233,12 @@ class NodeRoutes:
             await self._service.nodes.set_placement(request.state.who.name, update)
         return await self._listed()
 
-    async def _body(self, request: Request, shape: type[Body]) -> Body:
+    async def _body[Body](self, request: Request, shape: type[Body]) -> Body:
         return await read_json(request, shape, self._config, BODY_BYTES_MAX)
 
-    async def _node_body(self, request: Request, shape: type[NodeBody]) -> NodeBody:
+    async def _node_body[NodeBody: InviteNode | UpdateNode](
+        self, request: Request, shape: type[NodeBody]
+    ) -> NodeBody:
         body = await self._body(request, shape)
         if not body.new_region:
             with _refusals():

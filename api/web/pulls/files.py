@@ -184,7 +184,7 @@ async def _omitted_forks(req: PageRequest, view: Viewed) -> str:
         return ""
     try:
         compared = await commits_of(req).compare(req.register, pull.base_oid, pull.head_oid)
-    except (Busy, EditRefused):
+    except Busy, EditRefused:
         return _UNCHECKED_FORKS
     return _OTHER_FORKS if len(compared.forks) > 1 else ""
 

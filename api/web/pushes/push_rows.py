@@ -88,7 +88,7 @@ async def push_rows(req: PageRequest, until: int, admin: bool) -> PushRows:
     return rows
 
 
-async def _backward(req: PageRequest, until: int, admin: bool) -> AsyncGenerator[Change, None]:
+async def _backward(req: PageRequest, until: int, admin: bool) -> AsyncGenerator[Change]:
     count = CHANGES_SHOWN
     while changes := await _latest(req, until, count, admin):
         for change in reversed(changes):

@@ -138,7 +138,7 @@ def _days(fields: dict[str, str]) -> tuple[datetime | None, datetime | None]:
     try:
         since = _start(fields["from"]) if fields["from"] else None
         until = _start(fields["to"]) + timedelta(days=1) if fields["to"] else None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise _NoReport("Write each day as YYYY-MM-DD, such as 2027-03-17.") from None
     if since and until and since >= until:
         raise _NoReport("The first day is after the last day.")

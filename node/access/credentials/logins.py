@@ -60,7 +60,7 @@ def claimed(secret: str) -> Claimed | None:
     """Reads a JWT without verifying it. Returns ``None`` if ``secret`` is not a JWT."""
     try:
         parts = jwt.decode_complete(secret, options={"verify_signature": False})
-    except (jwt.PyJWTError, ValueError, RecursionError):
+    except jwt.PyJWTError, ValueError, RecursionError:
         return None
     header = parts["header"]
     claims = parts["payload"]
@@ -77,7 +77,7 @@ def usable(key_set: Iterable[Mapping[str, Any]]) -> Keys:
             operations = each.get("key_ops") or ["verify"]  # Some libraries publish an empty list.
             is_for_signatures = each.get("use", "sig") == "sig"
             signs = is_for_signatures and ("verify" in operations or "sign" in operations)
-        except (jwt.PyJWTError, ValueError, TypeError, NotImplementedError, UnsupportedAlgorithm):
+        except jwt.PyJWTError, ValueError, TypeError, NotImplementedError, UnsupportedAlgorithm:
             continue
         keys += [key for key in found if signs and key.algorithm_name in ALGORITHMS]
     return keys

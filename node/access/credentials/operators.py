@@ -57,7 +57,7 @@ def credential(
         node = check_node_id(name.decode("ascii"))
         at_s = int(at)
         to = to_.decode("ascii")
-    except (ValueError, NameRefused):
+    except ValueError, NameRefused:
         return Credential(flaw="this is not a valid operator's secret: copy all of it")
     if not verify(node, _statement(cluster, node, at_s, to), signature):
         flaw = f"this operator's secret was not made with a key that {node} has in this cluster"

@@ -62,7 +62,7 @@ def fingerprint_of_line(line: str) -> str:
     contains no key."""
     try:
         return fingerprint_of(b64decode(line.split()[1], validate=True))
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return ""
 
 
@@ -114,7 +114,7 @@ def _check(line: str) -> None:
             line.startswith("sk-")
             or key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode() == line
         )
-    except (ValueError, UnsupportedAlgorithm, NotImplementedError):
+    except ValueError, UnsupportedAlgorithm, NotImplementedError:
         whole = False
     if not whole or not fingerprint_of_line(line):
         raise ValueError("this SSH key is damaged or truncated: copy the whole line again")

@@ -44,7 +44,7 @@ class Held(NamedTuple):
             case subject:
                 return "login", self.label, subject
 
-    def within(self, record: Record | None) -> "Held | None":
+    def within(self, record: Record | None) -> Held | None:
         """Finds this credential in another version of the record.
         A CI job must match in both identity and label."""
         if isinstance(self.value, Job):

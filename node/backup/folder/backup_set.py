@@ -31,7 +31,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Literal
 
 import msgspec
 
@@ -71,8 +71,6 @@ READS_AT_ONCE = 8
 _MANIFEST = re.compile(r"backups/([0-9]{6}|[1-9][0-9]{6,})\.json")
 """Each number has only one spelling, so no other name can take a manifest's place."""
 
-Value = TypeVar("Value")
-
 
 class NewerFormat(Damaged):
     """A later version of gitquorum has made the backup."""
@@ -103,7 +101,7 @@ class Outline:
     """``None`` if the packs have not been searched for pointers."""
 
     @staticmethod
-    def of(register: Register) -> "Outline":
+    def of(register: Register) -> Outline:
         packs = (files_of(each.pack) for each in register.packs.values())
         return Outline(
             {file: size for files in packs for file, size in files.items()},
@@ -157,7 +155,7 @@ class OnlyCopy:
     """Whether the entry stands for a whole backup that a takeover has left behind."""
 
     @staticmethod
-    def of_superseded(number: int) -> "OnlyCopy":
+    def of_superseded(number: int) -> OnlyCopy:
         """With this reason, no restore of any release takes anything from the backup unasked."""
         key = ACCESS_REPOSITORY.key
         return OnlyCopy(number, key, key, ORIGIN, "unverified", superseded=True)
@@ -428,7 +426,7 @@ class BackupSet:
             manifest, repositories=self._table(repositories, Saved), names=self._table(names, str)
         )
 
-    def _table(self, digest: str, kind: type[Value]) -> Mapping[RepoId, Value]:
+    def _table[Value](self, digest: str, kind: type[Value]) -> Mapping[RepoId, Value]:
         file = file_of(digest, "table")
         rows = map(msgspec.json.Decoder(tuple[RepoId, kind]).decode, self.lines(file))  # type: ignore[valid-type]
         try:

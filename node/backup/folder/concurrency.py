@@ -86,7 +86,7 @@ class Concurrency:
         self._records.create(record, "\n".join(names).encode())
         try:
             yield
-        except (BucketRefused, Damaged):
+        except BucketRefused, Damaged:
             self._records.delete(record)
             raise
         self._records.delete(record)

@@ -42,7 +42,7 @@ class DamageNotes:
             for name in stored_names:
                 if name not in self._noted:
                     write(_note_of(name), b"")
-        except (OSError, BucketRefused):
+        except OSError, BucketRefused:
             return False
         return True
 

@@ -13,7 +13,7 @@ def was_scheduled(folder: BackupSet, backup: Summary) -> bool:
         return False
     try:
         records = cluster_records(folder, folder.backup(backup.number), PREFIX)
-    except (CommandError, Damaged):
+    except CommandError, Damaged:
         return False
     schedules = map(decode, records)
     claims = (each.running for each in schedules if each.plan.destination == str(folder))

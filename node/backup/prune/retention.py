@@ -65,7 +65,7 @@ class Keep:
     """Whether all backups that were made by hand stay too."""
 
     @staticmethod
-    def of_schedule(counts: Mapping[str, int]) -> "Keep":
+    def of_schedule(counts: Mapping[str, int]) -> Keep:
         return Keep(**counts, manual=True)
 
     @property
@@ -146,7 +146,7 @@ class Protected:
     reason: Why
 
     @staticmethod
-    def of(copy: OnlyCopy) -> "Protected":
+    def of(copy: OnlyCopy) -> Protected:
         if copy.superseded:
             return Protected(copy.number, "", "superseded")
         return Protected(copy.number, copy.name, copy.reason)

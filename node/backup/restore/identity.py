@@ -299,7 +299,7 @@ class _Content:
     files: set[str]
 
     @staticmethod
-    def of(register: Register) -> "_Content":
+    def of(register: Register) -> _Content:
         stored = without_candidates(register).refs
         refs = {str(ref): str(value.oid) for ref, value in stored.items() if _is_content(ref)}
         return _Content(refs, set(register.packs), set(register.files))

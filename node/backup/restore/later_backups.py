@@ -37,7 +37,7 @@ class Closed:
     """Maps the saved IDs of repositories that have got another owner to their later names."""
 
     @staticmethod
-    def nothing_of(saved: dict[str, ShownRecord]) -> "Closed":
+    def nothing_of(saved: dict[str, ShownRecord]) -> Closed:
         return Closed(saved, saved)
 
     def still_closed(self, present: Mapping[str, ShownRecord]) -> Iterator[str]:

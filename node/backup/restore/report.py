@@ -28,7 +28,7 @@ class Order:
     """The repositories that are known to lack saved large files.
     This is not an argument of the command."""
 
-    def translated(self, owners: Owners) -> "Order":
+    def translated(self, owners: Owners) -> Order:
         """Returns the same order with the owners' present names."""
         only = dict.fromkeys(map(owners.repository, self.only))
         lacking = map(owners.repository, self.lacking_files)

@@ -3,7 +3,7 @@ have on the cluster."""
 
 import json
 from collections.abc import Mapping
-from typing import TypeVar, cast
+from typing import cast
 
 from node.access.credentials.ssh_keys import fingerprint_of_line
 from node.access.log import by_part
@@ -22,8 +22,6 @@ from node.client import renames
 from node.client.patches import GIVING, as_stored, possible_of
 from node.migrations.hooks import as_migrated
 from node.protocol.model.ids import RepoId
-
-Value = TypeVar("Value")
 
 
 class SavedRights:
@@ -156,7 +154,7 @@ def saved_records(folder: BackupSet, backup: Backup) -> dict[str, ShownRecord]:
     return saved
 
 
-def _with_keys(items: Mapping[str, Value], names: Mapping[str, str]) -> dict[str, Value]:
+def _with_keys[Value](items: Mapping[str, Value], names: Mapping[str, str]) -> dict[str, Value]:
     """Replaces the keys that are in ``names``, and drops those whose new name is empty."""
     renamed = ((names.get(name, name), value) for name, value in items.items())
     return {name: value for name, value in renamed if name}

@@ -152,7 +152,7 @@ def check_destination(url: str, where: Destination, reporter: Reporter) -> int:
 
 def _add(
     source: Source, folder: BackupSet, reporter: Reporter, keys: Welcome | None, *, scheduled: bool
-) -> tuple[int, Backup, "BackupRun"]:
+) -> tuple[int, Backup, BackupRun]:
     """Returns the new backup with its number. A further attempt reuses what has been copied."""
     copied = Copied()
     for attempt in range(ATTEMPTS_MAX):

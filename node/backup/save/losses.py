@@ -137,7 +137,7 @@ class Losses:
             return
         try:
             reason = self._reason(copy)
-        except (CommandError, Damaged, RecordRefused):
+        except CommandError, Damaged, RecordRefused:
             reason = copy.reason
         if reason in LOST and self._precedes_takeover(copy.number):
             self._accept(copy)

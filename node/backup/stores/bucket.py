@@ -18,7 +18,7 @@ from concurrent.futures import Future
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from io import BytesIO
-from typing import Any, TypeVar
+from typing import Any
 
 from node.backup.destination import Destination
 from node.backup.folder.concurrency import Overtaken
@@ -40,8 +40,6 @@ RETRY_PAUSES_S = (0.2, 1.0, 3.0, 6.0, 12.0)
 OUTAGE_S = 600.0
 OTHERS_TRIED_MAX = 3
 """How many other objects are tried to see whether the bucket works, since those may be damaged."""
-
-Result = TypeVar("Result")
 
 
 class BucketStore:
@@ -217,7 +215,7 @@ class _UploadLost(Overtaken, BucketUnavailable):
 class _Upload:
     """Sends one object: in a single request, or as a multipart upload once it outgrows a part."""
 
-    def __init__(self, client: S3Client, loop: "_Loop", key: str, part_bytes: int) -> None:
+    def __init__(self, client: S3Client, loop: _Loop, key: str, part_bytes: int) -> None:
         self.size_bytes = 0
         self._client = client
         self._loop = loop
@@ -302,10 +300,10 @@ class _Loop:
         with closing(self._runner):
             self._loop.run_forever()
 
-    def start(self, work: Coroutine[Any, Any, Result]) -> Future[Result]:
+    def start[Result](self, work: Coroutine[Any, Any, Result]) -> Future[Result]:
         return asyncio.run_coroutine_threadsafe(work, self._loop)
 
-    def run(self, work: Coroutine[Any, Any, Result]) -> Result:
+    def run[Result](self, work: Coroutine[Any, Any, Result]) -> Result:
         future = self.start(work)
         try:
             return future.result()

@@ -63,7 +63,7 @@ class DirectoryStore:
     def size(self, name: str) -> int | None:
         try:
             status = (self._path / name).stat()
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
         return status.st_size if S_ISREG(status.st_mode) else None
 

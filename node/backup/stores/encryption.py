@@ -141,7 +141,7 @@ class _Pipe:
         if self._failure is not None:
             raise self._failure
 
-    def _calls_of(self, function: Callable[[Any], object]) -> Generator[object, Any, None]:
+    def _calls_of(self, function: Callable[[Any], object]) -> Generator[object, Any]:
         """A generator resumes inside its ``try``. A method could get a ``KeyboardInterrupt`` before
         it has entered one, and the interruption would then look like damage."""
         result: object = None

@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from node.client.errors import CommandError
 from node.client.sending.local import LocalRepository
@@ -19,8 +18,6 @@ PIECE_BYTES_MAX = 512 * 1024**2
 """An interruption loses at most one piece, so pieces stay small even if the nodes would accept
 more."""
 BLOCK_BYTES = 1024**2
-
-Item = TypeVar("Item")
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,7 +182,7 @@ class Splitter:
         ):
             yield oid, kind, int(size)
 
-    def _groups(self, sized: Iterable[tuple[Item, int]]) -> Iterator[list[Item]]:
+    def _groups[Item](self, sized: Iterable[tuple[Item, int]]) -> Iterator[list[Item]]:
         group: list[Item] = []
         total = 0
         for item, size in sized:
@@ -216,5 +213,5 @@ class Splitter:
         return None
 
 
-def _halves(items: Sequence[Item]) -> tuple[Sequence[Item], Sequence[Item]]:
+def _halves[Item](items: Sequence[Item]) -> tuple[Sequence[Item], Sequence[Item]]:
     return items[: len(items) // 2], items[len(items) // 2 :]

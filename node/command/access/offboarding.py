@@ -140,7 +140,7 @@ def remove_group(
 
 
 @linearizable_reads()
-def _remove(leaving: "_Departure", consent: Consent) -> None:
+def _remove(leaving: _Departure, consent: Consent) -> None:
     """With ``--dry-run``, ``--revoke`` or ``--hand-over``, the name may have been removed
     already."""
     url = leaving.url

@@ -434,5 +434,5 @@ def _context(url: str, name: str) -> tuple[str, list[ProtectionRule]]:
     try:
         repository = get(url, path_of(repository_name(name))).body_as(Repository)
         return repository.get("head", "HEAD"), _inherited(url, name)
-    except (NodeSilent, CommandError):
+    except NodeSilent, CommandError:
         return "HEAD", []

@@ -117,7 +117,7 @@ def _is_blank(url: str, account: str, admin: bool) -> bool:
 def _owned_by(url: str, account: str) -> list[str]:
     try:
         return owned_by(url, account)
-    except (CommandError, NodeSilent):
+    except CommandError, NodeSilent:
         return []
 
 

@@ -124,7 +124,7 @@ def _private_ca() -> str:
     This process trusts the file in either case."""
     try:
         text = read_text(Path(_variable("SSL_CERT_FILE")), errors="replace")
-    except (OSError, InvalidFile):
+    except OSError, InvalidFile:
         return ""
     certificates = "\n".join(_CERTIFICATE.findall(text))
     return certificates if len(certificates) <= CA_BYTES_MAX else ""

@@ -42,7 +42,7 @@ def _await(
         time.sleep(min(POLL_S + (time.monotonic() - began_at) / 20, POLL_S_MAX))
         try:
             schedules = schedules_at(url())
-        except (CommandError, NodeSilent):
+        except CommandError, NodeSilent:
             continue
         found = next((each for each in schedules if each["node_id"] == begun["node_id"]), None)
         if found is None or found["destination"] != begun["destination"]:

@@ -192,7 +192,7 @@ def _covers(file: Path | None, host: str) -> bool:
     try:
         certificate = read_certificates(file)[0]
         names = {str(each.value).lower() for each in names_in(certificate)}
-    except (ValueError, x509.ExtensionNotFound):
+    except ValueError, x509.ExtensionNotFound:
         return False
     return not names.isdisjoint((canonical_host(host), f"*.{host.partition('.')[2]}"))
 

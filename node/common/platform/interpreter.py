@@ -59,7 +59,7 @@ async def _starts() -> bool:
         process = await asyncio.create_subprocess_exec(
             *command, stdin=nothing, stdout=nothing, stderr=nothing
         )
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return False
     try:
         return await asyncio.wait_for(process.wait(), TRIAL_S) == 0

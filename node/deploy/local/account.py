@@ -62,7 +62,7 @@ def has_token(home: Home) -> bool:
             request(url, "GET", "/whoami", headers={"Authorization": f"Bearer {found[0]}"}).status
             != 401
         )
-    except (CommandError, NodeSilent):
+    except CommandError, NodeSilent:
         return True
 
 
@@ -83,6 +83,6 @@ def _own_name() -> str:
     try:
         name = getpass.getuser().lower()
         check_owner(name)
-    except (NameRefused, KeyError, OSError):
+    except NameRefused, KeyError, OSError:
         return OTHERWISE
     return OTHERWISE if name in RESERVED else name

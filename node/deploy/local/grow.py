@@ -125,7 +125,7 @@ def is_new(node: ClusterNode) -> bool:
             or not known.version
             or node.id not in known.having("active", "draining", "gone", "removed")
         )
-    except (OSError, ValueError):  # the node reports the error when it starts
+    except OSError, ValueError:  # the node reports the error when it starts
         return False
 
 

@@ -42,7 +42,7 @@ class LinkFiles(ClusterNode):
     """The link's files. Like a node, the link has a folder, a log and a process."""
 
     @classmethod
-    def within(cls, home: Path) -> "LinkFiles":
+    def within(cls, home: Path) -> LinkFiles:
         return cls("link", 0, home / "link")
 
     @property
@@ -66,7 +66,7 @@ class LinkFiles(ClusterNode):
     def state(self) -> LinkState:
         try:
             return msgspec.json.decode((self.folder / "state.json").read_bytes(), type=LinkState)
-        except (FileNotFoundError, msgspec.DecodeError):
+        except FileNotFoundError, msgspec.DecodeError:
             return LinkState()
 
     def save_state(self, state: LinkState) -> None:

@@ -70,7 +70,7 @@ def running(node: ClusterNode) -> psutil.Process | None:
             return _find(remembered["command"])
         pid = int(remembered["pid"])
         created_at = float(remembered["created_at"])
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError:
         return None
     return identify(pid, created_at, str(node.config))
 

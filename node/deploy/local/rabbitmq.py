@@ -288,7 +288,7 @@ class PrivateRabbitmq:
     def _running(self, name: str) -> psutil.Process | None:
         try:
             process = psutil.Process(int((self.folder / name).read_text()))
-        except (FileNotFoundError, ValueError, psutil.NoSuchProcess):
+        except FileNotFoundError, ValueError, psutil.NoSuchProcess:
             return None
         return process if _alive(process) and self._ours(process) else None
 
@@ -297,7 +297,7 @@ class PrivateRabbitmq:
         # adjusted while the broker runs.
         try:
             return process.environ().get("HOME") == str(self.folder / "home")
-        except (psutil.NoSuchProcess, psutil.AccessDenied, OSError):
+        except psutil.NoSuchProcess, psutil.AccessDenied, OSError:
             return False
 
     def _end(self, how: signal.Signals) -> None:

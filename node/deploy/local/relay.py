@@ -40,9 +40,7 @@ class Relay:
     """A relay on one listening port.
     Requests travel in the ``there`` direction, and responses in the ``back`` direction."""
 
-    def __init__(
-        self, target: Callable[[], Address], there: "Direction", back: "Direction"
-    ) -> None:
+    def __init__(self, target: Callable[[], Address], there: Direction, back: Direction) -> None:
         self._target = target
         self._there = there
         self._back = back
@@ -148,7 +146,7 @@ class Direction:
             sending.cancel()
             await asyncio.wait([sending])
 
-    async def _send(self, source: asyncio.StreamReader, window: "_Window") -> None:
+    async def _send(self, source: asyncio.StreamReader, window: _Window) -> None:
         loop = asyncio.get_running_loop()
         with suppress(OSError):
             while piece := await source.read(self._piece_bytes):
@@ -161,7 +159,7 @@ class Direction:
                 await _sleep_until(begins_at)
         await window.put(loop.time() + self.delay_s, b"")
 
-    async def _receive(self, window: "_Window") -> bytes:
+    async def _receive(self, window: _Window) -> bytes:
         arrives_at, piece = await window.get()
         await _sleep_until(arrives_at)
         await self.wait_open()

@@ -162,7 +162,7 @@ def _ports(node: ClusterNode) -> list[int]:
     try:
         settings = read_toml(node.config)
         others = [settings.get("metrics_port"), settings.get("ssh_port")]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         others = [node.metrics_port, node.port + SSH_ABOVE]
     return [node.port, *(port for port in others if isinstance(port, int) and 0 < port < 65_536)]
 

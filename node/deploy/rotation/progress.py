@@ -22,7 +22,7 @@ class KeyState:
     """The keys of each node."""
 
     @classmethod
-    def of(cls, kind: Kind, holders: Iterable[Holder]) -> "KeyState":
+    def of(cls, kind: Kind, holders: Iterable[Holder]) -> KeyState:
         return cls(
             kind, {each.name: each.holdings[kind] for each in holders if kind in each.holdings}
         )

@@ -40,7 +40,7 @@ class Availability:
         """True if the search for stranded repositories stopped before the end of the list."""
 
     @classmethod
-    def of(cls, home: Home) -> "Availability":
+    def of(cls, home: Home) -> Availability:
         return cls(dict(zip(home.load().nodes, node_statuses(home), strict=True)))
 
     def _standing(self, *standings: str) -> list[str]:

@@ -139,7 +139,7 @@ class Proofs:
         members = self._founders[0]
         try:
             version, value = history.journal.read(inspection.present_refs, ACCESS, members, oids)
-        except (JournalDamaged, JournalRefused):
+        except JournalDamaged, JournalRefused:
             return None
         self._skip(history, ACCESS, range(1, version), read)
         newest = self._proven(history, ACCESS, version)

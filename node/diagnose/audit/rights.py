@@ -67,7 +67,7 @@ class Rights:
                     self._load(tag, blobs.get(oid, b""))
                 except NameRefused:
                     pass  # the tag is neither a record nor an entry
-                except (RecordRefused, ValueError):
+                except RecordRefused, ValueError:
                     yield tag
 
     def _load(self, tag: RefName, blob: bytes) -> None:

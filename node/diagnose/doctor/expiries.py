@@ -30,5 +30,5 @@ def expiring_credentials(statuses: Statuses, *, every: bool) -> list[Check]:
 def _expiring_at(node: ClusterNode) -> list[ExpiringCredential] | None:
     try:
         return get(node.url, "/-/expiring").require("", ExpiringCredentials).get("credentials")
-    except (NodeSilent, CommandError):
+    except NodeSilent, CommandError:
         return None

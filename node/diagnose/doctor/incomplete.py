@@ -46,7 +46,7 @@ def repositories_complete(statuses: Statuses, *, every: bool = False) -> list[Ch
             if not every:
                 missed = missed or next(names, None) is not None
                 break
-    except (NodeSilent, CommandError):
+    except NodeSilent, CommandError:
         missed = missed or every
     if missed or (len(found) > REPOSITORIES_SHOWN and not every):
         detail = (

@@ -33,7 +33,7 @@ def never_uploaded(statuses: Statuses) -> list[Check]:
         return []
     try:
         listed, more = list_repos(url, LIST_MAX)
-    except (NodeSilent, CommandError):  # the other checks report a node that cannot answer
+    except NodeSilent, CommandError:  # the other checks report a node that cannot answer
         return []
     ask = partial(_missing_in, url, time.monotonic() + SEARCH_S)
     answers = at_once(ask, [each["repo_id"] for each in listed])

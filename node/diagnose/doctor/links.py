@@ -32,7 +32,7 @@ class LinkTests:
         self._links = {pair: link for pair, link in links.items() if pair[1] in self._states}
 
     @classmethod
-    def run(cls, statuses: Statuses) -> "LinkTests":
+    def run(cls, statuses: Statuses) -> LinkTests:
         asked = [node for node, state in statuses.items() if (state["health"] or {}).get("peers")]
         answers = zip(asked, at_once(_links_of, asked, NODES_AT_ONCE), strict=True)
         links = {(node.id, link["node_id"]): link for node, found in answers for link in found}

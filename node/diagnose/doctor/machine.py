@@ -150,7 +150,7 @@ def files_readable(folder: Path) -> list[Check]:
     try:
         config = StoredConfig.from_file(folder / "node.toml")
         owner = folder.stat()
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return []  # another check reports this
     configured = (getattr(config, name) for name in PATHS)
     files = [folder / "node.toml"]

@@ -17,6 +17,6 @@ def taken_over(statuses: Statuses) -> list[Check]:
     ]
     try:
         state = restoration_at(urls[0]) if urls else None
-    except (NodeSilent, CommandError):
+    except NodeSilent, CommandError:
         return []  # other checks report a node that does not answer, or has no majority
     return of_restoration(state)

@@ -15,7 +15,7 @@ def shared_keys(home: Home) -> list[Check]:
     Other checks report silent or misconfigured nodes."""
     try:
         holders = survey(home).holders
-    except (CommandError, ValueError, OSError):
+    except CommandError, ValueError, OSError:
         return []
     return [check for kind in KINDS if (check := _check(KeyState.of(kind, holders)))]
 

@@ -61,7 +61,7 @@ class Plan:
     limits: DrillLimits = field(default_factory=DrillLimits)
 
     @classmethod
-    def of(cls, rounds: int | None, only: str | None, hold_s: float, limits: DrillLimits) -> "Plan":
+    def of(cls, rounds: int | None, only: str | None, hold_s: float, limits: DrillLimits) -> Plan:
         """Raises ``CommandError`` (USAGE)."""
         words = (word.strip() for word in (only or "").split(","))
         kinds = tuple(dict.fromkeys(word for word in words if word))

@@ -156,7 +156,7 @@ def token_of(place: ClusterNode) -> str:
         return token
     try:
         return str(read_toml(place.config).get("drill_token", ""))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 

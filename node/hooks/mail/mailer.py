@@ -54,7 +54,7 @@ class Mailer:
         mail = replace(mail, key=key, at_ms=mail.at_ms or self._clock.wall_ms())
         try:
             message = written(mail, parse_sender(self._config.mail_from or ""))
-        except (ValueError, IndexError, MessageError):
+        except ValueError, IndexError, MessageError:
             return MailReception(REJECTED, "the address is not valid")
         return await self._server.send(message, mail.to)
 

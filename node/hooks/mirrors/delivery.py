@@ -68,7 +68,7 @@ SHARED_BYTES_MAX = 4096
 one. If that node restarts, the next update can undo a deletion or a reset at the target, but it
 never discards a commit that only the target has."""
 
-Download = Callable[[LargeFile, int], AsyncGenerator[bytes | Stored, None]]
+Download = Callable[[LargeFile, int], AsyncGenerator[bytes | Stored]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -466,7 +466,7 @@ class MirrorDelivery:
         url, _, token = (decrypt_secret(mirror.secret, self._edges.keys()) or "").partition(" ")
         return token if url == mirror.url else None
 
-    def _read_file(self, file: LargeFile) -> AsyncGenerator[bytes, None]:
+    def _read_file(self, file: LargeFile) -> AsyncGenerator[bytes]:
         assert self._download is not None, "the runtime sets it before it starts"
         return as_bytes(self._download(file, 0))
 

@@ -175,7 +175,7 @@ class Failures:
         self._spend_pushes(SEARCH_COST, now)
 
     def on_failed(
-        self, errors: Mapping[RefWrite, MirrorFailed], attempt: "Attempt", now: float
+        self, errors: Mapping[RefWrite, MirrorFailed], attempt: Attempt, now: float
     ) -> None:
         """Notes which writes of an attempt have failed."""
         for failed in self._split(sorted(errors), attempt.began_at):

@@ -56,7 +56,7 @@ class Action(msgspec.Struct):
             return self.expires_in - age_s
         try:
             expires_at = datetime.fromisoformat(self.expires_at or "").timestamp()
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return inf
         # Hosts that are written in Go send the year 1 for "never".
         return expires_at - time.time() if expires_at > 0 else inf

@@ -13,7 +13,6 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, 
 from contextlib import suppress
 from dataclasses import replace
 from http import HTTPStatus
-from typing import TypeVar
 
 from node.common.tasks import cancel_all
 from node.hooks.mirrors.failures import PIECE_BYTES, SMALL_BYTES, Attempt, FailedRef, Failures
@@ -38,7 +37,6 @@ OVERTAKE_PAUSE_S = 30.0
 _IMPLIED_PREFIXES = ("refs/", "refs/tags/", "refs/heads/")
 
 Errors = dict[RefWrite, MirrorFailed]
-T = TypeVar("T")
 
 
 class Writer:
@@ -163,7 +161,7 @@ class Writer:
         else:
             await self._let_head_overtake(self._attempt(writes))
 
-    async def _let_head_overtake(self, transfer: Awaitable[T]) -> T:
+    async def _let_head_overtake[T](self, transfer: Awaitable[T]) -> T:
         running = asyncio.ensure_future(transfer)
         try:
             await asyncio.wait([running], timeout=OVERTAKE_S)

@@ -20,7 +20,6 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from ssl import SSLCertVerificationError
-from typing import TypeVar
 from urllib.parse import urljoin, urlsplit
 
 import msgspec
@@ -50,8 +49,6 @@ MESSAGE_LENGTH_MAX = 300
 ANSWER_BYTES_MAX = 64 * 1024**2
 REFS_BYTES_MAX = 1000
 REDIRECTS = (301, 302, 303, 307, 308)
-
-Item = TypeVar("Item")
 
 
 class Interrupted(Exception):
@@ -107,7 +104,7 @@ class Response:
     def refusal(self) -> CommandError:
         return CommandError(f"{self.url.partition('?')[0]} returned {self.reason}")
 
-    def decoded(self, shape: type[Item], what: str) -> Item:
+    def decoded[Item](self, shape: type[Item], what: str) -> Item:
         try:
             return msgspec.json.decode(self.body, type=shape)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -172,7 +169,7 @@ class SourceApi:
             else found
         )
 
-    def items(self, first: Response, shape: type[Item], what: str) -> Iterator[Item]:
+    def items[Item](self, first: Response, shape: type[Item], what: str) -> Iterator[Item]:
         """Yields the items of the first page and of all later pages. An empty page is not the end,
         because Gitea filters after paging."""
         page = first
@@ -192,7 +189,7 @@ class SourceApi:
         kind = ListTooLong if page.status == 422 and page is not first else CommandError
         raise kind(f"{page.url} returned {page.reason}")
 
-    def items_if_any(self, first: Response, shape: type[Item], what: str) -> Iterator[Item]:
+    def items_if_any[Item](self, first: Response, shape: type[Item], what: str) -> Iterator[Item]:
         """Like ``items``, for a route that some versions or editions of the host lack."""
         return iter(()) if first.status == 404 else self.items(first, shape, what)
 

@@ -110,7 +110,7 @@ class HostedRepository(Struct, frozen=True):
         )
 
     @property
-    def wiki(self) -> "HostedRepository | None":
+    def wiki(self) -> HostedRepository | None:
         """The wiki as a repository, if it is switched on. It may have no page yet."""
         is_on = (
             self.has_wiki or self.wiki_enabled or self.wiki_access_level in ("enabled", "private")

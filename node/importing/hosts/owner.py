@@ -85,9 +85,7 @@ def preview_all(
     return _planned(url, wanted, reporter, jobs, exclude).preview()
 
 
-def _planned(
-    url: str, wanted: Job, reporter: Reporter, jobs: int, exclude: Sequence[str]
-) -> "_Run":
+def _planned(url: str, wanted: Job, reporter: Reporter, jobs: int, exclude: Sequence[str]) -> _Run:
     hosts = hosts_for(wanted.source)
     stopping = threading.Event()
     if wanted.name:

@@ -35,7 +35,7 @@ class Move:
     hosted: HostedRepository
     source: str
     name: str
-    wiki_of: "Move | None" = None
+    wiki_of: Move | None = None
     result: Result = "waiting"
     problem: str = ""
     code: Exit = Exit.OK

@@ -107,4 +107,7 @@ def _paths(host: Host, name: str) -> list[str]:
     """Returns the paths at the source that get this name."""
     first, *parts = name.split("-", HYPHENS_MAX if host.product == GITLAB else 0)
     joints = product("-/", repeat=len(parts))
-    return [f"{host.owner}/{first}{''.join(map(str.__add__, each, parts))}" for each in joints]
+    return [
+        f"{host.owner}/{first}{''.join(map(str.__add__, each, parts, strict=True))}"
+        for each in joints
+    ]

@@ -17,7 +17,7 @@ class Allowed(IntEnum):
     WRITERS = 2
 
     @classmethod
-    def of(cls, names: Sequence[str]) -> "Allowed":
+    def of(cls, names: Sequence[str]) -> Allowed:
         """A list of chosen accounts and groups counts as ``ADMINS``."""
         if "write" in names or "read" in names:
             return cls.WRITERS
@@ -70,7 +70,7 @@ class Rule:
     code_owners: bool = False
 
     @classmethod
-    def of(cls, stored: Mapping[str, Any]) -> "Rule":
+    def of(cls, stored: Mapping[str, Any]) -> Rule:
         fields = spelled_out(stored)
         return cls(
             push=Allowed.of(fields["push"]),
@@ -96,7 +96,7 @@ class Rule:
         }
         return spelled_out(fields)
 
-    def __and__(self, other: "Rule") -> "Rule":
+    def __and__(self, other: Rule) -> Rule:
         """Returns a rule that allows only what both allow."""
         checking = [each for each in (self, other) if each._checks]
         reviewing = [each for each in (self, other) if each.approvals is not None]
@@ -111,7 +111,7 @@ class Rule:
             code_owners=any(each.code_owners for each in reviewing),
         )
 
-    def covers(self, other: "Rule") -> bool:
+    def covers(self, other: Rule) -> bool:
         """Whether this rule is at least as strict as the other one."""
         return (self & other).stored() == self.stored()
 

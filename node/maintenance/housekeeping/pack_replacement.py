@@ -9,7 +9,7 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import Literal, TypeVar
+from typing import Literal
 
 import structlog
 
@@ -28,8 +28,6 @@ from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.replica.transfer.distribute import Distributor
-
-T = TypeVar("T")
 
 BEHIND_S = 5.0
 """How long a node waits for a required version to reach its disk."""
@@ -87,7 +85,7 @@ class PackReplacement:
             raise NotReplaced("this node cannot read packs")
         return repacker
 
-    async def make(
+    async def make[T](
         self,
         kind: ChangeKind,
         register: Register,

@@ -18,7 +18,6 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Mapping, Sequence
 from contextlib import suppress
-from typing import TypeVar
 
 import structlog
 
@@ -51,7 +50,6 @@ NOTHING_SHARED = "0:"
 """The root hash sent for an empty tree.
 The empty string is reserved for a tree that is not ready."""
 
-T = TypeVar("T")
 
 log = structlog.get_logger()
 
@@ -147,7 +145,7 @@ class AntiEntropy:
                 self._roots = await tree.roots() if tree.per_peer else {"": root}
                 self._root_of = at
 
-    async def _query_tree(self, question: Awaitable[T]) -> T:
+    async def _query_tree[T](self, question: Awaitable[T]) -> T:
         """Awaits a query on the tree.
         After a failed query the tree may be damaged, so the next refresh rebuilds it."""
         try:

@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TypeVar
 
 from node.common.tasks import cancel_all
 from node.config import Config
@@ -38,8 +37,6 @@ from node.protocol.model.register import Register
 from node.replica.parts import Storage
 from node.replica.replicas import Replicas
 from node.replica.rewrite import ObjectsMissing, write_register
-
-T = TypeVar("T")
 
 DOWNLOADS_MAX = 8
 """The maximum number of concurrent pack downloads per repository."""
@@ -220,7 +217,7 @@ class FileRepair:
         )
 
 
-async def _side_by_side(work: Callable[[T], Awaitable[None]], things: Iterable[T]) -> None:
+async def _side_by_side[T](work: Callable[[T], Awaitable[None]], things: Iterable[T]) -> None:
     """Runs up to ``DOWNLOADS_MAX`` jobs at once. The first error cancels the rest."""
     left = iter(things)
 

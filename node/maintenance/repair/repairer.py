@@ -301,7 +301,7 @@ class Repair:
                 lengths = any(finding.part == "repository" for finding in findings)
                 try:
                     await self._files.run(repository, findings, actions)
-                except (WrongKind, RepositoryAbsent):
+                except WrongKind, RepositoryAbsent:
                     # More damage occurred meanwhile. The next check finds it, and rereads the packs
                     # that were being repaired.
                     unsure |= {pack.name for pack in packs}
@@ -315,7 +315,7 @@ class Repair:
                         await self._files.sync(register)
                     return
             raise _left(list(map(str, findings)))
-        except (NodeError, OSError):
+        except NodeError, OSError:
             async with self._checker.paused(repository) as register:
                 if register.deleted_at_version != deleted_at_version:
                     return  # deleted meanwhile, and perhaps created again

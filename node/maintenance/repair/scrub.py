@@ -467,7 +467,7 @@ class Scrub:
                 # Each try reads the whole repository again, and git will probably fail again.
                 backoff = Backoff(RETRY.first_s, self._env.config.scrub_interval_s)
             self._later(repository, backoff)
-        except (NodeError, OSError):
+        except NodeError, OSError:
             raise
         except Exception:
             # An internal error in one repository must not keep the scrub from checking the

@@ -21,8 +21,8 @@ SHARE_BYTES_MAX = 2 * 1024**2
 
 _threads_max = 1
 _lock = threading.Lock()
-_leases: dict[asyncio.AbstractEventLoop, set["Lease"]] = {}
-_gathering: set["Lease"] = set()
+_leases: dict[asyncio.AbstractEventLoop, set[Lease]] = {}
+_gathering: set[Lease] = set()
 
 
 def allow_threads(count: int) -> None:

@@ -72,12 +72,12 @@ class AcceptorRecord:
             return None
         return self.accepted
 
-    def at(self, committed: Position) -> "AcceptorRecord":
+    def at(self, committed: Position) -> AcceptorRecord:
         """Returns a copy of this record with a new committed position.
         The commit may not be in the journal yet (J1)."""
         return AcceptorRecord(self.promised, self.accepted, committed)
 
-    def updated(self, written: "AcceptorRecord") -> "AcceptorRecord":
+    def updated(self, written: AcceptorRecord) -> AcceptorRecord:
         """Returns this record merged with ``written``, the result of a journal write. The merge
         never moves backwards, because results may arrive out of order, and the node may know of a
         commit that is not in the journal yet (J1)."""

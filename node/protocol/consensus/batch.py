@@ -77,14 +77,14 @@ class Pending:
         return min(deadline_at + timing.doubt_s, limit_at + timing.abort_s)
 
     @classmethod
-    def of(cls, submitted: Submitted) -> "Pending":
+    def of(cls, submitted: Submitted) -> Pending:
         txn = submitted.request.txn
         tries = submitted.tries
         if tries > 1:
             txn = TxnId(f"{txn}.{tries}")
         return cls(submitted, txn, tries)
 
-    def again(self, *, alone: bool = False) -> "Pending":
+    def again(self, *, alone: bool = False) -> Pending:
         """Returns the same request with a new id, for a new change.
         The old change must be known to be aborted (C6)."""
         tries = self.tries + 1

@@ -17,7 +17,6 @@ answers to clients.
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from itertools import chain
-from typing import TypeVar
 
 from node.protocol.consensus.batch import Batch, Pending, form
 from node.protocol.consensus.outcome import OutcomeKind, Shortfall
@@ -42,8 +41,6 @@ _LATE = Reason.WAITED_TOO_LONG.worded(
     "waited too long for other changes of this repository; nothing was sent"
 )
 _FULL = Reason.OVERLOADED.worded(f"{QUEUE_MAX} requests are already waiting for this repository")
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -369,7 +366,7 @@ class Clients:
         return Answer(pending.submitted.request.txn, told)
 
 
-def _split(things: list[T], holds: Callable[[T], bool]) -> tuple[list[T], list[T]]:
+def _split[T](things: list[T], holds: Callable[[T], bool]) -> tuple[list[T], list[T]]:
     """Splits the items into those that satisfy the predicate, and the rest."""
     matching: list[T] = []
     rest: list[T] = []

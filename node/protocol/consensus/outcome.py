@@ -140,14 +140,14 @@ class Outcome:
             object.__setattr__(self, "ref_codes", tuple(all_codes.items()))
             object.__setattr__(self, "rejections", plain_rejections)
 
-    def with_reason(self, reason: str | Shortfall, kind: OutcomeKind | None = None) -> "Outcome":
+    def with_reason(self, reason: str | Shortfall, kind: OutcomeKind | None = None) -> Outcome:
         """Returns the outcome with a different reason, to which the present code does not apply."""
         kind = kind or self.kind
         if isinstance(reason, Shortfall):
             return replace(self, kind=kind, reason=reason.sentence({}), shortfall=reason)
         return replace(self, kind=kind, reason=reason, reason_code=UNSET, shortfall=UNSET)
 
-    def with_causes(self, causes: Mapping[NodeId, str]) -> "Outcome":
+    def with_causes(self, causes: Mapping[NodeId, str]) -> Outcome:
         """Adds to the reason why each unreachable voter is suspected."""
         if isinstance(self.shortfall, Shortfall):
             return replace(self, reason=self.shortfall.sentence(causes))

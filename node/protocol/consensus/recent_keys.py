@@ -24,7 +24,7 @@ class RecentKeys:
     since: int
     keys: tuple[tuple[str, int], ...] = ()
 
-    def after(self, change: Change) -> "RecentKeys":
+    def after(self, change: Change) -> RecentKeys:
         """Adds the keys of the next change."""
         added = tuple(
             (request.key, change.position.version)

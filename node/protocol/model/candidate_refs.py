@@ -25,7 +25,7 @@ class CandidateName(NamedTuple):
     commit: Oid
 
     @classmethod
-    def parse(cls, ref: str) -> "CandidateName | None":
+    def parse(cls, ref: str) -> CandidateName | None:
         """Returns ``None`` if the full name of a ref does not have this form."""
         if not ref.startswith(CANDIDATE_PREFIX):
             return None

@@ -64,12 +64,12 @@ class Ballot:
     def set_number(self) -> int:
         return self.round // ROUNDS_PER_SET
 
-    def owned_by_same(self, other: "Ballot") -> bool:
+    def owned_by_same(self, other: Ballot) -> bool:
         """Whether both ballots belong to the same round of the same node, and differ at most in the
         attempt."""
         return (self.round, self.node) == (other.round, other.node)
 
-    def next_attempt(self) -> "Ballot":
+    def next_attempt(self) -> Ballot:
         return Ballot(self.round, self.node, self.attempt + 1)
 
     def __str__(self) -> str:

@@ -15,7 +15,7 @@ class MarkOptions:
     """Whether the collection also drops the large files that have no pointer (L5)."""
 
     @classmethod
-    def of(cls, mark: Request) -> "MarkOptions":
+    def of(cls, mark: Request) -> MarkOptions:
         return cls(drops_orphans=mark.key == _orphans_key(mark))
 
     def stored_in(self, mark: Request) -> Request:

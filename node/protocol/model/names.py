@@ -114,7 +114,7 @@ class RepositoryName:
 
     @classmethod
     @lru_cache(maxsize=1024)
-    def parse(cls, text: str) -> "RepositoryName":
+    def parse(cls, text: str) -> RepositoryName:
         """Parse ``owner/name``.
 
         Raises:
@@ -130,7 +130,7 @@ class RepositoryName:
         return cls(owner, name)
 
     @classmethod
-    def new(cls, text: str) -> "RepositoryName":
+    def new(cls, text: str) -> RepositoryName:
         """Parse the name of a new repository.
         It must not end in a dot, although earlier releases allowed such names."""
         found = cls.parse(text)

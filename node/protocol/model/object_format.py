@@ -36,12 +36,12 @@ class ObjectFormat(Enum):
     """The default format from Git 3.0 on."""
 
     @staticmethod
-    def of(oid: str) -> "ObjectFormat":
+    def of(oid: str) -> ObjectFormat:
         """Returns the format of a full object ID, which must not be ``ZERO_OID``."""
         return ObjectFormat.SHA256 if len(oid) == 64 else ObjectFormat.SHA1
 
     @staticmethod
-    def parse(name: str) -> "ObjectFormat":
+    def parse(name: str) -> ObjectFormat:
         """Raises ``ValueError`` with a message for the user."""
         for each in ObjectFormat:
             if each.value == name:
@@ -52,7 +52,7 @@ class ObjectFormat(Enum):
         )
 
     @staticmethod
-    def in_config(config: bytes) -> "ObjectFormat":
+    def in_config(config: bytes) -> ObjectFormat:
         """Returns the object format declared in a git configuration file that starts with
         ``config_section``."""
         return (

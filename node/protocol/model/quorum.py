@@ -56,14 +56,14 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
             raise ValueError("a voter set's number and node list version must not be negative")
 
     @classmethod
-    def of(cls, nodes: Iterable[NodeId]) -> "VoterSet":
+    def of(cls, nodes: Iterable[NodeId]) -> VoterSet:
         return cls(tuple(sorted(set(nodes))))
 
-    def successor(self, nodes: Iterable[NodeId], nodes_version: int) -> "VoterSet":
+    def successor(self, nodes: Iterable[NodeId], nodes_version: int) -> VoterSet:
         """Return the voter set that follows this one after a handover to ``nodes``."""
         return VoterSet(tuple(sorted(set(nodes))), self.number + 1, nodes_version)
 
-    def may_follow(self, earlier: "VoterSet") -> bool:
+    def may_follow(self, earlier: VoterSet) -> bool:
         """Whether this voter set can come after ``earlier`` in one repository's history (P12)."""
         return self == earlier or self.number > earlier.number
 

@@ -65,11 +65,11 @@ class Reason(Enum):
     UNREACHABLE = "unreachable"
     PYTHON_REPLACED = "python-replaced"
 
-    def sentence(self, *names: object, note: str = "") -> "Sentence":
+    def sentence(self, *names: object, note: str = "") -> Sentence:
         """Returns the fixed sentence of this reason."""
         return self.worded(_TEMPLATES[self].format(*names, note=note))
 
-    def worded(self, text: str) -> "Sentence":
+    def worded(self, text: str) -> Sentence:
         """Attaches this reason to any text."""
         sentence = Sentence(text)
         sentence.reason = self

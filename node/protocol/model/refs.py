@@ -43,7 +43,7 @@ class RefTable(Table[RefName, Ref]):
         self.folders = Table[RefName, int](counts)
 
     @property
-    def resident(self) -> "RefTable":
+    def resident(self) -> RefTable:
         """The refs that are kept in memory and written to git's files.
         Only a long repository list omits some refs (N7)."""
         return self
@@ -86,7 +86,7 @@ class Draft:
         self._changes: dict[RefName, Ref | None] = {}
         self._more_below: dict[RefName, int] = {}
 
-    def copy(self) -> "Draft":
+    def copy(self) -> Draft:
         """Return an independent copy, on which updates can be tried."""
         twin = Draft(self._refs, self.head)
         twin._changes = {**self._changes}

@@ -129,7 +129,7 @@ class Register:
         )
         return Needs(self.repository, self.position, tuple(each.pack for each in newer))
 
-    def applied(self, change: Change) -> "Register":
+    def applied(self, change: Change) -> Register:
         """Return the register that results from ``change``.
         The change's base must equal ``self.position``."""
         if change.base != self.position:
@@ -143,7 +143,7 @@ class Register:
         """Return the value's digest after ``change``, which ``change.value`` must equal (K6)."""
         return self._after(change, self.position).value
 
-    def _after(self, change: Change, at: Position) -> "Register":
+    def _after(self, change: Change, at: Position) -> Register:
         version = change.base.version + 1
         if change.kind is ChangeKind.CREATE:
             assert change.voters is not None
@@ -184,7 +184,7 @@ class Register:
             return self._after_lfs(updates, at, version)
         return self._after_push(change, at, version)
 
-    def _after_push(self, change: Change, at: Position, version: int) -> "Register":
+    def _after_push(self, change: Change, at: Position, version: int) -> Register:
         """Applies the refs and packs of a push, a repack or a sweep."""
         head = self.head
         refs: dict[RefName, Ref | None] = {}
@@ -216,7 +216,7 @@ class Register:
             chosen_format=self.chosen_format or change.chosen_format,
         )
 
-    def _after_lfs(self, updates: list[LfsUpdate], at: Position, version: int) -> "Register":
+    def _after_lfs(self, updates: list[LfsUpdate], at: Position, version: int) -> Register:
         files = self.files.changed(
             {name: new for update in updates for name, new in update.files_after(version).items()}
         )

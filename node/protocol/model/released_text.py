@@ -41,7 +41,7 @@ class RejoinFlag:
     """Whether a rebuild of the database has begun and not finished."""
 
     @classmethod
-    def decode(cls, stored: str) -> "RejoinFlag":
+    def decode(cls, stored: str) -> RejoinFlag:
         return cls(stored.removeprefix(_TORN), torn=stored.startswith(_TORN))
 
     def encode(self) -> str:

@@ -8,10 +8,7 @@ malicious voter.
 
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from hashlib import blake2b
-from typing import Any, Self, TypeVar
-
-Key = TypeVar("Key", bound=str)
-Value = TypeVar("Value")
+from typing import Any, Self
 
 SMALL_MAX = 1000
 """The two layers are merged once there are more changes than this.
@@ -24,7 +21,7 @@ class Unreadable(Exception):
     """An entry of an on-disk table could not be read. This is a storage failure, not a bug."""
 
 
-class Table(Mapping[Key, Value]):
+class Table[Key: str, Value](Mapping[Key, Value]):
     """An immutable mapping with a checksum.
     The checksum uses ``str(value)``, which must therefore show the entire value."""
 
@@ -35,7 +32,7 @@ class Table(Mapping[Key, Value]):
         self._small: dict[Key, Value | None] = {}
         """The latest changes. ``None`` marks a deleted key."""
         self.count = len(self._large)
-        self.sum = sum(map(entry_hash, self._large, self._large.values())) % MODULUS
+        self.sum = sum(map(entry_hash, self._large, self._large.values(), strict=True)) % MODULUS
 
     def changed(self, changes: Mapping[Key, Value | None]) -> Self:
         """Return a copy with these changes applied. ``None`` deletes a key."""
@@ -83,7 +80,7 @@ class Table(Mapping[Key, Value]):
         if key in self._small:
             return default if self._small[key] is None else self._small[key]
         # Avoiding ``get`` saves a call on every push.
-        return self._large[key] if key in self._large else default  # noqa: SIM401
+        return self._large[key] if key in self._large else default
 
     def __getitem__(self, key: Key) -> Value:
         value = self._small[key] if key in self._small else self._large[key]

@@ -41,13 +41,13 @@ class Now(NamedTuple):
     latest_ms: int
 
     @classmethod
-    def between(cls, earliest_ms: float, own_ms: int, latest_ms: float) -> "Now":
+    def between(cls, earliest_ms: float, own_ms: int, latest_ms: float) -> Now:
         earliest_ms = int(min(max(earliest_ms, 0), END_MS))
         latest_ms = int(min(max(latest_ms, 0), END_MS))
         return cls(earliest_ms, min(max(own_ms, earliest_ms), latest_ms), latest_ms)
 
     @classmethod
-    def exactly(cls, at_ms: int) -> "Now":
+    def exactly(cls, at_ms: int) -> Now:
         return cls(at_ms, at_ms, at_ms)
 
     @property

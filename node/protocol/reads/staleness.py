@@ -16,7 +16,7 @@ class Instant(NamedTuple):
     """The time since the machine started, including the time that it was suspended."""
     wall_s: float
 
-    def since(self, earlier: "Instant") -> float:
+    def since(self, earlier: Instant) -> float:
         """Return the time elapsed since ``earlier``, by whichever clock has advanced more (B2)."""
         return max(self.boot_s - earlier.boot_s, self.wall_s - earlier.wall_s)
 

@@ -45,7 +45,7 @@ class JournalEpoch:
     all further replies from this incarnation are ignored. Only peers set this flag, never the node
     itself."""
 
-    def behind(self, seen: "JournalEpoch") -> str:
+    def behind(self, seen: JournalEpoch) -> str:
         """Return why this epoch is older than ``seen``, which the same node reported earlier.
         Return "" if it is not older."""
         if seen.incarnation < self.incarnation:
@@ -67,20 +67,20 @@ class JournalEpoch:
             return f"another process counted start {seen.boot} of the same journal"
         return ""
 
-    def lacks(self, earlier: "JournalEpoch") -> bool:
+    def lacks(self, earlier: JournalEpoch) -> bool:
         """Whether this process started with fewer writes than an earlier process reported.
         That proves a disk rollback."""
         same = (earlier.incarnation, earlier.journal) == (self.incarnation, self.journal)
         return same and earlier.boot < self.boot and earlier.writes > self.writes_at_boot
 
-    def answers_behind(self, seen: "JournalEpoch") -> str:
+    def answers_behind(self, seen: JournalEpoch) -> str:
         """Like ``behind``, but for the epoch in a reply.
         Replies can be delayed, so the same process may show fewer writes."""
         same_journal = seen.incarnation == self.incarnation and seen.journal == self.journal
         same_process = same_journal and seen.boot == self.boot and seen.boot_id == self.boot_id
         return "" if same_process and not seen.lost else self.behind(seen)
 
-    def later(self, other: "JournalEpoch | None") -> "JournalEpoch":
+    def later(self, other: JournalEpoch | None) -> JournalEpoch:
         """The newer of two epochs of one node."""
         if other is None:
             return self

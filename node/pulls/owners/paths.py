@@ -57,7 +57,7 @@ def ownership(files: Sequence[OwnersFile], changes: Iterable[Changed]) -> Owners
     return Ownership(files[0].path, tuple(_owned(*first[key], paths[key]) for key in paths))
 
 
-def _deciding(finder: "Finder", change: Changed) -> list[Line]:
+def _deciding(finder: Finder, change: Changed) -> list[Line]:
     lines = list(finder.lines_of(change))
     return lines or ([_WITHOUT_OWNER] if change.path in PLACES else [])
 

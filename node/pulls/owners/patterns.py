@@ -78,7 +78,7 @@ class Matcher:
         if is_folder or names[-1] != "*":
             node.line_below = max(node.line_below, pattern.line)
 
-    def _folder(self, names: Iterable[str]) -> "_Folder":
+    def _folder(self, names: Iterable[str]) -> _Folder:
         folder = self._top
         for name in names:
             if name not in folder.folders:
@@ -86,13 +86,13 @@ class Matcher:
             folder = folder.folders[name]
         return folder
 
-    def _folder_at(self, reached: Iterable["_Node"], inherited: int) -> "_Folder":
+    def _folder_at(self, reached: Iterable[_Node], inherited: int) -> _Folder:
         nodes = set(reached)
         nodes.update([node.any_folders for node in nodes if node.any_folders])
         line = max([inherited, *(node.line_below for node in nodes)])
         return _Folder(nodes, line, {})
 
-    def _next(self, nodes: Iterable["_Node"], name: str) -> Iterator["_Node"]:
+    def _next(self, nodes: Iterable[_Node], name: str) -> Iterator[_Node]:
         for node in nodes:
             self._spend(2)
             if node.repeats:
@@ -102,7 +102,7 @@ class Matcher:
             if node.wildcards:
                 yield from self._by_wildcards(node, name)
 
-    def _by_wildcards(self, node: "_Node", name: str) -> Iterator["_Node"]:
+    def _by_wildcards(self, node: _Node, name: str) -> Iterator[_Node]:
         """Tries only the wildcards whose key is a part of the name."""
         self._spend(len(name) * len(node.key_lengths))
         parts = {name[at : at + size] for size in node.key_lengths for at in range(len(name))}
@@ -119,10 +119,10 @@ class Matcher:
 
 
 class _Folder(NamedTuple):
-    nodes: set["_Node"]
+    nodes: set[_Node]
     line: int
     """The last line that matches everything in the folder."""
-    folders: dict[str, "_Folder"]
+    folders: dict[str, _Folder]
 
 
 class _Node:
@@ -139,13 +139,13 @@ class _Node:
         self.by_key: dict[str, list[_Wildcard]] = {}
         self.key_lengths: set[int] = set()
 
-    def children(self) -> Iterator["_Node"]:
+    def children(self) -> Iterator[_Node]:
         if self.any_folders:
             yield self.any_folders
         yield from self.literals.values()
         yield from (each.node for each in self.wildcards.values())
 
-    def child(self, name: str) -> "_Node":
+    def child(self, name: str) -> _Node:
         if name == "**":
             if not self.repeats and not self.any_folders:
                 self.any_folders = _Node(repeats=True)

@@ -62,7 +62,7 @@ class BucketCopies:
     def is_damaged(self, file: LargeFile) -> bool:
         return file in self._unlisted or file in self._listed
 
-    async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
+    async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes]:
         """Streams a file. A read from offset 0 fails before its last piece if it finds damage."""
         try:
             async with aclosing(self._bucket.read(file, offset)) as pieces:

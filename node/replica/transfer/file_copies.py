@@ -297,14 +297,14 @@ class FileCopies:
 
     async def own(
         self, file: LargeFile, offset: int, *, fully: bool = False
-    ) -> AsyncGenerator[bytes | Stored, None] | None:
+    ) -> AsyncGenerator[bytes | Stored] | None:
         """Stream this node's copy of the file, or return ``None`` if there is none.
         The iterator raises ``NodeError``."""
         return None if await self._store.lacking([file]) else self._watched(file, offset, fully)
 
     async def _watched(
         self, file: LargeFile, offset: int, fully: bool
-    ) -> AsyncGenerator[bytes | Stored, None]:
+    ) -> AsyncGenerator[bytes | Stored]:
         try:
             async with aclosing(self._store.read(file, offset, fully=fully)) as pieces:
                 async for piece in pieces:
@@ -315,7 +315,7 @@ class FileCopies:
             await self.recent_damage.add(file)
             raise
 
-    async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
+    async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored]:
         """Stream a file to a client, from this node's copy if possible and otherwise from a peer.
         Raises ``FileLost`` if no node has it, or another ``NodeError``."""
         own = await self.own(file, offset)
@@ -326,7 +326,7 @@ class FileCopies:
                         yield piece
                         offset += len(piece)
                 return
-            except (FileRefused, StorageError):
+            except FileRefused, StorageError:
                 if offset:  # the bytes already sent may include the damaged part
                     raise
 
@@ -343,7 +343,7 @@ class FileCopies:
                 await self.recent_damage.add(file)
             raise
 
-    async def _from_peers(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
+    async def _from_peers(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes]:
         lacking = set[NodeId]()
         for holder in self._holders:
             pieces = self._peers.download(

@@ -65,8 +65,8 @@ class Transfers:
         return None
 
     async def throttled(
-        self, incoming: Incoming, chunks: AsyncGenerator[bytes, None]
-    ) -> AsyncGenerator[bytes, None]:
+        self, incoming: Incoming, chunks: AsyncGenerator[bytes]
+    ) -> AsyncGenerator[bytes]:
         """Yield the chunks at the rate limit that all incoming copies share.
         The rate is halved while clients are writing."""
         async with aclosing(chunks):

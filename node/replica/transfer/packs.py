@@ -22,7 +22,7 @@ from node.protocol.repack import size_of
 from node.replica.parts import ClusterView, Storage
 from node.replica.transfer.moves import Transfers
 
-Read = Callable[[bool, int], AsyncGenerator[bytes, None]]
+Read = Callable[[bool, int], AsyncGenerator[bytes]]
 """Streams a pack, or else its index, from an offset."""
 
 
@@ -222,7 +222,7 @@ class Packs:
 
     def _read(
         self, holder: NodeId, source: RepoId, pack: PackRef, index: bool, offset: int
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         message = Download(source, pack, index, offset)
         stall_s = self._config.stage_stall_timeout_s
         chunks = self._cluster.peers.download(holder, message, stall_s=stall_s)

@@ -130,7 +130,7 @@ class Relays:
 
     async def serve(
         self, peer: NodeId, question: DownloadFile
-    ) -> AsyncGenerator[bytes | Stored, None] | None:
+    ) -> AsyncGenerator[bytes | Stored] | None:
         """Stream an upload to a peer as it arrives.
         If there is no such upload, stream the stored file, or return ``None``."""
         relay = self._relays.get(question.upload)
@@ -139,7 +139,7 @@ class Relays:
         return _following(relay, peer, question.offset)
 
 
-async def _following(relay: _Relay, peer: NodeId, at: int) -> AsyncGenerator[bytes | Stored, None]:
+async def _following(relay: _Relay, peer: NodeId, at: int) -> AsyncGenerator[bytes | Stored]:
     """Stream an upload from offset ``at``.
     If the upload fails, the stream ends early, and the peer notices the wrong size."""
     size = PieceSize(asyncio.get_running_loop().time)

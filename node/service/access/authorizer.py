@@ -632,7 +632,7 @@ class Access:
                 return query.result()
         return False
 
-    def _shared_query(self) -> "asyncio.Future[bool]":
+    def _shared_query(self) -> asyncio.Future[bool]:
         if self._next is None:
             self._next = self._tasks.spawn(self._query())
         return asyncio.shield(self._next)

@@ -1,7 +1,6 @@
 """HTTP to issuers. A request follows no redirect, and its response has a limited size."""
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 import aiohttp
 import msgspec
@@ -12,8 +11,6 @@ from node.net.resolver import CachingConnector
 
 ANSWER_BYTES_MAX = 1024 * 1024
 """This is enough for the IDs of more than 20,000 groups."""
-
-_T = TypeVar("_T")
 
 
 class BadAnswer(Exception):
@@ -62,7 +59,7 @@ async def read(
     return bytes(answer)
 
 
-def decoded(url: str, answer: bytes, kind: type[_T]) -> _T:
+def decoded[T](url: str, answer: bytes, kind: type[T]) -> T:
     """Decodes the JSON that ``url`` has returned."""
     try:
         return msgspec.json.decode(answer, type=kind)

@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from datetime import date
 from hashlib import sha256
-from typing import TypeVar
 
 import structlog
 
@@ -42,7 +41,6 @@ QUERY_TIMEOUT_S = 2.0
 QUERIES_MAX = 8
 FORGET_PAGE = 200
 
-Label = TypeVar("Label")
 
 log = structlog.get_logger()
 
@@ -69,7 +67,7 @@ class LastUses:
             "queries for last uses", at_once=QUERIES_MAX, wait_s=QUERY_TIMEOUT_S
         )
 
-    async def of(
+    async def of[Label](
         self, credentials: Mapping[Label, Token | Key], client: str
     ) -> dict[Label, LastUse]:
         """Returns the last use of up to ``CREDENTIALS_MAX`` credentials.

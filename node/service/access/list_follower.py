@@ -24,7 +24,6 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache, partial
 from itertools import islice
-from typing import TypeVar, TypeVarTuple
 
 import msgspec
 import structlog
@@ -70,8 +69,6 @@ Repositories with the same initial voters share one blob until they are renamed.
 Moves = dict[RefName, tuple[Oid | None, Oid | None]]
 """The old and the new object ID of each tag that has changed."""
 
-Arguments = TypeVarTuple("Arguments")
-Result = TypeVar("Result")
 
 log = structlog.get_logger()
 
@@ -93,7 +90,7 @@ class _Superseded:
     is freed with the last state that needs it. Any thread may read it."""
 
     blobs: Mapping[Oid, bytes | None] = field(default_factory=dict)
-    later: "_Superseded | None" = None
+    later: _Superseded | None = None
 
     def blob(self, oid: Oid) -> bytes | None:
         version = self
@@ -282,7 +279,7 @@ class ListFollower:
             return None
         try:
             return await self._moves_in_history(known.position, register.position)
-        except (HistorySkipped, JournalDamaged):
+        except HistorySkipped, JournalDamaged:
             return None
 
     async def _moves_in_history(self, at: Position, goal: Position) -> Moves | None:
@@ -445,7 +442,9 @@ class ListFollower:
                 log.warning("list index not verified", reason=str(error))
 
 
-async def _run(tags: int, work: Callable[[*Arguments], Result], *arguments: *Arguments) -> Result:
+async def _run[*Arguments, Result](
+    tags: int, work: Callable[[*Arguments], Result], *arguments: *Arguments
+) -> Result:
     return await asyncio.to_thread(work, *arguments) if tags > INLINE_MAX else work(*arguments)
 
 

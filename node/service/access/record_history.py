@@ -58,7 +58,7 @@ class RecordHistory:
 
     async def edits(
         self, register: Register, tag: RefName, since: int
-    ) -> AsyncGenerator[RecordEdit, None]:
+    ) -> AsyncGenerator[RecordEdit]:
         """Yields each edit of a record after the version ``since``, oldest first.
         Tracks the record across renames. Raises ``RecordLost`` too."""
         versions = range(since + 1, register.position.version + 1)
@@ -85,7 +85,7 @@ class RecordHistory:
 
     async def _requests(
         self, register: Register, versions: range
-    ) -> AsyncGenerator[tuple[int, Request], None]:
+    ) -> AsyncGenerator[tuple[int, Request]]:
         async with aclosing(self._history.forward(register, versions)) as entries:
             async for entry in entries:
                 for request in entry.change.requests:

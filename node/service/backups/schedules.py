@@ -69,7 +69,7 @@ class BackupSchedules:
             return None
         try:
             return msgspec.json.decode(await self.decrypt(schedule.secrets), type=BucketLocation)
-        except (KeyRefused, msgspec.DecodeError):
+        except KeyRefused, msgspec.DecodeError:
             return None
 
     async def refresh(self) -> None:

@@ -72,7 +72,7 @@ class Push:
     @classmethod
     def of(
         cls, name: str, change: Change, request: Request, updates_max: int = UPDATES_KEPT
-    ) -> "Push":
+    ) -> Push:
         return cls(
             txn=request.txn,
             repository=change.repository,

@@ -65,7 +65,7 @@ class LargeFileArchives:
     async def filled(
         self,
         register: Register,
-        tar: AsyncGenerator[bytes | Stored, None],
+        tar: AsyncGenerator[bytes | Stored],
         form: Form,
         *,
         by: Credential,
@@ -73,7 +73,7 @@ class LargeFileArchives:
         level: int = LEVEL,
         large_files: bool = True,
         modified_at: int | None = None,
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """Streams the archive, and closes ``tar``. May raise ``NodeError`` even after the first
         piece.
 
@@ -116,10 +116,10 @@ class LargeFileArchives:
 
     async def _parts(
         self,
-        tar: "Reader",
+        tar: Reader,
         find: Callable[[Digest], Awaitable[LargeFile | None]],
         modified_at: int | None,
-    ) -> AsyncGenerator[Member | bytes, None]:
+    ) -> AsyncGenerator[Member | bytes]:
         """Yields each member, followed by the pieces of its content."""
         while member := await _next_member(tar, modified_at):
             size = member.info.size

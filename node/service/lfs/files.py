@@ -320,7 +320,7 @@ class LargeFileService:
                     register, file, as_bytes(_spooled(spool, size_bytes)), by=by
                 ), file
 
-    def download(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
+    def download(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored]:
         """Streams a file. It must be listed in a repository readable by the client (L3).
         The iterator raises ``NodeError``."""
         return (
@@ -330,6 +330,6 @@ class LargeFileService:
         )
 
 
-async def _spooled(spool: Spool, size_bytes: int) -> AsyncGenerator[bytes | Stored, None]:
+async def _spooled(spool: Spool, size_bytes: int) -> AsyncGenerator[bytes | Stored]:
     for at in range(0, size_bytes, PIECE_BYTES):
         yield await spool.read(at, min(PIECE_BYTES, size_bytes - at))

@@ -88,7 +88,7 @@ class Relatives:
                     found.append(relative)
         return found
 
-    async def _readable(self, register: Register, by: Credential) -> AsyncGenerator[Register, None]:
+    async def _readable(self, register: Register, by: Credential) -> AsyncGenerator[Register]:
         """Yields the related repositories that are readable by the client, nearest first."""
         own = self._catalog.lists.home_id(register.repository)
         # A ticket covers only one repository, so check its holder's rights on the others.

@@ -89,7 +89,7 @@ class SmallUploads:
             group.outcome.cancel()
         return group.outcome.result()
 
-    async def _gather_and_write(self, register: Register, key: "_Key", group: "_Group") -> Outcome:
+    async def _gather_and_write(self, register: Register, key: _Key, group: _Group) -> Outcome:
         self._open[key] = group
         try:
             if previous := self._last.get(key):
@@ -109,7 +109,7 @@ class SmallUploads:
             write.ended.set()
 
     async def _write(
-        self, register: Register, key: "_Key", files: Mapping[LargeFile, bytes]
+        self, register: Register, key: _Key, files: Mapping[LargeFile, bytes]
     ) -> Outcome:
         env = self._env
         name = RepositoryName.parse(register.name)

@@ -32,7 +32,7 @@ class MetadataCommit:
 
     __slots__ = ("count", "decoded", "message", "oid", "parents", "size_bytes")
 
-    def __init__(self, oid: Oid, message: bytes, parents: Sequence["MetadataCommit"]) -> None:
+    def __init__(self, oid: Oid, message: bytes, parents: Sequence[MetadataCommit]) -> None:
         self.oid = oid
         self.message = message
         self.parents = parents

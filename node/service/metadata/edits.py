@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import Oid, RefName
@@ -10,8 +10,6 @@ from node.protocol.model.register import Register
 from node.protocol.model.times import Now
 from node.service.metadata.commits import MetadataCommit, PackBuilder
 from node.service.write.command import Command
-
-Value = TypeVar("Value")
 
 
 class Attempt(NamedTuple):
@@ -23,7 +21,7 @@ class Attempt(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Applied(Generic[Value]):
+class Applied[Value]:
     tip: MetadataCommit
     value: Value
     """The status or release as it is stored."""
@@ -41,7 +39,7 @@ class NewTag(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Edit(Generic[Value]):
+class Edit[Value]:
     """One change of the content of ``ref``."""
 
     ref: RefName

@@ -114,6 +114,6 @@ class Loader:
 
     def _log(
         self, register: Register, tips: Sequence[Oid], known: Oid, form: str
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         wanted = Log(tips[0], known, COMMITS_MAX, form, more_tips=tuple(tips[1:]))
         return self._storage.store.reader.export(register.name, wanted)

@@ -36,7 +36,7 @@ from node.replica.transfer.distribute import Distributor
 from node.service.access.authorizer import Access
 from node.service.metadata import chains, retention
 from node.service.metadata.commits import LOOP_BYTES_MAX, MetadataCommit, PackBuilder, size_bytes_of
-from node.service.metadata.edits import Applied, Attempt, Edit, NewTag, Value
+from node.service.metadata.edits import Applied, Attempt, Edit, NewTag
 from node.service.metadata.loader import Loader
 from node.service.read.contents import RepositoryContents
 from node.service.read.reads import Consistency, Reads
@@ -129,7 +129,7 @@ class MetadataStore:
         elif isinstance(write.result, EditRefused):
             raise write.result
 
-    async def write(
+    async def write[Value](
         self,
         name: RepositoryName,
         edit: Edit[Value],

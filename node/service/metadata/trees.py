@@ -9,7 +9,6 @@ those that the node already knows.
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from itertools import chain
-from typing import TypeVar
 from zlib import crc32
 
 import msgspec
@@ -17,7 +16,6 @@ import msgspec
 from node.service.metadata.commits import MetadataCommit, PackBuilder
 
 Path = tuple[str, ...]
-Value = TypeVar("Value")
 
 PATH_LENGTH = 3
 
@@ -57,7 +55,7 @@ def changed(
     return builder.commit(msgspec.json.encode(list(entries)) + b"\n", tuple(entries.values()))
 
 
-def values_of(
+def values_of[Value](
     commit: MetadataCommit, depth: int, decode: Callable[[MetadataCommit], Value]
 ) -> tuple[Value, ...]:
     """Decodes the entries that are ``depth`` levels below ``commit``.

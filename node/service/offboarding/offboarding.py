@@ -52,7 +52,7 @@ REMOVED_MAX = HOLDERS_MAX // 2
 """How many removed or disabled names one call of ``leftovers`` examines.
 Their former names must fit into the same query for locks."""
 
-_Found = AsyncGenerator[tuple[str, list[Effect]], None]
+_Found = AsyncGenerator[tuple[str, list[Effect]]]
 
 
 class OwnerAbsent(RecordRefused):

@@ -227,7 +227,7 @@ def _diff_of(review: Review) -> Diff:
 
 async def _as_remarks(comments: Sequence[Comment]) -> list[Remark]:
     mentions = await _mentions_in([comment.body for comment in comments])
-    return list(map(Remark.of, comments, mentions))
+    return list(map(Remark.of, comments, mentions, strict=True))
 
 
 async def _mentions_in(texts: Sequence[str]) -> list[tuple[str, ...]]:

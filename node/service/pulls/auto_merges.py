@@ -162,7 +162,7 @@ class AutoMerges:
         """Whether ``ask`` would accept this client, which must have the right to write."""
         try:
             self._check_askable(register, pull, who)
-        except (EditRefused, AccessRefused):
+        except EditRefused, AccessRefused:
             return False
         return True
 

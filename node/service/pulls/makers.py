@@ -54,7 +54,7 @@ class CredentialMakers:
         found = [_makers(each) for each in (present, record.jobs.get(label)) if each]
         try:
             found.append(await self._in_history(repository, credential, since_ms))
-        except (HistorySkipped, RecordLost):
+        except HistorySkipped, RecordLost:
             found.append((_UNKNOWN,))
 
         names = joined(*found) or (_UNKNOWN,)

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from node.access.rules import Right, Who
 from node.common.tasks import Tasks
@@ -43,8 +43,6 @@ JUDGED_AT_ONCE = 100
 """So many pull requests are judged without a pause for other work."""
 WAIT_S = 2.0
 """How long a query waits for repositories to be read. The reads then go on for the next query."""
-
-Value = TypeVar("Value")
 
 
 class _Inputs(NamedTuple):
@@ -308,6 +306,6 @@ class OpenPulls:
             self._kept_count -= len(read.pulls)
 
 
-def _result_of(task: asyncio.Task[Value]) -> Value | None:
+def _result_of[Value](task: asyncio.Task[Value]) -> Value | None:
     has_succeeded = task.done() and not task.cancelled() and task.exception() is None
     return task.result() if has_succeeded else None

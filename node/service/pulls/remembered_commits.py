@@ -1,7 +1,7 @@
 """Keeps git's answers from one attempt of a write for the next, which then needs no git."""
 
 from collections.abc import Awaitable, Callable, Hashable, Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from node.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
@@ -18,8 +18,6 @@ from node.pulls.commits import (
 )
 from node.pulls.owners.ownership import Ownership
 from node.pulls.records import Anchor
-
-Answer = TypeVar("Answer")
 
 
 class RememberedCommits:
@@ -77,7 +75,7 @@ class RememberedCommits:
     ) -> Sequence[Oid]:
         return await self._ask(self._commits.descendants, register, commit, tuple(tips))
 
-    async def _ask(
+    async def _ask[Answer](
         self, method: Callable[..., Awaitable[Answer]], register: Register, *arguments: Any
     ) -> Answer:
         # A deletion or a garbage collection may have removed the commits.

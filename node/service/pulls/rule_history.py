@@ -229,7 +229,7 @@ class RuleHistory:
 
     async def _backward(
         self, register: Register, versions: range
-    ) -> AsyncGenerator[tuple[int, ChangeKind, Request], None]:
+    ) -> AsyncGenerator[tuple[int, ChangeKind, Request]]:
         """Yields the requests, newest first. It ends early at a gap, and at ``CHANGES_MAX``."""
         found = self._history.backward(register, versions[-CHANGES_MAX:], PAGE_MAX)
         with suppress(HistorySkipped):
@@ -278,7 +278,7 @@ def _facts(tag: RefName, blob: bytes, ref: RefName) -> _Facts:
             cover = Cover.NONE if listing.state == "live" else Cover.UNWRITABLE
             return _Facts(cover, listing.key, entry.leads_to or key_of(tag) or "")
         record = decode(name_of(tag), blob)
-    except (msgspec.DecodeError, RecordRefused):
+    except msgspec.DecodeError, RecordRefused:
         return _Facts(Cover.UNKNOWN)
     if isinstance(record, Removed):
         return _Facts(name=record.renamed_to)

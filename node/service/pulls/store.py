@@ -17,7 +17,7 @@ ref, so the journal finds the repositories that have any.
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -55,8 +55,6 @@ _BYTES_PER_PARENT = 130
 COUNTER_REF = RefName(f"{PULLS_PREFIX}counter")
 OPEN_REFS = tuple(RefName(f"{OPEN_PULLS_PREFIX}{each:x}") for each in range(OPEN_INDEXES))
 CLOSED_REFS = tuple(RefName(f"{PULLS_PREFIX}closed/{each:02x}") for each in range(CLOSED_INDEXES))
-
-Value = TypeVar("Value")
 
 
 class Entry(NamedTuple):
@@ -155,7 +153,11 @@ class PullStore:
 
     async def entries(self, register: Register, refs: Iterable[RefName]) -> list[Entry]:
         indexes = await self._read(register, _tips(register, refs), tuple[Summary, ...])
-        return [entry for summaries, oids in indexes for entry in map(Entry, summaries, oids)]
+        return [
+            entry
+            for summaries, oids in indexes
+            for entry in map(Entry, summaries, oids, strict=False)
+        ]
 
     async def indexes(self, register: Register, refs: Iterable[RefName]) -> list[Sequence[Summary]]:
         """Returns the summaries in each of the indexes that exist."""
@@ -260,7 +262,7 @@ class PullStore:
     async def _prepared(
         self,
         register: Register,
-        writer: "_Writer",
+        writer: _Writer,
         tips: dict[RefName, MetadataCommit],
         records: Sequence[Record],
         former: Collection[RefName],
@@ -298,7 +300,7 @@ class PullStore:
 
         return Prepared(Built(tips, updates, *packed), remember)
 
-    async def _read(
+    async def _read[Value](
         self, register: Register, oids: Sequence[Oid], shape: type[Value]
     ) -> list[tuple[Value, Sequence[Oid]]]:
         """Returns the decoded message and the parents of each commit."""

@@ -62,7 +62,7 @@ class RefTurns:
         self._began_at: dict[RepoId, float] = {}
 
     @contextmanager
-    def writer(self, repository: RepoId) -> Iterator["Turns"]:
+    def writer(self, repository: RepoId) -> Iterator[Turns]:
         """Yields the turns of one write, and releases them at its end."""
         turns = Turns(self, repository)
         try:

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from node.access.records import SYSTEM
 from node.access.rules import Credential, Decision, Right, Ruling, Who, client_of, right_of
@@ -60,8 +60,6 @@ READER_WAIT_S_MAX = 10.0
 BACKOFF = Backoff(first_s=0.02, longest_s=0.3)
 """The longest pauses after a lost race."""
 
-Value = TypeVar("Value")
-
 
 @dataclass(frozen=True, slots=True)
 class Caller:
@@ -97,7 +95,7 @@ class Attempt:
         return login_of(self.who)
 
 
-class Written(NamedTuple, Generic[Value]):
+class Written[Value](NamedTuple):
     value: Value
     register: Register
     """The repository just before the write."""
@@ -107,7 +105,7 @@ class Written(NamedTuple, Generic[Value]):
     """Only a caller with a key gets one."""
 
 
-Try = Callable[[Attempt], Awaitable[Written[Value] | None]]
+type Try[Value] = Callable[[Attempt], Awaitable[Written[Value] | None]]
 """Makes one attempt, and returns ``None`` if it has lost a race."""
 
 CommitsFor = Callable[[Credential, str], Commits]
@@ -155,7 +153,7 @@ class PullWriter:
             each="client",
         )
 
-    async def run(self, caller: Caller, right: Right, once: Try[Value]) -> Written[Value]:
+    async def run[Value](self, caller: Caller, right: Right, once: Try[Value]) -> Written[Value]:
         """Makes attempts until one decides."""
         who = await self.admit(caller, right)
         repository = caller.name.key
@@ -183,7 +181,7 @@ class PullWriter:
         interval_s = min((self._env.clock.now() - began_at) / READER_SHARE, READER_INTERVAL_S_MAX)
         self._pacing.charge(login, max(0.0, interval_s - READER_INTERVAL_S))
 
-    async def _decide(
+    async def _decide[Value](
         self, caller: Caller, right: Right, once: Try[Value], turns: Turns, client: str
     ) -> Written[Value]:
         clock = self._env.clock
@@ -242,7 +240,7 @@ class PullWriter:
             attempt.receipt = Receipt(attempt.key, number * IDS_PER_REQUEST)
         return stored
 
-    async def edit(
+    async def edit[Value](
         self,
         caller: Caller,
         right: Right,
@@ -267,7 +265,7 @@ class PullWriter:
 
         return await self.run(caller, right, once)
 
-    async def submit(
+    async def submit[Value](
         self,
         caller: Caller,
         right: Right,

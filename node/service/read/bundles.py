@@ -99,7 +99,7 @@ class SpooledBundle:
         self._checksums.update(content)
         self.size_bytes += len(content)
 
-    async def read_verified(self, first: int) -> AsyncGenerator[bytes, None]:
+    async def read_verified(self, first: int) -> AsyncGenerator[bytes]:
         """Like ``read``, for a client that gets only a range, and so cannot verify it itself."""
         source = partial(self.read, end=self.size_bytes)
         try:
@@ -110,7 +110,7 @@ class SpooledBundle:
             self.is_damaged = True
             raise DiskRefused("this bundle is damaged, and has been withdrawn") from error
 
-    async def read(self, first: int, end: int) -> AsyncGenerator[bytes | Stored, None]:
+    async def read(self, first: int, end: int) -> AsyncGenerator[bytes | Stored]:
         """Streams a range of bytes.
         Raises ``StorageError`` on a disk error, or if the bundle is dropped during the read."""
         self._readers += 1

@@ -30,7 +30,7 @@ PASSES_WAITING_MAX = 1024
 STALL_S = 25.0
 """A request waits for such a read until all of them have made no progress for this long."""
 
-Source = Callable[[int], AsyncGenerator[bytes | Stored, None]]
+Source = Callable[[int], AsyncGenerator[bytes | Stored]]
 """Streams a file from an offset. A read from 0 to the end must fail if the bytes are damaged."""
 
 _DAMAGE = "a copy of this file is damaged; try again, and tell an admin to run: gitquorum doctor"
@@ -56,7 +56,7 @@ class BlockChecksums:
                 self._complete.append(self._last.intdigest())
                 self._last.reset()
 
-    async def read(self, source: Source, first: int) -> AsyncGenerator[bytes, None]:
+    async def read(self, source: Source, first: int) -> AsyncGenerator[bytes]:
         """Streams the file from ``first``. Raises ``FileRefused`` in place of a damaged block."""
         at = first - first % BLOCK_BYTES
         held = b""
@@ -96,7 +96,7 @@ class CheckedRanges:
     async def checksums(self, key: Hashable, source: Source) -> BlockChecksums:
         return self._known.get(key) or await self._after_pass(key, source)
 
-    async def read(self, key: Hashable, source: Source, first: int) -> AsyncGenerator[bytes, None]:
+    async def read(self, key: Hashable, source: Source, first: int) -> AsyncGenerator[bytes]:
         """Streams verified bytes from ``first`` on."""
         checksums = await self.checksums(key, source)
         for may_retry in (True, False):

@@ -81,7 +81,7 @@ class RepositoryContents:
 
     async def export(
         self, register: Register, export: Export | RemoteArchive, *, client: str = ""
-    ) -> AsyncGenerator[bytes | Stored, None]:
+    ) -> AsyncGenerator[bytes | Stored]:
         """Streams an export with back-pressure.
         It is queued like a fetch, and raises the same errors as ``upload_pack``."""
         version = export.register.position.version if export.register else None
@@ -103,7 +103,7 @@ class RepositoryContents:
 
     async def _pieces(
         self, register: Register, export: Export | RemoteArchive
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         await self.folder(register)
         try:
             async with aclosing(self._store.reader.export(register.name, export)) as pieces:

@@ -86,7 +86,7 @@ class Directory:
 
     async def names(
         self, prefix: str, reach: Reach = EVERYTHING, after: str = ""
-    ) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
+    ) -> AsyncGenerator[list[tuple[RepoId, RepoId]]]:
         """Yields pages of (lower-case name, ID) pairs, sorted by name, without querying peers. A
         non-empty ``prefix`` selects one owner. A page may be empty. It may also contain names
         outside ``reach``, so the caller must check rights."""
@@ -179,7 +179,7 @@ class Directory:
             catalog.read_replicas(name.key),
         )
 
-    async def latest(self) -> AsyncGenerator[Changed, None]:
+    async def latest(self) -> AsyncGenerator[Changed]:
         """Yields the repositories in the journals of all live nodes, most recently changed first,
         with their current names. Deleted repositories are yielded with an empty name, so that the
         caller can limit the work."""

@@ -75,7 +75,7 @@ class SharedAnswer:
         key: Hashable,
         spool: Spool,
         clock: Clock,
-        before: Callable[["SharedAnswer"], int | None],
+        before: Callable[[SharedAnswer], int | None],
     ) -> None:
         """``key`` identifies the request.
         ``before()`` returns the answer's queue position, or ``None`` if it is not queued."""
@@ -120,8 +120,8 @@ class SharedAnswer:
     async def make(
         self,
         pieces: AsyncIterator[bytes],
-        may_store: Callable[["SharedAnswer", int], bool],
-        held_up: Callable[["SharedAnswer"], None],
+        may_store: Callable[[SharedAnswer, int], bool],
+        held_up: Callable[[SharedAnswer], None],
     ) -> None:
         """Produces the answer. Returns once everything except the last ``LEFT_BYTES`` has been
         spooled or read. The callback ``may_store`` checks for room in the spool. The callback
@@ -146,8 +146,8 @@ class SharedAnswer:
     async def _keep_in_memory(
         self,
         bytes_max: int,
-        may_store: Callable[["SharedAnswer", int], bool],
-        held_up: Callable[["SharedAnswer"], None],
+        may_store: Callable[[SharedAnswer, int], bool],
+        held_up: Callable[[SharedAnswer], None],
     ) -> None:
         while (held := self._held) > bytes_max:
             if self.open and may_store(self, held) and await self._store():
@@ -290,7 +290,7 @@ class AnswerReader:
         answer.shared = answer.shared or bool(answer.readers)
         answer.readers.add(self)
 
-    def __aiter__(self) -> "AnswerReader":
+    def __aiter__(self) -> AnswerReader:
         return self
 
     async def __anext__(self) -> bytes | Stored | Waiting:

@@ -66,7 +66,7 @@ REMEMBERED_MAX = 1024
 @dataclass(slots=True, eq=False)
 class _WaitingAnswer:
     answer: SharedAnswer
-    turn: "asyncio.Future[str]"
+    turn: asyncio.Future[str]
     """Resolves to the client that is charged for this turn."""
     since: float
 
@@ -214,7 +214,7 @@ class Fetches:
     def fetch(
         self,
         key: Hashable,
-        make: Callable[[], AsyncGenerator[bytes, None]],
+        make: Callable[[], AsyncGenerator[bytes]],
         doubt: Callable[[str], None] = lambda sign: None,
         client: str = "",
         ready: Callable[[], Awaitable[None]] | None = None,
@@ -253,7 +253,7 @@ class Fetches:
     async def _make(
         self,
         answer: SharedAnswer,
-        make: Callable[[], AsyncGenerator[bytes, None]],
+        make: Callable[[], AsyncGenerator[bytes]],
         ready: Callable[[], Awaitable[None]] | None,
     ) -> None:
         try:

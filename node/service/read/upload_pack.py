@@ -73,9 +73,7 @@ class FetchService:
             async for piece in answer:
                 yield piece
 
-    async def _pieces(
-        self, register: Register, wanted: UploadPackRequest
-    ) -> AsyncGenerator[bytes, None]:
+    async def _pieces(self, register: Register, wanted: UploadPackRequest) -> AsyncGenerator[bytes]:
         """Yields git's output.
         If damage is found before anything has been sent, git runs again after the repair."""
         replica = await self._replicas.get(register.repository)

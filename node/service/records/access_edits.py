@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from math import inf
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from node.access.basis import present_basis, require_basis
@@ -78,7 +78,6 @@ TOKEN_WRITES_MAX = 8
 """For how many holders at once one client's tokens are written.
 The rest of ``WAITING_MAX`` is left for its other edits."""
 
-_T = TypeVar("_T")
 Patch = Mapping[str, object]
 Check = Callable[[AccessState], object]
 Wished = Callable[[AccessState, Who], Changed]
@@ -189,12 +188,12 @@ class AccessEdits:
 
         return await self._under_present_names(by, list(patch), attempt)
 
-    async def _under_present_names(
+    async def _under_present_names[T](
         self,
         by: Credential,
         names: Sequence[str],
-        attempt: Callable[[Sequence[str]], Awaitable[_T]],
-    ) -> _T:
+        attempt: Callable[[Sequence[str]], Awaitable[T]],
+    ) -> T:
         """Calls ``attempt`` with the present names, and again if one of the repositories is renamed
         before it has written."""
         present = [await self.present_name(by, name) for name in names]

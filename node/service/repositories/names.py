@@ -137,7 +137,7 @@ class NameService:
             done = await self._reserve_once(name, key, reservation, actor, admit)
             if done:
                 return done
-        except (Busy, AccessRefused):
+        except Busy, AccessRefused:
             raise
         except NodeError as error:  # a list entry alone does not create a repository
             return self._failed(OutcomeKind.ABORTED, error)
@@ -315,7 +315,7 @@ class NameService:
 
         try:
             return await with_current_search(search_and_write)
-        except (Busy, AccessRefused):
+        except Busy, AccessRefused:
             raise
         except NodeError as error:
             return self._failed(

@@ -115,7 +115,7 @@ class LockedFiles:
         quarantine: Quarantine,
         merged: RefName | None,
         outpost: RepoId | None,
-    ) -> "_Check | None":
+    ) -> _Check | None:
         """Returns ``None`` if no other account holds a lock."""
         home = self._access.state.lists.home_id(repository)
         locks = (await self._register(home)).locks

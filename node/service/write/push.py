@@ -500,7 +500,7 @@ class Pushes:
     async def _submit(self, push: _Push, write: WriteRequest) -> Outcome:
         try:
             return await self._writes.submit(write)
-        except (Busy, AccessRefused, PackRefused):
+        except Busy, AccessRefused, PackRefused:
             raise
         except NodeError as error:
             return self._aborted(push, error.sentence)

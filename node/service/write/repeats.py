@@ -233,7 +233,7 @@ class Repeats:
                         return await self._success(arrival, identical)
                     return _unknown(_facts(identical, register), failure)
             doubt = _doubt(arrival, failure, reports, register)
-        except (NodeError, TimeoutError):
+        except NodeError, TimeoutError:
             doubt = "an earlier copy may take effect"
         return _unknown(doubt, failure) if doubt and arrival.from_git else None
 

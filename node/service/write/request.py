@@ -42,7 +42,7 @@ class WriteRequest:
     keeps_txn: bool = False
     """Whether a forwarding node has chosen the transaction ID, and may report it to the client
     (C6)."""
-    revalidate: "Callable[[TxnId], Awaitable[WriteRequest | Outcome]] | None" = None
+    revalidate: Callable[[TxnId], Awaitable[WriteRequest | Outcome]] | None = None
     """Checks the objects again after a garbage collection has begun (K3). Returns the write to
     submit under the given ID, or a refusal."""
     watch: Stopwatch | None = None

@@ -197,7 +197,7 @@ class Writes:
                 ChangeKind.MARK, name, request, admit, after=register.deleted_at_version
             )
             return await self.submit(write)
-        except (Busy, AccessRefused):
+        except Busy, AccessRefused:
             raise
         except NodeError as error:
             return self._aborted(txn, error.sentence)
@@ -254,7 +254,7 @@ class Writes:
             self._replicas.check()
             version_on_arrival = 0 if key is None else await self._version(name)
             return await with_current_search(search_and_write)
-        except (Busy, AccessRefused):
+        except Busy, AccessRefused:
             raise
         except NodeError as error:
             return self._aborted(self._env.entropy.txn_id(), error.sentence)
@@ -594,7 +594,7 @@ class Writes:
             async with self._reads.unless_silent(name, STALE_POLL_S):
                 with write.wait.on("the newest refs"):
                     register = await self._reads.read(name, Consistency.LINEARIZABLE)
-        except (ReadRefused, Busy, TimeoutError):
+        except ReadRefused, Busy, TimeoutError:
             return None
         batch = form(register, [pending])
         if batch.included:

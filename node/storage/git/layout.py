@@ -56,7 +56,7 @@ def usable(folder: Path) -> bool:
     Uses the mode bits, so the check also works for root."""
     try:
         mode = folder.lstat().st_mode
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     return stat.S_ISDIR(mode) and mode & stat.S_IRWXU == stat.S_IRWXU
 

@@ -10,7 +10,7 @@ import re
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import IO, TypeVar
+from typing import IO
 
 from node.common.text.printable import printable
 from node.hooks.mirrors.tokens import authorization, quoted
@@ -47,8 +47,6 @@ _CERTIFICATES = {"SSL_CERT_FILE": "GIT_SSL_CAINFO", "SSL_CERT_DIR": "GIT_SSL_CAP
 """The node's variables for a private CA, and git's names for them."""
 _HTTP_STATUS = re.compile(r"^error: RPC failed; HTTP ([3-5][0-9][0-9])", re.MULTILINE)
 """git reports the status of a failed request only in this line."""
-
-T = TypeVar("T")
 
 
 class DiskOutgoing:
@@ -166,7 +164,7 @@ class DiskOutgoing:
             _, errors = await git.threads.finish(process.spawned.wait)
         return _refused(remote, writes, report.decode(errors="replace"), errors)
 
-    def _query(self, register: Register, work: Callable[[ScratchRepository], T]) -> Awaitable[T]:
+    def _query[T](self, register: Register, work: Callable[[ScratchRepository], T]) -> Awaitable[T]:
         def borrowing(scratch: ScratchRepository) -> T:
             scratch.borrow(self._find(register.name))
             return work(scratch)

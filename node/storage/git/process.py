@@ -32,7 +32,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
-from typing import IO, ParamSpec
+from typing import IO
 
 from node.common.counts import Histogram
 from node.common.platform.capacity import machine_bytes
@@ -43,8 +43,6 @@ from node.protocol.model.object_format import ObjectFormat
 from node.storage.errors import refusal
 from node.storage.git.memory import MemoryWatch
 from node.storage.threads import Threads, wait_shielded
-
-P = ParamSpec("P")
 
 READ_BYTES = 64 * 1024
 """The size of one read from a pipe. It equals a pipe's usual capacity."""
@@ -183,7 +181,7 @@ class Git:
         nice: int = 0,
         stored_bytes: int = 0,
         index_bytes: int = 0,
-    ) -> "Spawned":
+    ) -> Spawned:
         """Starts ``git args…``, or another program with git's limits. Runs in a worker thread.
         ``nice`` is added to the nice value of this process. ``stored_bytes`` is the size of the
         stored packs that the process must read in full, and ``index_bytes`` that of the indexes
@@ -224,9 +222,9 @@ class Git:
         running = self._running.copy()
         return {key for key, folder in running.items() if folder in (repository, self.home)}
 
-    async def start(
-        self, spawn: Callable[P, "Spawned"], *args: P.args, **kwargs: P.kwargs
-    ) -> "GitProcess":
+    async def start[**P](
+        self, spawn: Callable[P, Spawned], *args: P.args, **kwargs: P.kwargs
+    ) -> GitProcess:
         """Calls the ``spawn`` callback in a thread, then connects the pipes to the loop. The
         callback must use ``Git.spawn``. If the caller is cancelled or the start fails, no process
         is left behind."""
@@ -276,7 +274,7 @@ class Spawned:
 
     def __init__(
         self,
-        process: "subprocess.Popen[bytes]",
+        process: subprocess.Popen[bytes],
         errors: IO[bytes],
         seconds: Histogram,
         running: dict[object, Path],
@@ -369,7 +367,7 @@ class GitProcess:
         self._long_input: BulkPipe | None = None
 
     @classmethod
-    async def connect(cls, spawned: Spawned, threads: Threads) -> "GitProcess":
+    async def connect(cls, spawned: Spawned, threads: Threads) -> GitProcess:
         loop = asyncio.get_running_loop()
         assert spawned.process.stdin is not None
         assert spawned.process.stdout is not None
@@ -406,7 +404,7 @@ class GitProcess:
                 await self._stdin.drain()
             else:
                 await self._long_input.write(chunk)
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             return False
         return True
 
@@ -420,7 +418,7 @@ class GitProcess:
         """Returns the next chunk of output, or empty bytes at the end."""
         return await self._reader.read(READ_BYTES)
 
-    async def rest(self) -> AsyncGenerator[bytes, None]:
+    async def rest(self) -> AsyncGenerator[bytes]:
         """Yields the rest of a long output, in as few chunks as possible."""
         if self._out.is_closing():
             while piece := await self.read():
@@ -458,7 +456,7 @@ class GitProcess:
             self._long_input.close()
         self._out.close()
 
-    async def __aenter__(self) -> "GitProcess":
+    async def __aenter__(self) -> GitProcess:
         return self
 
     async def __aexit__(

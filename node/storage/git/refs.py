@@ -171,7 +171,7 @@ class RefFiles:
             return
         try:
             path.unlink()
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             # The ref has no loose file. One of its parent folders may have become a ref.
             return
         except IsADirectoryError:

@@ -4,7 +4,7 @@ Decoding treats an invalid value as damage."""
 from collections.abc import Mapping
 from dataclasses import asdict
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -18,8 +18,6 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.reasons import Sentence
 from node.protocol.recovery.epochs import JournalEpoch
-
-T = TypeVar("T")
 
 
 class VoterExtras(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -89,7 +87,7 @@ def epoch_from_text(text: str) -> JournalEpoch:
     )
 
 
-def _decode(decoder: "msgspec.json.Decoder[T]", text: str) -> T:
+def _decode[T](decoder: msgspec.json.Decoder[T], text: str) -> T:
     try:
         return decoder.decode(text)
     except (msgspec.DecodeError, UnicodeError) as error:

@@ -42,15 +42,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from queue import Empty, SimpleQueue
 from threading import Lock, Thread
-from typing import Any, TypeVar
+from typing import Any
 
 from node.common.counts import Histogram
 from node.ports.errors import DiskRefused, JournalDamaged, StorageError
 from node.storage.journal.deferred import Deferred, Notes
 from node.storage.journal.errors import is_fatal, is_systemic, storage_error
 
-T = TypeVar("T")
-Work = Callable[[sqlite3.Connection], T]
+type Work[T] = Callable[[sqlite3.Connection], T]
 
 WAITING_MAX = 10_000
 WAITING_BYTES_MAX = 256 * 1024**2
@@ -74,7 +73,7 @@ NEWEST_WEIGHT = 0.5
 class _Write:
     work: Work[Any]
     size_bytes: int
-    future: "asyncio.Future[Any]"
+    future: asyncio.Future[Any]
     alone: bool
     later: bool
     urgent: bool = True
@@ -157,9 +156,9 @@ class GroupCommit:
         """The greater of the smoothed sync time and the age of the running transaction."""
         return max(self._smoothed_sync_s, self.busy_s)
 
-    def submit(
+    def submit[T](
         self, work: Work[T], size_bytes: int = 0, *, later: bool = False
-    ) -> "asyncio.Future[T]":
+    ) -> asyncio.Future[T]:
         """Queues a write. The future completes when the write is durable or fails. ``later`` writes
         bypass the queue limit.
 
@@ -173,17 +172,17 @@ class GroupCommit:
         )
         return self._queue(write)
 
-    def submit_unhurried(self, work: Work[T]) -> "asyncio.Future[T]":
+    def submit_unhurried[T](self, work: Work[T]) -> asyncio.Future[T]:
         """Like ``submit``, but for bookkeeping that can wait to share the sync of another write."""
         write = _Write(work, 0, asyncio.Future(), alone=False, later=False, urgent=False)
         return self._queue(write)
 
-    def alone(self, work: Work[T]) -> "asyncio.Future[T]":
+    def alone[T](self, work: Work[T]) -> asyncio.Future[T]:
         """Like ``submit``, but ``work`` runs outside any transaction and may begin its own.
         Errors are fatal to the journal."""
         return self._queue(_Write(work, 0, asyncio.Future(), alone=True, later=False))
 
-    def _queue(self, write: _Write) -> "asyncio.Future[Any]":
+    def _queue(self, write: _Write) -> asyncio.Future[Any]:
         with self._lock:
             self.check_open()
             if not write.later:

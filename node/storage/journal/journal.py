@@ -29,7 +29,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakValueDictionary
 
 from cachetools import FIFOCache
@@ -101,8 +101,6 @@ from node.storage.journal.writes import (
     trim_transactions,
 )
 from node.storage.lock import DataDirectoryLock
-
-T = TypeVar("T")
 
 TRANSACTIONS_MAX = 100_000
 
@@ -199,7 +197,7 @@ class SqliteJournal:
         waiting_max: int = WAITING_MAX,
         linger_s: float = LINGER_S,
         transactions_max: int = TRANSACTIONS_MAX,
-    ) -> "SqliteJournal":
+    ) -> SqliteJournal:
         """Locks the data directory, and checks, converts or creates the journal. Blocking: call it
         in a thread. Pass a reason in ``lost`` if a write by this process is known to be missing.
         The node must then rejoin, whatever the files contain. ``converted_levels`` are the levels
@@ -233,7 +231,7 @@ class SqliteJournal:
                     linger_s=linger_s,
                     transactions_max=transactions_max,
                 )
-            except (StorageError, MemoryError):
+            except StorageError, MemoryError:
                 abandon(connection, file)
                 raise
             except (OSError, sqlite3.Error) as error:
@@ -339,7 +337,7 @@ class SqliteJournal:
         certificate: Certificate | None = None,
         packs: Sequence[InlinePack] = (),
         later: bool = False,
-    ) -> "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]":
+    ) -> asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]:
         request = OpWrite(op, at_ms, certificate, tuple(packs))
         received = ReceivedList.of(op) if type(op) is SnapshotOp else None
 
@@ -374,7 +372,7 @@ class SqliteJournal:
         return await asyncio.to_thread(ReceivedList, self._file.parent)
 
     def _list_stored(
-        self, received: ReceivedList, written: "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]"
+        self, received: ReceivedList, written: asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]
     ) -> None:
         """Runs before the replica is told that the snapshot was written.
         So the rows still match the snapshot's list."""
@@ -599,7 +597,7 @@ class SqliteJournal:
             trim_transactions(db, self._transactions_max)
             self._kept = 0
 
-    async def _query_history(
+    async def _query_history[T](
         self, question: Callable[[sqlite3.Connection], T], repository: RepoId | None = None
     ) -> T:
         """Waits for queued commits to finish, then runs the query (J3).
@@ -613,7 +611,7 @@ class SqliteJournal:
         commits = self._queued.values() if repository is None else (self._queued.get(repository),)
         return any(commit is not None and not commit.done() for commit in commits)
 
-    async def _query(self, question: Callable[[sqlite3.Connection], T]) -> T:
+    async def _query[T](self, question: Callable[[sqlite3.Connection], T]) -> T:
         with self._noticed():
             return await self._reads.run(question)
 
@@ -641,7 +639,7 @@ class SqliteJournal:
             self._grown = False
             self.epochs.forgot = False
 
-    def _alone(self, work: Callable[[sqlite3.Connection], T]) -> "asyncio.Future[T]":
+    def _alone[T](self, work: Callable[[sqlite3.Connection], T]) -> asyncio.Future[T]:
         """Runs ``work`` outside a transaction.
         Then rereads the last sequence number, because ``work`` may drop commits."""
 

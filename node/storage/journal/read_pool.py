@@ -6,7 +6,6 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from queue import SimpleQueue
-from typing import TypeVar
 
 from node.ports.errors import (
     DiskRefused,
@@ -14,8 +13,6 @@ from node.ports.errors import (
 )
 from node.storage.journal.errors import storage_error
 from node.storage.journal.schema import connect_reader
-
-T = TypeVar("T")
 
 READERS = 2
 READS_MAX = 10_000
@@ -35,7 +32,7 @@ class ReadPool:
         self._threads = ThreadPoolExecutor(readers, thread_name_prefix="journal-reader")
         self._closed = False
 
-    async def run(self, question: Callable[[sqlite3.Connection], T]) -> T:
+    async def run[T](self, question: Callable[[sqlite3.Connection], T]) -> T:
         """Raises ``StorageError``, or ``DiskRefused`` if too many reads are queued."""
         if self._closed:
             raise StorageError("the journal is closed")
@@ -57,7 +54,7 @@ class ReadPool:
         while not self._connections.empty():
             self._connections.get().close()
 
-    def _query(self, question: Callable[[sqlite3.Connection], T]) -> T:
+    def _query[T](self, question: Callable[[sqlite3.Connection], T]) -> T:
         connection = self._connections.get()  # there is one connection per thread
         try:
             connection.execute("BEGIN")

@@ -203,7 +203,7 @@ def open_database(
     except UnicodeDecodeError as error:
         file_check.abandon(connection, folder / FILE_NAME)
         raise _no_text() from error
-    except (StorageError, MemoryError):
+    except StorageError, MemoryError:
         file_check.abandon(connection, folder / FILE_NAME)
         raise
     return connection, identity
@@ -398,6 +398,6 @@ def _flipped(connection: sqlite3.Connection) -> bool:
         *row, kept_sum = connection.execute(
             "SELECT schema, node, cluster, journal, incarnation, sum FROM identity"
         ).fetchone()
-    except (sqlite3.Error, TypeError):
+    except sqlite3.Error, TypeError:
         return False  # the file has a format without these columns
     return any(row_sum("identity", number, *row[1:]) == kept_sum for number in _known_formats())

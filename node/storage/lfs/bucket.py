@@ -118,7 +118,7 @@ class S3Bucket:
                 self.problem = str(error)
             raise
 
-    async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
+    async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes]:
         """A server may ignore the range and send the whole file (RFC 9110, 14.2).
         The bytes before ``offset`` are dropped."""
         if offset == file.size_bytes:
@@ -170,7 +170,7 @@ class S3Bucket:
         async with self._client.stream("PutObject", content, **fields):
             pass
 
-    async def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile, None]:
+    async def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile]:
         async with aclosing(self._client.pages(self._prefix + prefix)) as pages:
             async for page in pages:
                 for entry in page:

@@ -139,7 +139,7 @@ class DiskFiles:
 
     def read(
         self, file: LargeFile, offset: int, *, fully: bool = False
-    ) -> AsyncGenerator[bytes | Stored, None]:
+    ) -> AsyncGenerator[bytes | Stored]:
         path = self._path(file.sha256)
         return OutgoingFile(path, file, offset, self._threads, fully=fully).pieces()
 
@@ -246,7 +246,7 @@ class DiskFiles:
 def _size(path: Path) -> int:
     try:
         found = path.lstat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return -1
     return found.st_size if stat.S_ISREG(found.st_mode) and found.st_mode & stat.S_IRUSR else -1
 
@@ -254,5 +254,5 @@ def _size(path: Path) -> int:
 def _names(folder: Path) -> list[str]:
     try:
         return os.listdir(folder)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []

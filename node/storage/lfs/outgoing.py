@@ -52,7 +52,7 @@ class OutgoingFile:
         self._sent_bytes = 0
         self._opened: IO[bytes] | None = None
 
-    async def pieces(self) -> AsyncGenerator[bytes | Stored, None]:
+    async def pieces(self) -> AsyncGenerator[bytes | Stored]:
         """Implements ``ports.FileStore.read``."""
         at = self._read_to
         size = self._file.size_bytes

@@ -179,7 +179,7 @@ class S3Client:
             raise BucketFailed("cannot parse the bucket listing: it is another document")
         return self._operations.result(operation, answer.headers, content)
 
-    async def pages(self, prefix: str) -> AsyncGenerator[list[Listed], None]:
+    async def pages(self, prefix: str) -> AsyncGenerator[list[Listed]]:
         """Yields the objects whose keys have this prefix. Any page may be empty."""
         parameters: Fields = {"Prefix": prefix}
         while True:

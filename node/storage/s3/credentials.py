@@ -97,7 +97,7 @@ def _read(file: Path, profile: str) -> Credentials:
         raise _Unusable(f"{problem} is neither an AWS credentials file nor JSON") from None
     except (configparser.DuplicateOptionError, configparser.DuplicateSectionError) as error:
         raise _Unusable(f"repeats a profile or a key in line {error.lineno}") from None
-    except (InvalidFile, json.JSONDecodeError, RecursionError, configparser.Error):
+    except InvalidFile, json.JSONDecodeError, RecursionError, configparser.Error:
         # Their messages may quote a secret.
         raise _Unusable("is neither an AWS credentials file nor JSON") from None
     if not (key and secret):

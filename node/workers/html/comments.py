@@ -37,7 +37,7 @@ def run(job: CommentsJob, budget: Budget) -> CommentsResult:
             with in_time(TEXT_S):
                 html = sanitized(markdown.comment_to_html(text), targets)
                 html = marked_html(html, job.autolinks)
-        except (OutOfTime, Exception):
+        except OutOfTime, Exception:
             # HTMLParser raises many exception types on malformed input.
             html = plain(text)
         left_bytes -= len(html)

@@ -29,7 +29,7 @@ def run(git: Git, job: PageJob) -> PageResult:
             404,
             cache_s=0,
         )
-    except (TooMuch, MemoryError):
+    except TooMuch, MemoryError:
         if git.budget.is_starved:
             raise
         message = f"Too large to show here. The limits are {LIMITS}. In a clone, run:"

@@ -33,7 +33,7 @@ def marked(signs: str, texts: Sequence[str], syntax: Sequence[Tokens] = ()) -> l
             else ()
         ):
             changed[old], changed[new] = _pair(texts[old], texts[new]) or (range(0), range(0))
-    return list(map(_line, map(visible, texts), syntax or repeat([]), changed))
+    return list(map(_line, map(visible, texts), syntax or repeat([]), changed, strict=False))
 
 
 def _line(text: str, tokens: Tokens, changed: range) -> Markup:

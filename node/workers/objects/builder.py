@@ -81,7 +81,7 @@ class Builder:
 @dataclass(slots=True)
 class _Folder:
     tree: Tree
-    opened: dict[bytes, "_Folder"] = field(default_factory=dict)
+    opened: dict[bytes, _Folder] = field(default_factory=dict)
 
 
 class TreeEditor:

@@ -2,7 +2,7 @@
 
 import json
 from datetime import datetime
-from typing import Annotated, ClassVar, Literal, TypeVar
+from typing import Annotated, ClassVar, Literal
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -17,7 +17,6 @@ FILES_MAX = 10_000
 Sha = Annotated[str, Meta(pattern=rf"^{OID_PATTERN}\Z")]
 Message = Annotated[str, Meta(max_length=256 * 1024, pattern=r"^[^\x00]*\Z")]
 Encoding = Literal["utf-8", "utf8", "UTF-8", "base64"]
-Body = TypeVar("Body")
 
 
 class Refused(Exception):
@@ -99,7 +98,7 @@ class Search(Job[CallResult], frozen=True, kw_only=True):
         return CallResult(problem="invalid-request", detail=TOO_LARGE, cache_s=PARTIAL_CACHE_S)
 
 
-def decoded(body: bytes, shape: type[Body]) -> Body:
+def decoded[Body](body: bytes, shape: type[Body]) -> Body:
     """Raises ``Refused`` if the body is not valid JSON or does not match ``shape``."""
     try:
         return msgspec.json.decode(body or b"{}", type=shape)

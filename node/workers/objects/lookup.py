@@ -18,7 +18,7 @@ class Parsed:
     message: str
 
     @classmethod
-    def of(cls, oid: str, raw: bytes) -> "Parsed":
+    def of(cls, oid: str, raw: bytes) -> Parsed:
         head, _, message = valid(decode_field(raw)).partition("\n\n")
         return cls(oid, re.findall(r"^([\w-]+) (.*(?:\n .*)*)", head, re.MULTILINE), message)
 

@@ -27,7 +27,7 @@ def commits_for_writes(
     published: PublishedObjects,
     by: Credential,
     client: str,
-) -> "WorkerCommits":
+) -> WorkerCommits:
     """With its workers, this is ``Adapters.commits``."""
     return WorkerCommits(RepositoryJobs(workers, contents, published, by, client).run)
 

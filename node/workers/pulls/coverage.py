@@ -67,7 +67,7 @@ class Coverage:
             return all(each.paths <= paths for each in steps) and all(
                 each.after <= versions or self._is_replay(each, read) for each in steps
             )
-        except (TooMuch, Unreadable, Refused):
+        except TooMuch, Unreadable, Refused:
             return False
 
     def undone(self, tip: str) -> Changes:

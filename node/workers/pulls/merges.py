@@ -264,5 +264,5 @@ def _message(title: str, body: bytes) -> bytes:
 def _in_utf8(commit: _Commit) -> bytes:
     try:
         return commit.message.decode(commit.encoding.decode() or "utf-8", "replace").encode()
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         return commit.message.decode(errors="replace").encode()

@@ -134,7 +134,9 @@ def test_real_repository_benchmark_compares_each_column_with_the_same_column_of_
     row = seen["rows"]["clone --depth 1"]
     changes = seen["changes"]["clone --depth 1"]
     for column in ("one-node", "in-turn"):
-        ratios = list(map(truediv, row[column]["seconds"], row[f"before:{column}"]["seconds"]))
+        ratios = list(
+            map(truediv, row[column]["seconds"], row[f"before:{column}"]["seconds"], strict=True)
+        )
         change = changes[f"before:{column}"]
         assert change["ratio"] == median(ratios)
         assert (

@@ -57,7 +57,7 @@ async def test_only_a_trusted_proxy_can_name_a_client(tmp_path, tls):
                     sock=connected(server.port, source, header), **options
                 )
             )
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return ""
         await client.send(request)
         return (

@@ -246,7 +246,7 @@ async def test_a_fetch_that_times_out_in_the_queue_counts_as_failed(front: Front
 async def test_an_interrupted_clone_does_not_count_as_success(
     front: Front, error: Exception, told: str
 ) -> None:
-    async def upload_pack(*given: Any, **named: Any) -> AsyncGenerator[bytes, None]:
+    async def upload_pack(*given: Any, **named: Any) -> AsyncGenerator[bytes]:
         yield b"0008NAK\n"
         raise error
 

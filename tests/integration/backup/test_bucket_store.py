@@ -58,7 +58,7 @@ def test_files_of_any_size_return_unchanged_and_are_recognized(server, secret):
         files = [put(folder, content) for content in contents]
     with writing(destination(server, secret=secret)) as folder:
         assert [folder.stored.local(file).read_bytes() for file in files] == contents
-        assert all(map(folder.stored.has, files, sizes))
+        assert all(map(folder.stored.has, files, sizes, strict=True))
         assert not folder.stored.has(files[-1], 6 * PART_BYTES)
     assert not server.uploads
 

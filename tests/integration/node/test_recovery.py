@@ -459,7 +459,7 @@ async def test_random_crashes_never_lose_acknowledged_pushes_or_apply_aborted_pu
                 )
                 try:
                     outcome = await pushing
-                except (AssertionError, asyncio.CancelledError):
+                except AssertionError, asyncio.CancelledError:
                     continue
                 by_outcome = {COMMITTED: committed, OutcomeKind.ABORTED: aborted}
                 by_outcome.get(outcome.kind, set()).add(number)

@@ -77,7 +77,7 @@ class Ext4:
         finally:
             os.close(descriptor)
 
-    def __enter__(self) -> "Ext4":
+    def __enter__(self) -> Ext4:
         try:
             self.mount()
         except BaseException:

@@ -39,7 +39,7 @@ THREE = (A, B, C)
 Step = Callable[["Script", Subject], Awaitable[bool]]
 
 
-async def _nothing(script: "Script", node: Subject) -> bool:
+async def _nothing(script: Script, node: Subject) -> bool:
     return True
 
 

@@ -130,7 +130,7 @@ class Seen:
     told: list[dict[str, Any]] = field(default_factory=list)
     code: int = 0
     """Exit status of the process, -9 after SIGKILL."""
-    lost: "Lost | None" = None
+    lost: Lost | None = None
 
 
 @dataclass
@@ -184,7 +184,7 @@ def run(
     function: Callable[[Callable[..., None], Callable[[], None]], None],
     folder: Path,
     fault: Fault | None = None,
-    lost: "Lost | None" = None,
+    lost: Lost | None = None,
 ) -> Seen:
     """Runs ``function(tell, made_room)`` in a child.
     Faults are possible only after ``tell("phase", name="watched")``."""
@@ -415,7 +415,7 @@ class _Watch:
             at = call.args[directory] & 0xFFFFFFFF
             place = "cwd" if at == 0xFFFFFF9C else f"fd/{at}"
             return self._named(call.pid, f"/proc/{call.pid}/{place}", call.args[number])
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return None
 
     def _named(self, pid: int, directory: str, address: int) -> str:

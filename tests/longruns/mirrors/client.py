@@ -44,13 +44,13 @@ class Client:
     def new_folder(self) -> Path:
         return Path(tempfile.mkdtemp(dir=self._folder))
 
-    def init(self, url: str, object_format: str = "sha1") -> "Clone":
+    def init(self, url: str, object_format: str = "sha1") -> Clone:
         clone = Clone(self.new_folder(), self)
         clone.git("init", f"--object-format={object_format}")
         clone.git("remote", "add", "origin", url)
         return clone
 
-    def clone(self, url: str, *options: str) -> "Clone":
+    def clone(self, url: str, *options: str) -> Clone:
         clone = Clone(self.new_folder(), self)
         clone.git("clone", *options, url, ".")
         return clone

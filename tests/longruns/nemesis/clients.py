@@ -58,7 +58,7 @@ class Recorder:
 
     history: History
     began_at: float = field(default_factory=time.monotonic)
-    _numbers: "count[int]" = field(default_factory=lambda: count(1))
+    _numbers: count[int] = field(default_factory=lambda: count(1))
     odd: list[str] = field(default_factory=list)
     """Unexpected responses: those with status 500 and those that cannot be parsed."""
     authorization: Mapping[str, str] = field(default_factory=dict)

@@ -399,7 +399,7 @@ async def damage_under_readers(scene: Scene) -> int:
         await asyncio.sleep(scene.rng.uniform(0.0, 0.3))
         try:
             damaged = await asyncio.to_thread(_damage, scene, number, name)
-        except (FileNotFoundError, IndexError):  # the repository has just moved to another node
+        except FileNotFoundError, IndexError:  # the repository has just moved to another node
             return 0
         give_up_at = time.monotonic() + PATIENCE_S
         while not await _clone(scene, number, name):

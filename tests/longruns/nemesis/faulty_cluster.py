@@ -408,7 +408,7 @@ class FaultyCluster:
         for number in numbers:
             await self.ready(number)
 
-    def _spawn(self, node: Node, env: Mapping[str, str]) -> "subprocess.Popen[bytes]":
+    def _spawn(self, node: Node, env: Mapping[str, str]) -> subprocess.Popen[bytes]:
         kept = {
             name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")
         }
@@ -518,7 +518,7 @@ class FaultyCluster:
                 method, self.nodes[number].url + path, headers=named, json=body
             ) as answer:
                 return answer.status, await answer.json(content_type=None)
-        except (aiohttp.ClientError, TimeoutError, OSError):
+        except aiohttp.ClientError, TimeoutError, OSError:
             return 0, None
 
     async def incarnation(self, number: int) -> int:

@@ -157,7 +157,7 @@ class Grants:
                     self._recorder.odd.append(f"{patch}: {answer.status} {await answer.text()}")
         except aiohttp.ClientConnectorError:
             outcome = Outcome.UNSENT
-        except (aiohttp.ClientError, TimeoutError, OSError):
+        except aiohttp.ClientError, TimeoutError, OSError:
             pass
         self._outcomes[f"changes {outcome.value}"] += 1
         return outcome

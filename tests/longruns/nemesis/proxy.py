@@ -128,7 +128,7 @@ class Link:
                 back, other = await asyncio.open_connection("127.0.0.1", self._target())
             self._writers.add(other)
             await self._both(reader, writer, back, other)
-        except (OSError, TimeoutError, asyncio.CancelledError):
+        except OSError, TimeoutError, asyncio.CancelledError:
             # The server is down or the run is ending: the client sees a reset.
             writer.transport.abort()
         finally:

@@ -104,7 +104,7 @@ class PullClient:
                     said = await response.json(content_type=None)
         except aiohttp.ClientConnectorError:
             return Answer(Outcome.UNSENT, start, self._recorder.now())
-        except (aiohttp.ClientError, TimeoutError, OSError):
+        except aiohttp.ClientError, TimeoutError, OSError:
             return Answer(Outcome.UNKNOWN, start, self._recorder.now())
 
         if status < 300:

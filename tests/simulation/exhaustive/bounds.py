@@ -24,7 +24,7 @@ class Budget:
     snapshots: int = 0
     leaves: int = 0
 
-    def less(self, costs: tuple[Cost, ...]) -> "Budget | None":
+    def less(self, costs: tuple[Cost, ...]) -> Budget | None:
         """Returns the budget that remains after ``costs``, or ``None`` if the costs exceed the
         budget."""
         if not costs:

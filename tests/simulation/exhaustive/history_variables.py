@@ -55,7 +55,7 @@ class HistoryVariables:
     def in_force(self, version: int) -> VoterSet:
         return next(voters for since, voters in reversed(self.sets) if since <= version)
 
-    def after(self, facts: Iterable[Fact]) -> "HistoryVariables":
+    def after(self, facts: Iterable[Fact]) -> HistoryVariables:
         """Returns a copy that includes ``facts``.
         Raises ``Broken`` if a new fact contradicts an earlier fact."""
         history_vars = self
@@ -79,7 +79,7 @@ class HistoryVariables:
                     history_vars = replace(history_vars, ended=version)
         return history_vars
 
-    def _committed(self, fact: Committed) -> "HistoryVariables":
+    def _committed(self, fact: Committed) -> HistoryVariables:
         version = fact.position.version
         digest = fact.position.digest
         history = dict(self.history)
@@ -107,7 +107,7 @@ class HistoryVariables:
             self, history=tuple(sorted(history.items())), versions=tuple(sorted(versions.items()))
         )
 
-    def _decided(self, fact: Decided) -> "HistoryVariables":
+    def _decided(self, fact: Decided) -> HistoryVariables:
         version = fact.position.version
         digest = fact.position.digest
         decided = dict(self.decided)
@@ -121,7 +121,7 @@ class HistoryVariables:
             self, decided=tuple(sorted(decided.items())), sets=tuple(sorted(sets.items()))
         )
 
-    def _aborted(self, fact: Aborted) -> "HistoryVariables":
+    def _aborted(self, fact: Aborted) -> HistoryVariables:
         digest = fact.position.digest
         if (fact.position.version, digest) in self.history:
             raise Broken(
@@ -134,7 +134,7 @@ class HistoryVariables:
             )
         return replace(self, aborted=tuple(sorted({*self.aborted, digest})))
 
-    def _answered(self, fact: Answered) -> "HistoryVariables":
+    def _answered(self, fact: Answered) -> HistoryVariables:
         outcomes = dict(self.outcomes)
         before = outcomes.get(fact.txn)
         if before is not None and (

@@ -263,7 +263,7 @@ class Local:
         waiting = self.voter._sessions.values() if self.voter is not None else ()
         return any(one.sender == packet.sender and one.message == packet.message for one in waiting)
 
-    def twin(self) -> "Local":
+    def twin(self) -> Local:
         """Returns a shallow copy.
         The state machines are shared, so each must be copied before it receives an event."""
         twin = Local.__new__(Local)
@@ -341,7 +341,7 @@ class Step:
     facts: list[actions.Fact]
     """Facts that appear in no message, such as a journal's commits and a coordinator's
     decisions."""
-    moments: list["Moment"]
+    moments: list[Moment]
     """The points at which a crash may happen."""
     costs: list[actions.Cost]
     senders: dict[int, NodeId]
@@ -351,7 +351,7 @@ class Step:
     """The machine (voter or coordinator) whose timer fires."""
 
     @classmethod
-    def on(cls, local: Local, *, prompt: bool = False) -> "Step":
+    def on(cls, local: Local, *, prompt: bool = False) -> Step:
         return cls(local.twin(), prompt, [], [], [], [], {})
 
     @property

@@ -21,7 +21,7 @@ PAUSE_S = 1.0
 class Backfill:
     """Fetches skipped history from peers, until the node crashes."""
 
-    def __init__(self, node: "Node") -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
         self._busy = False
 
@@ -41,7 +41,7 @@ class Backfill:
         self._busy = False
         self.wake()
 
-    def _of(self, peer: "Node") -> bool:
+    def _of(self, peer: Node) -> bool:
         node = self._node
         sim = self._node.sim
         history = node.disk.history

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 class BoundedReader:
     """Serves bounded reads on one node. A crash of the node ends this reader."""
 
-    def __init__(self, node: "Node") -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
         self.confirmation = Confirmation()
         self.stood_still_s = 0.0

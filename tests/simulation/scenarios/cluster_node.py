@@ -122,7 +122,7 @@ Then = Callable[[], None] | None
 class Node:
     """A node, which consists of a disk and, while it is up, two state machines."""
 
-    def __init__(self, name: NodeId, sim: "Simulator") -> None:
+    def __init__(self, name: NodeId, sim: Simulator) -> None:
         self.name = name
         self.sim = sim
         self.disk = Disk(Register(REPOSITORY, sim.voters), epoch=new_epoch(f"{name}-1"))
@@ -916,7 +916,7 @@ class Node:
             return replace(reply, moved=self.departure)
         return reply
 
-    def reaches(self, other: "Node") -> bool:
+    def reaches(self, other: Node) -> bool:
         return other.open and self.sim.conditions.reaches(self.sim, self.name, other.name)
 
     # ------------------------------------------------------------ objects

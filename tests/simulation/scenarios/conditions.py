@@ -92,7 +92,7 @@ class Conditions:
         If this returns ``None``, each message is sent separately."""
         return None
 
-    def transmit(self, sim: "Simulator", sender: "Node", to: NodeId, envelope: Envelope) -> None:
+    def transmit(self, sim: Simulator, sender: Node, to: NodeId, envelope: Envelope) -> None:
         """Sends an envelope."""
         delays = self.deliveries(sim, sender.name, to, envelope)
         if not delays and sim.on_log is not None:
@@ -101,17 +101,17 @@ class Conditions:
             sim.after(delay_s, sender.deliver, to, envelope)
 
     def deliveries(
-        self, sim: "Simulator", sender: NodeId, to: NodeId, envelope: Envelope
+        self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope
     ) -> list[float]:
         """Returns one delay for each delivered copy of the envelope.
         An empty result means that the envelope is lost."""
         return [self.network_s] if self.reaches(sim, sender, to) else []
 
-    def absent(self, sim: "Simulator", sender: "Node", to: NodeId, envelope: Envelope) -> None:
+    def absent(self, sim: Simulator, sender: Node, to: NodeId, envelope: Envelope) -> None:
         """Handles an envelope for a node that is down.
         The envelope is lost, unless a subclass keeps it."""
 
-    def reaches(self, sim: "Simulator", one: NodeId, other: NodeId) -> bool:
+    def reaches(self, sim: Simulator, one: NodeId, other: NodeId) -> bool:
         """Whether direct HTTP between two nodes works now."""
         return True
 
@@ -160,7 +160,7 @@ class Conditions:
         If not, the node retries, and votes no if the retries keep failing."""
         return True
 
-    def crashes(self, sim: "Simulator", node: NodeId, before: Effect | Written | Pending) -> bool:
+    def crashes(self, sim: Simulator, node: NodeId, before: Effect | Written | Pending) -> bool:
         """May crash ``node``, and returns True if it did. The simulator calls this before the node
         performs an effect, fsyncs a write, or learns the result of a write."""
         return False

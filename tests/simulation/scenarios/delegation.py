@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 class Delegation:
     """Sends one process's delegations, and receives those of its peers."""
 
-    def __init__(self, node: "Node") -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
         self._waiting: dict[TxnId, tuple[NodeId, TxnId]] = {}
         """Maps each delegation that this node has yet to answer to its sender and attempt ID."""

@@ -139,7 +139,7 @@ class Disk:
             (version for version, entry in enumerate(self.history, 1) if entry is None), default=0
         )
 
-    def copy(self) -> "Disk":
+    def copy(self) -> Disk:
         """Returns a copy of the durable data."""
         return replace(
             self,

@@ -72,7 +72,7 @@ class Invariants:
     """Checks that there is one history, acknowledged changes survive, aborted ones stay invisible,
     and no record regresses."""
 
-    def __init__(self, sim: "Simulator") -> None:
+    def __init__(self, sim: Simulator) -> None:
         self._sim = sim
         self._digests: dict[int, Change] = {}
         self._decided: dict[int, Digest] = {}

@@ -30,7 +30,7 @@ PAUSE_S_MAX = 1.0
 class Learner:
     """Performs a node's catch-up, until the node crashes. Concurrent calls are combined."""
 
-    def __init__(self, node: "Node") -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
         self._up_to = 0
         self._holders: tuple[NodeId, ...] = ()
@@ -70,7 +70,7 @@ class Learner:
                 return
         self._skip(peers, failures)
 
-    def _of(self, peer: "Node") -> bool:
+    def _of(self, peer: Node) -> bool:
         node = self._node
         here = node.register.position
         page = history_of(peer, here.version)
@@ -94,7 +94,7 @@ class Learner:
         )
         return True
 
-    def _skip(self, peers: list["Node"], failures: int) -> None:
+    def _skip(self, peers: list[Node], failures: int) -> None:
         """Installs the first valid snapshot from these peers.
         Other work continues while its packs are downloaded."""
         node = self._node
@@ -117,7 +117,7 @@ class Learner:
         node.after(min(0.2 * (failures + 1), PAUSE_S_MAX), self._page, failures + 1)
 
     def _install(
-        self, snapshot: Snapshot, here: Position, others: list["Node"], failures: int
+        self, snapshot: Snapshot, here: Position, others: list[Node], failures: int
     ) -> None:
         node = self._node
         needs = snapshot.register.needs(here.version)

@@ -32,7 +32,7 @@ _encode = msgspec.json.Encoder(enc_hook=as_text).encode
 class Links:
     """All links of one cluster, whose nodes each send at most ``bits_per_s``."""
 
-    def __init__(self, sim: "Simulator", bits_per_s: float) -> None:
+    def __init__(self, sim: Simulator, bits_per_s: float) -> None:
         self.sent_bytes = 0
         self.repeated_bytes = 0
         """The bytes of large messages that their link had already carried at the same ballot."""
@@ -62,7 +62,7 @@ class Links:
             self.repeated_bytes += size
         return message, self._occupy(sender, to, size)
 
-    def download_s(self, node: "Node", effect: StageObjects) -> float:
+    def download_s(self, node: Node, effect: StageObjects) -> float:
         """Downloads the packs that the message lacked, once, and returns the time that remains."""
         now = self._sim.now
         holder = next((name for name in effect.holders if name != node.name), None)

@@ -75,7 +75,7 @@ RESTORE_PAUSE_S = 0.5
 class Membership:
     """Manages a node's membership, until the node crashes."""
 
-    def __init__(self, node: "Node") -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
         self._seen: dict[NodeId, JournalEpoch] = {}
         self._reported: Incarnations = ()
@@ -119,7 +119,7 @@ class Membership:
         for peer in self._others:
             sim.after(sim.conditions.direct_delay(), self._greet, peer, node.epoch)
 
-    def _greet(self, peer: "Node", epoch: int) -> None:
+    def _greet(self, peer: Node, epoch: int) -> None:
         node = self._node
         sim = self._node.sim
         if not self.in_reach(peer) or node.epoch != epoch or not node.up:
@@ -206,7 +206,7 @@ class Membership:
         else:
             self._rejoin()
 
-    def accepts(self, sender: "Node", envelope: Envelope) -> bool:
+    def accepts(self, sender: Node, envelope: Envelope) -> bool:
         """Records the sender's epoch.
         Returns False if that epoch is outdated, and the caller must then ignore the envelope."""
         self.learn(envelope.known)
@@ -231,7 +231,7 @@ class Membership:
             else self._node.disk.incarnations
         )
 
-    def refused(self, peer: "Node") -> bool:
+    def refused(self, peer: Node) -> bool:
         """Schedules a heartbeat, which tells this node that ``peer`` has refused its message as
         outdated."""
         node = self._node
@@ -240,7 +240,7 @@ class Membership:
             node.after(HEARTBEAT_S, self._beat, peer)
         return False
 
-    def _beat(self, peer: "Node") -> None:
+    def _beat(self, peer: Node) -> None:
         self._heartbeat = False
         self._greet(peer, self._node.epoch)
 
@@ -253,10 +253,10 @@ class Membership:
         return counts
 
     @property
-    def _others(self) -> list["Node"]:
+    def _others(self) -> list[Node]:
         return [peer for peer in self._node.sim.nodes.values() if peer is not self._node]
 
-    def in_reach(self, peer: "Node") -> bool:
+    def in_reach(self, peer: Node) -> bool:
         node = self._node
         sim = self._node.sim
         return (
@@ -371,7 +371,7 @@ class Membership:
         if timer == self._timer:
             self._feed(Tick())
 
-    def _send_request(self, peer: "Node", message: Enrol | AcceptorRecords, epoch: int) -> None:
+    def _send_request(self, peer: Node, message: Enrol | AcceptorRecords, epoch: int) -> None:
         node = self._node
         sim = self._node.sim
         if not self.in_reach(peer) or not peer.member or node.epoch != epoch:
@@ -382,11 +382,11 @@ class Membership:
             answer = peer.membership.page(node.name, message)
         node.after(sim.conditions.answer_delay(), self._answered, peer, answer)
 
-    def _answered(self, peer: "Node", answer: Enrolment | AcceptorPage) -> None:
+    def _answered(self, peer: Node, answer: Enrolment | AcceptorPage) -> None:
         if self.believes(peer, answer):
             self._feed(Answered(peer.name, answer))
 
-    def believes(self, peer: "Node", answer: Enrolment | AcceptorPage) -> bool:
+    def believes(self, peer: Node, answer: Enrolment | AcceptorPage) -> bool:
         """Records the epochs in a peer's answer.
         Returns False if the answer was lost or the peer's epoch is outdated."""
         if not self.in_reach(peer):
@@ -455,7 +455,7 @@ class Membership:
             else "nobody in reach has that history"
         )
 
-    def _skip(self, peer: "Node", wanted: Restore) -> None:
+    def _skip(self, peer: Node, wanted: Restore) -> None:
         node = self._node
         disk = self._node.disk
         here = disk.register.position
@@ -531,5 +531,5 @@ class Membership:
         node.begin()
 
 
-def newest_of(node: "Node", peer: NodeId) -> int:
+def newest_of(node: Node, peer: NodeId) -> int:
     return max(newest(node.disk.incarnations, peer), FIRST)

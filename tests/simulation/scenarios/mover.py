@@ -21,7 +21,7 @@ POLL_S = 0.1
 class Mover:
     """Performs a node's part in handovers, until the node crashes."""
 
-    def __init__(self, node: "Node") -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
 
     def hand_over(self, txn: TxnId, nodes: Iterable[NodeId], listed: int = 0) -> None:
@@ -39,7 +39,7 @@ class Mover:
                 sim.conditions.direct_delay(), self._poll, sim.nodes[name], effect.base, until
             )
 
-    def _poll(self, peer: "Node", base: Position, until: float) -> None:
+    def _poll(self, peer: Node, base: Position, until: float) -> None:
         node = self._node
         sim = self._node.sim
         if self._answers(peer):
@@ -52,7 +52,7 @@ class Mover:
         else:
             sim.occasions[Occasion.NOT_READY] += 1
 
-    def _answers(self, peer: "Node") -> bool:
+    def _answers(self, peer: Node) -> bool:
         return peer is self._node or (
             self._node.reaches(peer) and peer.paused_until <= peer.sim.now
         )

@@ -63,7 +63,7 @@ class Reading:
 class Reader:
     """Runs a node's queries and reads, until the node crashes."""
 
-    def __init__(self, node: "Node") -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
         self._waiting: list[Reading] = []
 
@@ -87,7 +87,7 @@ class Reader:
                 )
         node.after(ASK_TIMEOUT_S, self._give_up, question)
 
-    def _on_query(self, peer: "Node", question: Question, epoch: int) -> None:
+    def _on_query(self, peer: Node, question: Question, epoch: int) -> None:
         node = self._node
         sim = self._node.sim
         if question.closed or not node.reaches(peer):
@@ -104,7 +104,7 @@ class Reader:
 
     def _answered(
         self,
-        peer: "Node",
+        peer: Node,
         question: Question,
         status: Status,
         epoch: JournalEpoch,

@@ -33,7 +33,7 @@ class Trouble:
 class Refusals:
     """Records the trouble that faults cause, and judges refusals by it."""
 
-    def __init__(self, sim: "Simulator") -> None:
+    def __init__(self, sim: Simulator) -> None:
         self._sim = sim
         self._troubles: list[Trouble] = []
         self._down: dict[NodeId, Trouble] = {}

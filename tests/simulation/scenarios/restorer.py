@@ -23,7 +23,7 @@ ROUND_S = 0.5
 class Restorer:
     """Queries a node's peers until the repository is restored. Stops early if the node crashes."""
 
-    def __init__(self, node: "Node") -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
 
     def query(self) -> None:
@@ -42,16 +42,14 @@ class Restorer:
                 )
         node.after(ROUND_S, self.query)
 
-    def _on_query(self, peer: "Node", pages: dict[NodeId, AcceptorPage]) -> None:
+    def _on_query(self, peer: Node, pages: dict[NodeId, AcceptorPage]) -> None:
         node = self._node
         if node.disk.unrestored and peer.member and node.membership.in_reach(peer):
             question = AcceptorRecords(node.incarnation, "", repositories=(REPOSITORY,))
             page = peer.membership.page(node.name, question)
             node.after(node.sim.conditions.answer_delay(), self._answered, peer, page, pages)
 
-    def _answered(
-        self, peer: "Node", page: AcceptorPage, pages: dict[NodeId, AcceptorPage]
-    ) -> None:
+    def _answered(self, peer: Node, page: AcceptorPage, pages: dict[NodeId, AcceptorPage]) -> None:
         node = self._node
         sim = self._node.sim
         if not (node.disk.unrestored and page.granted and node.membership.believes(peer, page)):

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from tests.simulation.scenarios.cluster_node import Node
 
 
-def history_of(peer: "Node", since: int) -> HistoryPage:
+def history_of(peer: Node, since: int) -> HistoryPage:
     """Returns a peer's history up to the first missing version.
     The page is empty if the caller needs a snapshot instead."""
     sim = peer.sim
@@ -39,7 +39,7 @@ def history_of(peer: "Node", since: int) -> HistoryPage:
 
 
 def snapshot_of(
-    peer: "Node", here: Position, known_committed: Collection[Position]
+    peer: Node, here: Position, known_committed: Collection[Position]
 ) -> Snapshot | None:
     """Returns a snapshot of the peer's current value, if it passes verification and is newer than
     ``here``."""
@@ -66,7 +66,7 @@ def snapshot_of(
         return None
 
 
-def _false(peer: "Node", honest: Snapshot) -> SnapshotPage | None:
+def _false(peer: Node, honest: Snapshot) -> SnapshotPage | None:
     """Returns a falsified snapshot page, or ``None`` if the peer is honest or has nothing to
     falsify."""
     lie = peer.sim.conditions.lie()

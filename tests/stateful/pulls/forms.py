@@ -137,7 +137,7 @@ class Forms:
             await form.write(await self._caller(form))
         except AlreadyWritten as earlier:
             receipt = earlier.receipt
-        except (AccessRefused, PullAbsent):
+        except AccessRefused, PullAbsent:
             pass
         require(receipt == form.receipt, "a form that is sent again gets its first answer")
         require(await self._record(form.request) == before, "a form writes once")

@@ -80,7 +80,7 @@ class Move(NamedTuple):
     old: str | None
     new: str | None
     client: Person
-    updated: "Request | None" = None
+    updated: Request | None = None
     """The request whose branch the server has updated with this move."""
     is_reviewed: bool = False
     """Whether this is the merge of an approved request into a protected branch."""

@@ -18,18 +18,18 @@ from tests.stateful.scenario import require
 
 class Edit(NamedTuple):
     words: tuple[str, ...]
-    effect: Callable[["Editing"], None]
+    effect: Callable[[Editing], None]
     """Does to the model what the manual says about the command.
     It raises ``Refused`` if the command must fail."""
     by: Credential | None = None
     """Who runs the command. By default, ``perform`` chooses."""
     token: str = ""
     """The name of the token whose secret the command prints."""
-    alternative: Callable[["Editing"], None] | None = None
+    alternative: Callable[[Editing], None] | None = None
     """Another effect that the manual allows."""
     changes: list | None = None
     """The changes that a preview has listed."""
-    move: Callable[["Editing"], None] | None = None
+    move: Callable[[Editing], None] | None = None
     """The part of the effect that only changes a name, and is therefore not among the listed
     changes."""
 

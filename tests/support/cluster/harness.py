@@ -257,7 +257,7 @@ class Work:
         self.path = path
 
     @classmethod
-    def init(cls, path: Path) -> "Work":
+    def init(cls, path: Path) -> Work:
         git("init", "--quiet", str(path), cwd=path.parent)
         return cls(path)
 

@@ -261,7 +261,7 @@ class Idlers:
 
     def _writes(
         self, journal: SqliteJournal, create: Change, push: Change
-    ) -> list["asyncio.Future[object]"]:
+    ) -> list[asyncio.Future[object]]:
         key = create.repository
         ballot = Ballot(1, self._voters.nodes[0], 0)
         writes = [

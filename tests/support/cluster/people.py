@@ -35,7 +35,7 @@ class Person:
     token: str
 
     @classmethod
-    def add(cls, cluster: Lab, name: str, *, admin: bool = False) -> "Person":
+    def add(cls, cluster: Lab, name: str, *, admin: bool = False) -> Person:
         token = new_secret(random.randbytes(24))
         edit(
             cluster,

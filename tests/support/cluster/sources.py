@@ -160,7 +160,7 @@ def _given(environ: Mapping[str, str]) -> Source:
     )
 
 
-def _docker(environ: Mapping[str, str]) -> "Source | str":
+def _docker(environ: Mapping[str, str]) -> Source | str:
     if not docker.engine():
         return "no Docker engine answers"
     wanted = (environ[IMAGE],) if environ.get(IMAGE) else IMAGES
@@ -177,7 +177,7 @@ def _docker(environ: Mapping[str, str]) -> "Source | str":
     )
 
 
-def _local(environ: Mapping[str, str]) -> "Source | str":
+def _local(environ: Mapping[str, str]) -> Source | str:
     script = server_script()
     return (
         "rabbitmq-server is not installed"
@@ -223,5 +223,5 @@ def registry_answers() -> bool:
     except HTTPError as error:
         error.close()
         return error.code == HTTPStatus.UNAUTHORIZED
-    except (URLError, TimeoutError, OSError):
+    except URLError, TimeoutError, OSError:
         return False

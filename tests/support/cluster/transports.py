@@ -104,9 +104,7 @@ class MessagingNode:
         if replies:
             self.transport.post(sender, replies)
 
-    def post(
-        self, to: NodeId, *messages: TransportRequest
-    ) -> "list[asyncio.Future[TransportReply]]":
+    def post(self, to: NodeId, *messages: TransportRequest) -> list[asyncio.Future[TransportReply]]:
         """Sends the messages in one batch. Returns a future for each reply."""
         loop = asyncio.get_running_loop()
         batch = [

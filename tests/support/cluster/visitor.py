@@ -38,7 +38,7 @@ class Got:
             {k: v for k, v in self.headers.items() if k not in VARYING},
         )
 
-    def without(self, asked: str) -> "Got":
+    def without(self, asked: str) -> Got:
         """Returns this response with an ID or a name masked, because some responses echo what
         was requested."""
         headers = {

@@ -38,7 +38,7 @@ class MemoryEpochs:
         self._turn = turn
         self._drop = drop
 
-    def copy_to(self, other: "MemoryEpochs") -> None:
+    def copy_to(self, other: MemoryEpochs) -> None:
         other.epoch = self.epoch
         other.member_record = self.member_record
         other.seen = dict(self.seen)

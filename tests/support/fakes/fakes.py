@@ -139,7 +139,7 @@ The rule also applies to replies."""
 class _RunningNode:
     """A running node."""
 
-    transport: "FakeTransport | None" = None
+    transport: FakeTransport | None = None
     direct: DirectHandler | None = None
     download: DownloadHandler | None = None
     origins: Origins | None = None
@@ -417,7 +417,7 @@ class FakeRepository:
 class FakeQuarantine:
     """Implements ``ports.Quarantine`` for one pack."""
 
-    def __init__(self, store: "FakeObjects", name: str, content: bytes) -> None:
+    def __init__(self, store: FakeObjects, name: str, content: bytes) -> None:
         self._store = store
         self._name = name
         self._pairs = (pack_of(content),) if content else ()
@@ -488,7 +488,7 @@ class FakeQuarantine:
     async def discard(self) -> None:
         return None
 
-    async def __aenter__(self) -> "FakeQuarantine":
+    async def __aenter__(self) -> FakeQuarantine:
         return self
 
     async def __aexit__(
@@ -745,7 +745,7 @@ class FakeObjects:
     async def tidy(self, name: str, *, at_start: bool) -> Mapping[str, int]:
         return {}
 
-    async def folders(self) -> AsyncGenerator[str, None]:
+    async def folders(self) -> AsyncGenerator[str]:
         for name in list(self.repositories):
             yield name
 
@@ -777,7 +777,7 @@ class FakeObjects:
             return None
         return self._stream((found.index if index else found.pack)[offset:])
 
-    async def _stream(self, content: bytes) -> AsyncGenerator[bytes, None]:
+    async def _stream(self, content: bytes) -> AsyncGenerator[bytes]:
         self.streams_open += 1
         try:
             for at in range(0, len(content), CHUNK_BYTES):
@@ -787,14 +787,14 @@ class FakeObjects:
 
     async def upload_pack(
         self, name: str, *, protocol: str, request: bytes
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         if name not in self.repositories:
             raise RepositoryAbsent(f"{name} is not on this node's disk")
         async with aclosing(self._stream(b"pack for " + request)) as pieces:
             async for piece in pieces:
                 yield piece
 
-    def spool(self) -> "FakeSpool":
+    def spool(self) -> FakeSpool:
         return FakeSpool()
 
     async def suspicion(self, name: str) -> Suspicion:
@@ -873,9 +873,7 @@ class FakeObjects:
     async def restore_pack(self, name: str, pack: PackRef) -> None:
         self.repositories[name].packs[pack.sha256] = self.staged.pop(pack.sha256)
 
-    def export(
-        self, name: str, wanted: Export | RemoteArchive | Log
-    ) -> AsyncGenerator[bytes, None]:
+    def export(self, name: str, wanted: Export | RemoteArchive | Log) -> AsyncGenerator[bytes]:
         return self.upload_pack(name, protocol="", request=repr(wanted).encode())
 
     async def size_bytes(self, name: str) -> int:

@@ -53,7 +53,7 @@ class MemoryFiles:
         finally:
             self._kept -= names
 
-    async def begin(self, file: LargeFile) -> "_IncomingFile":
+    async def begin(self, file: LargeFile) -> _IncomingFile:
         return _IncomingFile(self, file)
 
     async def put(self, files: Mapping[LargeFile, bytes]) -> None:
@@ -64,7 +64,7 @@ class MemoryFiles:
 
     async def read(
         self, file: LargeFile, offset: int, *, fully: bool = False
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         content = self.whole[file.sha256]
         if sha256(content).hexdigest() != file.sha256:
             del self.whole[file.sha256]
@@ -126,7 +126,7 @@ class _IncomingFile:
         self._files.written_bytes += len(piece)
 
     @asynccontextmanager
-    async def piece(self, at: int, bytes_max: int) -> AsyncGenerator[bytes, None]:
+    async def piece(self, at: int, bytes_max: int) -> AsyncGenerator[bytes]:
         yield bytes(self._content[at : at + min(bytes_max, PIECE_BYTES)])
 
     async def finish(self) -> None:

@@ -62,7 +62,7 @@ WAITING_MAX = 10_000
 @dataclass(eq=False)
 class _Write:
     work: Callable[[], tuple[WriteVerdict, AcceptorRecord]]
-    future: "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]"
+    future: asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]
     repository: RepoId
     later: bool
     queued_at: float
@@ -155,7 +155,7 @@ class MemoryJournal:
         self._deferred.drain()
         self._deferred.written()
 
-    def copy(self) -> "MemoryJournal":
+    def copy(self) -> MemoryJournal:
         """Returns a copy, like a snapshot or clone of the disk."""
         other = MemoryJournal(
             self._identity.node,
@@ -182,7 +182,7 @@ class MemoryJournal:
         certificate: Certificate | None = None,
         packs: Sequence[InlinePack] = (),
         later: bool = False,
-    ) -> "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]":
+    ) -> asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]:
         loop = asyncio.get_running_loop()
         write = _Write(
             partial(self._write, op, at_ms, certificate, packs),

@@ -203,11 +203,11 @@ class FakeService:
     nodes: FakeNodes = field(default_factory=FakeNodes)
     recovery: FakeRecovery = field(default_factory=FakeRecovery)
     upgrade: FakeUpgrades = field(default_factory=FakeUpgrades)
-    quotas: "FakeQuotas" = field(default_factory=lambda: FakeQuotas())
+    quotas: FakeQuotas = field(default_factory=lambda: FakeQuotas())
     hooks: FakeHooks = field(default_factory=FakeHooks)
     mirrors: FakeMirrors = field(default_factory=FakeMirrors)
     outposts: FakeOutposts = field(default_factory=FakeOutposts)
-    _numbers: "count[int]" = field(default_factory=lambda: count(1))
+    _numbers: count[int] = field(default_factory=lambda: count(1))
 
     status = reads = directory = inspector = writes = pushes = outcomes = property(
         lambda self: self

@@ -36,7 +36,7 @@ class Server:
     tls: ssl.SSLContext | None = None
     """The client's TLS context."""
 
-    async def connect(self) -> "Client":
+    async def connect(self) -> Client:
         named = "localhost" if self.tls else None
         return Client(
             *await asyncio.open_connection(

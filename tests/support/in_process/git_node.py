@@ -152,7 +152,7 @@ class GitNode:
 
     async def upload_pack(
         self, register: Register, wanted: UploadPackRequest, *, client: str = ""
-    ) -> AsyncGenerator[bytes | Waiting, None]:
+    ) -> AsyncGenerator[bytes | Waiting]:
         for before in self.queue:
             yield Waiting(before)
         self._note("upload_pack")

@@ -9,7 +9,7 @@ use that part's private names.
 import asyncio
 import sqlite3
 from collections.abc import Callable, Iterable, MutableMapping, Sized
-from typing import Any, TypeVar
+from typing import Any
 
 from node.common.lru_cache import LruCache
 from node.maintenance.housekeeping.garbage_collection import GarbageCollector
@@ -28,8 +28,6 @@ from node.storage.git.store import DiskObjects
 from node.storage.journal.group_commit import GroupCommit
 from node.storage.journal.journal import SqliteJournal
 from tests.support.fakes.journal import MemoryJournal
-
-T = TypeVar("T")
 
 # ---------------------------------------------------------------- a node
 
@@ -113,12 +111,12 @@ def writer(journal: SqliteJournal) -> GroupCommit:
     return journal._writer
 
 
-def within(journal: SqliteJournal, work: Callable[[sqlite3.Connection], T]) -> "asyncio.Future[T]":
+def within[T](journal: SqliteJournal, work: Callable[[sqlite3.Connection], T]) -> asyncio.Future[T]:
     """Runs ``work`` in one of the journal's own transactions."""
     return journal._writer.submit(work)
 
 
-def alone(journal: SqliteJournal, statement: str) -> "asyncio.Future[list[Any]]":
+def alone(journal: SqliteJournal, statement: str) -> asyncio.Future[list[Any]]:
     """Runs a statement that SQLite does not allow inside a transaction."""
     return journal._alone(lambda db: db.execute(statement).fetchall())
 
@@ -138,7 +136,7 @@ async def damage(journal: SqliteJournal, sql: str, *parameters: object) -> None:
     await within(journal, lambda db: db.execute(sql, parameters))
 
 
-async def look(journal: SqliteJournal, question: Callable[[sqlite3.Connection], T]) -> T:
+async def look[T](journal: SqliteJournal, question: Callable[[sqlite3.Connection], T]) -> T:
     """Runs a query on one of the journal's read-only connections."""
     return await journal._reads.run(question)
 

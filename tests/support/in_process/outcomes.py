@@ -22,7 +22,7 @@ async def record_of(cluster: InProcessCluster, node: NodeId, txn: TxnId) -> Tran
     return record
 
 
-async def vanish(cluster: InProcessCluster, push: "asyncio.Task[object]", node: NodeId) -> None:
+async def vanish(cluster: InProcessCluster, push: asyncio.Task[object], node: NodeId) -> None:
     await cluster[node].crash()
     await asyncio.gather(push, return_exceptions=True)
 

@@ -215,7 +215,7 @@ class MemoryFolder:
 class Box:
     """A machine, which consists of the running process and a disk that survives restarts."""
 
-    def __init__(self, cluster: "InProcessCluster", node: NodeId) -> None:
+    def __init__(self, cluster: InProcessCluster, node: NodeId) -> None:
         self.node = node
         self.clock = LoopClock()
         self.journal = MemoryJournal(node)
@@ -404,7 +404,7 @@ class InProcessCluster:
     def __getitem__(self, node: NodeId) -> Box:
         return self.boxes[node]
 
-    async def __aenter__(self) -> "InProcessCluster":
+    async def __aenter__(self) -> InProcessCluster:
         if self.disks:
             ignore_stalls()
         for box in self.boxes.values():

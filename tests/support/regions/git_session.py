@@ -42,7 +42,7 @@ class GitSession:
             headers=headers,
         )
 
-    async def __aenter__(self) -> "GitSession":
+    async def __aenter__(self) -> GitSession:
         return self
 
     async def __aexit__(self, *_: object) -> None:

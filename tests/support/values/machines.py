@@ -3,7 +3,6 @@ changes, and an effect filter."""
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp
 from node.protocol.effects import Effect
@@ -24,8 +23,6 @@ CREATION = creation(VOTERS)
 ACCESS_REPOSITORY = Register(REPOSITORY, VOTERS).applied(CREATION)
 BASE = ACCESS_REPOSITORY.position
 RECORD, _ = CommitOp(REPOSITORY, CREATION).on(AcceptorRecord())
-
-E = TypeVar("E")
 
 
 def ballot(round_: int, node: NodeId = A, attempt: int = 1) -> Ballot:
@@ -54,5 +51,5 @@ def submitted(
     return Submitted(ChangeKind.UPDATE, request, deadline_at, atomic=atomic)
 
 
-def only(kind: type[E], effects: Sequence[Effect]) -> list[E]:
+def only[E](kind: type[E], effects: Sequence[Effect]) -> list[E]:
     return [effect for effect in effects if isinstance(effect, kind)]

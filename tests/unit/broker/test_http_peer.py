@@ -45,7 +45,7 @@ class Server:
                 writer.write(self.answers.pop(0) if len(self.answers) > 1 else self.answers[0])
                 if self.then_close:
                     break
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             self.ended += 1
         finally:
             writer.close()

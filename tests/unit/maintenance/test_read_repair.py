@@ -282,7 +282,7 @@ async def test_a_client_that_retries_after_a_corrupt_response_gets_correct_data(
             await asyncio.sleep(0.1)
             return await verify(name, pack, spend)
 
-        def answered(name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
+        def answered(name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes]:
             found.append(
                 all(pack.pack != b"wrong" for pack in store.repositories[name].packs.values())
             )
@@ -584,9 +584,7 @@ async def test_data_from_a_damaged_pack_never_reaches_a_client() -> None:
     async with cluster_with_pushes() as cluster:
         runs = count()
 
-        async def answered(
-            name: str, *, protocol: str, request: bytes
-        ) -> AsyncGenerator[bytes, None]:
+        async def answered(name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes]:
             if next(runs) < 2:
                 damaged_pack(cluster, noticed=True)
             yield (

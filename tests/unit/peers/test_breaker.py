@@ -230,7 +230,7 @@ def test_the_circuit_of_a_distant_peer_closes_when_the_quorum_needs_that_peer() 
 # ---------------------------------------------------------------- on whole nodes
 
 
-async def push_for(cluster: InProcessCluster, seconds: float, numbers: "list[int]") -> list[float]:
+async def push_for(cluster: InProcessCluster, seconds: float, numbers: list[int]) -> list[float]:
     """Pushes sequentially through A, and returns the duration of each push."""
     loop = asyncio.get_running_loop()
     took: list[float] = []

@@ -57,7 +57,7 @@ class Pair(HttpPeers):
             self.version,
         )
 
-    def reads(self, names: Iterable[object]) -> list["asyncio.Task[Any]"]:
+    def reads(self, names: Iterable[object]) -> list[asyncio.Task[Any]]:
         return [
             asyncio.create_task(self.queries.query(Query(RepoId(f"a/{name}")))) for name in names
         ]

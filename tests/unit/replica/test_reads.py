@@ -7,7 +7,7 @@ import random
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -41,7 +41,6 @@ from tests.support.in_process.runtime import (
 )
 from tests.support.waiting import until
 
-Got = TypeVar("Got")
 Rule = Callable[[NodeId, NodeId, Message], float | None]
 
 
@@ -581,7 +580,7 @@ async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitio
         acknowledged = 0
         ended = asyncio.Event()
 
-        async def answered(ask: Callable[[NodeId], Coroutine[Any, Any, Got]]) -> Got | None:
+        async def answered[Got](ask: Callable[[NodeId], Coroutine[Any, Any, Got]]) -> Got | None:
             """Queries a random running node.
             Returns None if the node fails, is killed or times out."""
             node = chance.choice([node for node in (A, B, C) if cluster[node].up])

@@ -39,7 +39,7 @@ class Git:
         self.breaks_at = breaks_at
         self.started = self.running = 0
 
-    async def __call__(self) -> AsyncGenerator[bytes, None]:
+    async def __call__(self) -> AsyncGenerator[bytes]:
         self.started += 1
         self.running += 1
         try:
@@ -96,7 +96,7 @@ async def read(reader: AnswerReader, every_s: float = 0.0) -> bytes:
     return b"".join(came)
 
 
-def reading(reader: AnswerReader, every_s: float = 0.0) -> "asyncio.Task[bytes]":
+def reading(reader: AnswerReader, every_s: float = 0.0) -> asyncio.Task[bytes]:
     return asyncio.create_task(read(reader, every_s))
 
 

@@ -80,7 +80,7 @@ def graph_version(repository: Path) -> int | None:
     """Returns the version whose commits the graph has, or ``None`` if git may not read it."""
     try:
         version = int((repository / VERSION).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return version if is_sound(repository) else None
 
@@ -94,7 +94,7 @@ def is_damaged(repository: Path) -> bool:
         layers = layers_of(repository)
         if layers and all(map(is_intact, layers)):
             return False
-    except (PermissionError, IsADirectoryError):
+    except PermissionError, IsADirectoryError:
         return True
     except FileNotFoundError:
         pass

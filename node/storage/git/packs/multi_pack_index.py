@@ -126,7 +126,7 @@ def named_in_index(folder: Path) -> set[str]:
             (count,) = struct.unpack(">8xL", file.read(12))
             beginning = file.read(min(1024 + NAME_BYTES_MAX * count, NAMES_BYTES_MAX))
             return {name.decode() for name in _PACK.findall(beginning)}
-    except (FileNotFoundError, struct.error):
+    except FileNotFoundError, struct.error:
         return set()
 
 

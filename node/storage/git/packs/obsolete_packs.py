@@ -213,6 +213,6 @@ def _torn(packs: Path, name: str) -> bool:
             content = [file.read_bytes() for file in files]
             ref = describe_small(name, *content)
             verify_small(ref, InlinePack(ref.sha256, *content))
-    except (FileNotFoundError, ValueError, PackRefused):
+    except FileNotFoundError, ValueError, PackRefused:
         return True
     return False

@@ -167,7 +167,7 @@ def scan(pack: bytes, object_format: ObjectFormat, inflated_bytes_max: int) -> P
     """
     try:
         end, parents = _scan(pack, object_format, inflated_bytes_max)
-    except (MalformedPack, zlib.error, struct.error):
+    except MalformedPack, zlib.error, struct.error:
         return None
     if end + object_format.oid_bytes < len(pack):
         raise PackRefused("pack has junk at the end")
@@ -540,7 +540,7 @@ class Pack:
         if self._pack is not None:
             os.close(self._pack)
 
-    def __enter__(self) -> "Pack":
+    def __enter__(self) -> Pack:
         return self
 
     def __exit__(self, *_: object) -> None:

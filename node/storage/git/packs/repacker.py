@@ -14,7 +14,6 @@ from contextlib import suppress
 from hashlib import file_digest
 from itertools import product
 from pathlib import Path
-from typing import TypeVar
 
 from node.ports.errors import PackRefused
 from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
@@ -41,8 +40,6 @@ from node.storage.git.process import Git
 from node.storage.git.read import lfs_pointers as pointers
 from node.storage.git.receive import small_pack
 from node.storage.git.repositories import Repositories
-
-T = TypeVar("T")
 
 _SUFFIXES = (".pack", ".idx")
 
@@ -278,14 +275,14 @@ class DiskRepacker:
             return True
         return await in_scratch(self._git, self._quarantine, register.object_format, NICE, compare)
 
-    async def _in_turn(
+    async def _in_turn[T](
         self, object_format: ObjectFormat, work: Callable[[ScratchRepository], T]
     ) -> T:
         """Runs one job at a time, at the lowest priority, so that pushes need not wait (K8)."""
         async with self._turn:
             return await in_scratch(self._git, self._quarantine, object_format, NICE, work)
 
-    async def _at_once(
+    async def _at_once[T](
         self, object_format: ObjectFormat, work: Callable[[ScratchRepository], T]
     ) -> T:
         """Runs a job for a waiting client. The caller limits the number of such jobs."""

@@ -8,15 +8,13 @@ from contextlib import suppress
 from io import BufferedReader, BufferedWriter, RawIOBase
 from pathlib import Path
 from subprocess import Popen
-from typing import IO, TypeVar, cast
+from typing import IO, cast
 
 from node.ports.errors import DiskFull, DiskRefused, PackRefused
 from node.protocol.messages import InlinePack
 from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.process import Git, Spawned, error_line, pack_bytes_in
 from node.storage.git.receive.index_pack import name_alternate, remove
-
-T = TypeVar("T")
 
 _SETTINGS = {
     "pack.threads": "1",
@@ -26,12 +24,12 @@ _SETTINGS = {
 }
 
 
-async def in_scratch(
+async def in_scratch[T](
     git: Git,
     quarantine: Path,
     object_format: ObjectFormat,
     nice: int,
-    work: Callable[["ScratchRepository"], T],
+    work: Callable[[ScratchRepository], T],
 ) -> T:
     """Runs ``work`` in a thread. Cancelling the call terminates git."""
     scratch = ScratchRepository(
@@ -56,7 +54,7 @@ class ScratchRepository:
         self._spawned: Spawned | None = None
         self._interrupted = False
 
-    def do(self, work: Callable[["ScratchRepository"], T]) -> T:
+    def do[T](self, work: Callable[[ScratchRepository], T]) -> T:
         try:
             self.folder.mkdir()
             (self.folder / "pack").mkdir()
@@ -95,7 +93,7 @@ class ScratchRepository:
             lambda process: process.communicate("".join(f"{line}\n" for line in lines).encode())[0],
         )
 
-    def read(
+    def read[T](
         self,
         arguments: Sequence[str],
         reader: Callable[[IO[bytes]], T],
@@ -104,7 +102,7 @@ class ScratchRepository:
         """Streams ``lines`` to git, then streams git's output to ``reader``. Use this for data that
         is too large for memory. The git command must read all of its input before it writes."""
 
-        def talk(process: "Popen[bytes]") -> T:
+        def talk(process: Popen[bytes]) -> T:
             if lines is not None:
                 # git reports why.
                 with (
@@ -125,7 +123,7 @@ class ScratchRepository:
         objects = self._repository / "objects" if self._repository else self.folder
         return pack_bytes_in(objects, suffix)
 
-    def _run(self, arguments: Sequence[str], talk: Callable[["Popen[bytes]"], T]) -> T:
+    def _run[T](self, arguments: Sequence[str], talk: Callable[[Popen[bytes]], T]) -> T:
         git = self._git
         environment = git.environment(
             self.settings,

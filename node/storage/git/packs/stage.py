@@ -314,7 +314,7 @@ class DiskStage:
             removal.add_done_callback(partial(self._reaped, due))
         self._schedule()
 
-    def _reaped(self, due: list[Digest], removal: "asyncio.Future[None]") -> None:
+    def _reaped(self, due: list[Digest], removal: asyncio.Future[None]) -> None:
         self._dying.difference_update(due)
         error = removal.exception()
         if error:  # any remaining files are removed at the next start

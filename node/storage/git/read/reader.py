@@ -85,20 +85,18 @@ class DiskReader:
         self._stage.postpone_removal(pack.sha256)
         return _Reading(file, self._threads)
 
-    def upload_pack(
-        self, name: str, *, protocol: str, request: bytes
-    ) -> AsyncGenerator[bytes, None]:
+    def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes]:
         find = partial(self._repositories.locations.need, name)
         return upload_pack(self._git, find, safe_protocol(protocol), request)
 
     def export(
         self, name: str, wanted: Export | RemoteArchive | Log | CommitList
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         return export(self._git, partial(self._repositories.locations.need, name), wanted)
 
     def pack_between(
         self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         return pack_between(
             self._git, self._repositories.locations.need, source, target, tips, known
         )
@@ -158,7 +156,7 @@ class _Reading:
         self._threads = threads
         self._size = PieceSize()
 
-    def __aiter__(self) -> "_Reading":
+    def __aiter__(self) -> _Reading:
         return self
 
     async def __anext__(self) -> bytes:

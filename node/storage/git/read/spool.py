@@ -8,7 +8,7 @@ import os
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
-from typing import IO, TypeVar
+from typing import IO
 
 from node.ports.errors import DiskRefused
 from node.ports.stored import Stored
@@ -16,8 +16,6 @@ from node.storage.errors import refusal
 from node.storage.files import write_all
 from node.storage.page_cache import LOAD_BYTES, is_cached, load
 from node.storage.threads import Threads
-
-T = TypeVar("T")
 
 
 class DiskSpool:
@@ -47,7 +45,7 @@ class DiskSpool:
             await self._in_thread(file, lambda own: load(own, at, size))
         return Stored(file, at, size)
 
-    async def _in_thread(self, file: IO[bytes], read: Callable[[int], T]) -> T:
+    async def _in_thread[T](self, file: IO[bytes], read: Callable[[int], T]) -> T:
         try:
             own = os.fdopen(os.dup(file.fileno()), "rb", buffering=0)
         except OSError as error:

@@ -87,7 +87,7 @@ def safe_protocol(text: str) -> str:
 
 def upload_pack(
     git: Git, find: Callable[[], Path], protocol: str, request: bytes
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Calls ``find`` in a thread to locate the folder.
     Raises ``FetchFailed``, ``ShortOfMemory``, or what ``find`` raises."""
 
@@ -123,7 +123,7 @@ def _wants_one_commit(request: bytes) -> bool:
 
 async def export(
     git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | Log | CommitList
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Streams an archive, log, blob or patch. Raises the same errors as ``upload_pack``."""
     request = b""
     settings: dict[str, str] = {}
@@ -193,7 +193,7 @@ async def pack_between(
     target: str,
     tips: Collection[Oid],
     known: Collection[Oid],
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Implements ``ports.ObjectReader.pack_between``."""
 
     def spawn() -> Spawned:
@@ -220,7 +220,7 @@ async def pack_between(
 
 async def _streamed(
     git: Git, spawn: Callable[[], Spawned], request: bytes, held_s: float
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     async with await git.start(spawn) as process:
         feeding = asyncio.create_task(_feed(process, request), name="upload-pack request")
         try:

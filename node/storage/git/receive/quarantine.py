@@ -17,7 +17,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import IO, TypeVar
+from typing import IO
 
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.common.counts import Load
@@ -48,8 +48,6 @@ from node.storage.git.receive.pack_validator import PackValidator
 from node.storage.git.receive.ref_targets import ObjectLookup
 from node.storage.git.refs import storable
 from node.storage.threads import Threads
-
-T = TypeVar("T")
 
 TURN_WAIT_S = 45.0
 """How long a push waits for a slot. A push that holds one and stalls loses it, so a long wait means
@@ -145,7 +143,7 @@ class Intake:
 
     async def receive(
         self, head: bytes, rest: AsyncIterator[bytes] | None, *, urgent: bool
-    ) -> "ReceivedObjects":
+    ) -> ReceivedObjects:
         """Implements ``ports.ObjectStore.receive``."""
         if not urgent and self.shared.spare_bytes() <= 0:
             raise DiskFull("disk full")
@@ -193,7 +191,7 @@ class Intake:
         try:
             try:
                 return await self._index(index_pack, head, rest)
-            except (OutOfMemory, ShortOfMemory):
+            except OutOfMemory, ShortOfMemory:
                 # The trailing checksum is excluded, because git writes it only after appending the
                 # bases of a thin pack.
                 size_bytes = self._fed_bytes - self.object_format.oid_bytes
@@ -377,7 +375,7 @@ class ReceivedObjects:
     async def has_file(self, commit: Oid, path: str) -> bool:
         return await self._query(partial(pushed_files.has_file, commit, path))
 
-    async def _query(self, work: Callable[[ScratchRepository], T]) -> T:
+    async def _query[T](self, work: Callable[[ScratchRepository], T]) -> T:
         """Runs ``work`` with the objects of the push and of the repository."""
         source = self._source
 
@@ -390,7 +388,7 @@ class ReceivedObjects:
         await self._intake.write_out()
         return await self._in_scratch(with_objects)
 
-    async def _in_scratch(self, work: Callable[[ScratchRepository], T]) -> T:
+    async def _in_scratch[T](self, work: Callable[[ScratchRepository], T]) -> T:
         shared = self._shared
         async with shared.turn(self._intake.client, small=not isinstance(self._source, Path)):
             return await in_scratch(shared.git, shared.quarantine, self._format, 0, work)
@@ -449,7 +447,7 @@ class ReceivedObjects:
         if folder is not None:
             await self._shared.threads.finish(remove, folder)
 
-    async def __aenter__(self) -> "ReceivedObjects":
+    async def __aenter__(self) -> ReceivedObjects:
         return self
 
     async def __aexit__(

@@ -105,7 +105,7 @@ class ObjectLookup:
         for pack in self._packs:
             pack.close()
 
-    def __enter__(self) -> "ObjectLookup":
+    def __enter__(self) -> ObjectLookup:
         return self
 
     def __exit__(self, *_: object) -> None:

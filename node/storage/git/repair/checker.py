@@ -61,12 +61,12 @@ class DiskChecker:
     async def _hashed(self, path: Path, spend: Spend) -> str:
         try:
             hashing = await self._threads.run(verify.Hashing, path)
-        except (DiskFailed, WrongKind):
+        except DiskFailed, WrongKind:
             return ""
         try:
             while count := await self._threads.finish(hashing.step):
                 await spend(count)
-        except (DiskFailed, WrongKind):
+        except DiskFailed, WrongKind:
             # An unreadable file counts as damaged, just like a file with the wrong content.
             return ""
         finally:

@@ -41,7 +41,7 @@ class DiskCleanup:
             tidy, self._repositories, name, None if at_start else self._opened_at_ns
         )
 
-    async def folders(self) -> AsyncGenerator[str, None]:
+    async def folders(self) -> AsyncGenerator[str]:
         with closing(on_disk(self._data_dir)) as names:
             while page := await self._threads.finish(lambda: list(islice(names, FOLDERS_PAGE))):
                 for name in page:

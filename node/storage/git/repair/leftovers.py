@@ -62,7 +62,7 @@ def _stages(folder: Path, packs_in_use: set[str]) -> int:
     return len(gone)
 
 
-def on_disk(data_dir: Path) -> Generator[str, None, None]:
+def on_disk(data_dir: Path) -> Generator[str]:
     """Yields the names of the repositories on disk.
     Other entries in the data directory do not belong to this program.
     If the node cannot read an owner's folder, the checks of its repositories report that."""

@@ -101,7 +101,7 @@ def _replace_config(folder: Path, config: bytes) -> None:
 def _content(path: Path) -> bytes | None:
     try:
         return path.read_bytes() if _readable(path) else None
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
 

@@ -10,7 +10,7 @@ import os
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from node.ports.errors import DamagedPart, JournalDamaged, StorageError
 from node.ports.integrity import HistoryPlace, NamedFiles
@@ -29,7 +29,6 @@ from node.storage.journal.tables import compaction, named_files
 FORKS_CHECKED = "forks-checked"
 """An empty file beside the journal. If it is lost, the node only repeats the check."""
 
-T = TypeVar("T")
 
 Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
 
@@ -117,7 +116,7 @@ class SqliteIntegrity:
         except OSError as error:
             raise StorageError(f"{FORKS_CHECKED} cannot be written: {error.strerror}") from error
 
-    async def _check(self, question: Callable[[sqlite3.Connection], T]) -> T:
+    async def _check[T](self, question: Callable[[sqlite3.Connection], T]) -> T:
         try:
             return await self._fresh.query(question)
         except JournalDamaged as error:

@@ -21,7 +21,7 @@ def load(folder: Path) -> HistoryPlace:
         content = (folder / FILE_NAME).read_bytes()
         place, checksum = msgspec.json.decode(content, type=tuple[HistoryPlace, int])
         is_intact = checksum == _sum(place)
-    except (OSError, msgspec.DecodeError, UnicodeError, OverflowError):
+    except OSError, msgspec.DecodeError, UnicodeError, OverflowError:
         return HistoryPlace()
     return place if is_intact else HistoryPlace()
 

@@ -13,7 +13,6 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from node.ports.errors import DamagedPart, JournalDamaged, StorageError
 from node.storage.journal.errors import NO_TEXT, storage_error
@@ -22,8 +21,6 @@ from node.storage.journal.schema import connect_reader
 INTERRUPT_S = 0.01
 """The interval between interrupts.
 They are repeated because an interrupt between two statements has no effect."""
-
-T = TypeVar("T")
 
 
 class FreshReads:
@@ -35,7 +32,7 @@ class FreshReads:
         self._changed = threading.Condition()
         self._closed = False
 
-    async def query(self, question: Callable[[sqlite3.Connection], T]) -> T:
+    async def query[T](self, question: Callable[[sqlite3.Connection], T]) -> T:
         """Raises ``JournalDamaged`` if SQLite finds damaged pages, and ``StorageError`` for other
         failures."""
         return await asyncio.to_thread(self._query, question)
@@ -49,7 +46,7 @@ class FreshReads:
                     db.interrupt()
                 self._changed.wait(INTERRUPT_S)
 
-    def _query(self, question: Callable[[sqlite3.Connection], T]) -> T:
+    def _query[T](self, question: Callable[[sqlite3.Connection], T]) -> T:
         try:
             with self._connected() as db:
                 db.execute("BEGIN")

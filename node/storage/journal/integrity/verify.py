@@ -244,7 +244,7 @@ def _change(row: HistoryRow) -> Change | None:
     try:
         row.check_change()
         change = read_change(row.change)
-    except (JournalDamaged, JournalRefused):
+    except JournalDamaged, JournalRefused:
         return None
     return (
         change

@@ -29,7 +29,7 @@ class Block(NamedTuple):
     packed: bytes
 
     @classmethod
-    def of(cls, rows: Sequence[HistoryRow]) -> "Block":
+    def of(cls, rows: Sequence[HistoryRow]) -> Block:
         """Compresses the rows. Takes a few milliseconds, mostly without holding the GIL."""
         kept = [
             (row.sequence, row.digest, row.change, row.certificate, row.committed_at_ms)
@@ -57,7 +57,7 @@ class Block(NamedTuple):
             return []
         try:
             kept = _DECODER.decode(zlib.decompress(self.packed))
-        except (zlib.error, msgspec.DecodeError, UnicodeError):
+        except zlib.error, msgspec.DecodeError, UnicodeError:
             # The block was edited, and its checksum was updated to match.
             return []
 

@@ -286,7 +286,7 @@ class SqliteEpochs:
         self.unrestored.rows += added
 
     async def mark_restored(self, *repositories: RepoId) -> None:
-        def recount(removing: "asyncio.Future[int]") -> None:
+        def recount(removing: asyncio.Future[int]) -> None:
             if not removing.exception():
                 self.unrestored.rows -= removing.result()
 

@@ -54,7 +54,7 @@ class ReceivedList(Moment):
         rows."""
 
     @staticmethod
-    def of(op: Op) -> "ReceivedList | None":
+    def of(op: Op) -> ReceivedList | None:
         """Returns the operation's list of repositories, if that list is in a temporary file."""
         refs = op.register.refs if isinstance(op, SnapshotOp) else None
         return (

@@ -68,7 +68,7 @@ class RegisterRow(NamedTuple):
     def set_aside(self) -> SetAside | None:
         return SetAside(Cause[self.aside], self.aside_detail) if self.aside else None
 
-    def with_aside(self, aside: SetAside | None) -> "RegisterRow":
+    def with_aside(self, aside: SetAside | None) -> RegisterRow:
         cause, detail = (aside.cause.name, aside.detail) if aside else ("", "")
         return self._replace(aside=cause, aside_detail=detail)
 
@@ -76,7 +76,7 @@ class RegisterRow(NamedTuple):
     def skipped(self) -> range:
         return range(self.skipped_start, self.skipped_stop)
 
-    def with_skipped(self, versions: range) -> "RegisterRow":
+    def with_skipped(self, versions: range) -> RegisterRow:
         start, stop = (versions.start, versions.stop) if versions else (0, 0)
         return self._replace(skipped_start=start, skipped_stop=stop)
 
@@ -116,7 +116,7 @@ class HistoryRow(NamedTuple):
         change: str,
         certificate: str | None,
         at_ms: int,
-    ) -> "HistoryRow":
+    ) -> HistoryRow:
         return cls(
             sequence=sequence,
             repository=repository,

@@ -59,7 +59,7 @@ class Totals(NamedTuple):
     checksum: int = 0
     total: int = 0
 
-    def counting(self, rows: Iterable[Row], sign: int = 1) -> "Totals":
+    def counting(self, rows: Iterable[Row], sign: int = 1) -> Totals:
         """Returns the totals with ``rows`` added, or removed if ``sign`` is -1. Raises
         ``JournalDamaged``."""
         count, checksum, total = self
@@ -76,7 +76,7 @@ class Moment:
 
     __slots__ = ("_gap", "_list", "later", "overwritten")
 
-    def __init__(self, stored_list: "StoredList") -> None:
+    def __init__(self, stored_list: StoredList) -> None:
         self._list = stored_list
         self._gap = "", ""
         """Two names between which the last failed lookup found no row. A row that was added or
@@ -88,7 +88,7 @@ class Moment:
         self.later: Moment | None = None
 
     @property
-    def newest(self) -> "Moment":
+    def newest(self) -> Moment:
         return self._list.now
 
     def get(self, name: RefName) -> Ref | None:
@@ -138,7 +138,7 @@ class Moment:
     def changed_since(self) -> set[RefName]:
         return {name for moment in self._onward() for name in moment.overwritten.copy()}
 
-    def _onward(self) -> Iterator["Moment"]:
+    def _onward(self) -> Iterator[Moment]:
         moment: Moment | None = self
         while moment is not None:
             yield moment

@@ -22,9 +22,7 @@ HIGHEST = 2**62
 """Higher than any version, yet low enough that adding to it does not overflow SQLite's integers."""
 
 
-def rows(
-    db: sqlite3.Connection, repository: str, since: int, until: int
-) -> Generator[HistoryRow, None, None]:
+def rows(db: sqlite3.Connection, repository: str, since: int, until: int) -> Generator[HistoryRow]:
     """Yields the existing rows of versions ``since + 1 … until``, in order.
     The caller verifies their checksums."""
     with (
@@ -35,9 +33,7 @@ def rows(
         yield from heapq.merge(older, newer, key=attrgetter("version"))
 
 
-def plain(
-    db: sqlite3.Connection, repository: str, since: int, until: int
-) -> Generator[HistoryRow, None, None]:
+def plain(db: sqlite3.Connection, repository: str, since: int, until: int) -> Generator[HistoryRow]:
     with closing(db.execute(_PLAIN, (repository, since, until))) as found:
         yield from map(HistoryRow._make, found)
 
@@ -84,9 +80,7 @@ def old_sequence(db: sqlite3.Connection) -> int:
     return min(int(lowest), 0) - 1
 
 
-def _blocks(
-    db: sqlite3.Connection, repository: str, since: int, until: int
-) -> Generator[Block, None, None]:
+def _blocks(db: sqlite3.Connection, repository: str, since: int, until: int) -> Generator[Block]:
     with closing(db.execute(_BLOCKS, (repository, since, until + blocks.ROWS_MAX, until))) as found:
         yield from map(Block._make, found)
 

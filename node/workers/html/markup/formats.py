@@ -36,7 +36,7 @@ def rendered(git: Git, job: PageJob, path: str, text: str) -> Markup | None:
             return sanitized(to_html(text.replace("\r\n", "\n")), targets)
     except Unreadable:
         raise
-    except (OutOfTime, Exception):
+    except OutOfTime, Exception:
         # Docutils and HTMLParser raise many exception types on malformed input.
         return None
 

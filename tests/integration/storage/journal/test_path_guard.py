@@ -184,7 +184,7 @@ async def test_closing_a_journal_does_not_modify_files_that_replaced_its_own(
     assert (contents(data) if data.exists() else {}) == before
 
 
-def checkpoint(journal: SqliteJournal) -> "asyncio.Future[list[tuple[int, ...]]]":
+def checkpoint(journal: SqliteJournal) -> asyncio.Future[list[tuple[int, ...]]]:
     """Runs a checkpoint, as SQLite does periodically.
     Earlier promises are then only in the database file."""
     return alone(journal, "PRAGMA wal_checkpoint(RESTART)")

@@ -74,7 +74,7 @@ class Change:
     requests: tuple[Request, ...]
 
     @classmethod
-    def of_json(cls, data: Mapping[str, Any]) -> "Change":
+    def of_json(cls, data: Mapping[str, Any]) -> Change:
         """Parses an entry of ``GET …/history``."""
         requests = tuple(
             Request(each["transaction_id"], tuple(sorted(map(_update_of, each["updates"]))))

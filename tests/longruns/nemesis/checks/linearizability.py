@@ -23,18 +23,14 @@ import math
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 CONFIGURATIONS_MAX = 200_000
 """The most configurations visited for one response. Real histories need a few hundred.
 Reaching the limit takes seconds."""
 
-State = TypeVar("State", bound=Hashable)
-Action = TypeVar("Action", contravariant=True)
-Act = TypeVar("Act")
 
-
-class Model(Protocol[State, Action]):
+class Model[State: Hashable, Action](Protocol):
     """The sequential specification of an object."""
 
     initial: State
@@ -48,7 +44,7 @@ class Model(Protocol[State, Action]):
 
 
 @dataclass(frozen=True, slots=True)
-class Call(Generic[Act]):
+class Call[Act]:
     """An action and its response. ``end`` is infinite if there was no response."""
 
     start: float
@@ -67,7 +63,7 @@ class Verdict(Enum):
 
 
 @dataclass(frozen=True)
-class Finding(Generic[Act]):
+class Finding[Act]:
     """A verdict. ``stuck`` is the call that no order explains.
     ``states`` and ``pending`` are taken just before it returns."""
 
@@ -79,7 +75,7 @@ class Finding(Generic[Act]):
     pending: tuple[Call[Act], ...] = ()
 
 
-def check(
+def check[State: Hashable, Act](
     model: Model[State, Act],
     calls: Sequence[Call[Act]],
     configurations_max: int = CONFIGURATIONS_MAX,
@@ -88,7 +84,7 @@ def check(
     return _Search(model, configurations_max).run(calls)
 
 
-def check_each(
+def check_each[State: Hashable, Act](
     model: Model[State, Act],
     calls: Mapping[str, Sequence[Call[Act]]],
     configurations_max: int = CONFIGURATIONS_MAX,
@@ -97,7 +93,7 @@ def check_each(
     return {name: check(model, each, configurations_max) for name, each in calls.items()}
 
 
-class _Search(Generic[State, Act]):
+class _Search[State: Hashable, Act]:
     """Tracks all configurations consistent with the calls completed so far."""
 
     def __init__(self, model: Model[State, Act], configurations_max: int) -> None:
@@ -194,7 +190,7 @@ class _Search(Generic[State, Act]):
         return Finding(verdict, self._most, stuck, tuple({state for state, _ in before}), pending)
 
 
-def _events(calls: Sequence[Call[Act]]) -> list[tuple[float, bool, int]]:
+def _events[Act](calls: Sequence[Call[Act]]) -> list[tuple[float, bool, int]]:
     """Returns sorted (time, is a return, call index) tuples.
     Starts sort first, so equal times count as concurrent."""
     starts = [(call.start, False, number) for number, call in enumerate(calls)]

@@ -319,7 +319,7 @@ def _flaws(bare: Path, replica: Replica, acknowledged: set[str]) -> Iterable[str
             )
 
 
-def _git(bare: Path, *arguments: str, text: str = "") -> "subprocess.CompletedProcess[str]":
+def _git(bare: Path, *arguments: str, text: str = "") -> subprocess.CompletedProcess[str]:
     command = [GIT, "-c", "safe.directory=*", *arguments]
     return subprocess.run(
         command,

@@ -126,7 +126,7 @@ class Client:
             answer = connection.getresponse()
             status = answer.status
             said = answer.read()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             status = 0
             said = b""
         finally:

@@ -76,7 +76,7 @@ def test_commands_are_parsed_regardless_of_chunk_boundaries(
 def test_garbage_is_never_parsed_as_a_push(garbage: bytes) -> None:
     try:
         request, _ = parse(garbage)
-    except (BadPktLine, BadPushRequest):
+    except BadPktLine, BadPushRequest:
         return
     assert request is None or not request.commands
 
@@ -532,6 +532,6 @@ def test_a_malformed_fetch_request_is_refused(version: int, body: bytes) -> None
 def test_garbage_is_never_parsed_as_a_fetch(garbage: bytes, version: int) -> None:
     try:
         asked = read_request(garbage, version)
-    except (BadFetchRequest, BadPktLine):
+    except BadFetchRequest, BadPktLine:
         return
     assert asked == Nothing()

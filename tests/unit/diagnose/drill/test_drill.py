@@ -552,7 +552,7 @@ def test_ctrl_c_is_deferred_until_the_fault_is_undone(monkeypatch: pytest.Monkey
     assert undone == ["kill"]
 
 
-def node(ready: int, health: dict[str, Any]) -> "Serving":
+def node(ready: int, health: dict[str, Any]) -> Serving:
     return Serving(ready, health)
 
 
