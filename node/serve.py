@@ -105,6 +105,7 @@ from node.telemetry.text import Reading
 from node.workers.backups import BackupProcesses
 from node.workers.pool import Workers
 from node.workers.pulls.commits import commits_for_writes
+lazy from node.storage.lfs.bucket import S3Bucket  # importing botocore costs time and memory
 
 log = structlog.get_logger()
 
@@ -532,8 +533,6 @@ async def _probe(
 def _bucket(config: Config) -> Bucket | None:
     if config.lfs_store is None:
         return None
-    from node.storage.lfs.bucket import S3Bucket  # importing botocore costs time and memory
-
     return S3Bucket(config)
 
 

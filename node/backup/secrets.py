@@ -9,6 +9,7 @@ from node.backup.destination import Destination
 from node.client.errors import CommandError, Exit
 from node.ports.errors import BucketFailed
 from node.storage.s3.credential_source import CredentialSource
+lazy from node.storage.s3.credentials import BucketCredentials
 
 
 class _Secrets(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -44,9 +45,6 @@ def secrets_of(destination: Destination) -> str:
 
 
 def _permanent_keys(source: CredentialSource) -> tuple[str, str]:
-    # Importing botocore would slow down every other use of this module.
-    from node.storage.s3.credentials import BucketCredentials
-
     credentials = BucketCredentials(source, "--s3-credentials", "")
     try:
         keys = asyncio.run(credentials.current())

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from urllib.parse import unquote, urlsplit
+lazy from urllib.request import getproxies  # slow to import, and rarely needed
 
 from node.client import store
 from node.client.errors import CommandError, Exit
@@ -94,8 +95,6 @@ def git_settings(url: str) -> list[tuple[str, str]]:
 
 def of_system(url: str) -> Proxy | None:
     """Returns the proxy that the environment names, or the settings of Windows or macOS."""
-    from urllib.request import getproxies  # slow to import, and rarely needed
-
     named = getproxies()
     with suppress(CommandError):
         return Proxy.parse(named.get(urlsplit(url).scheme) or named.get("all", ""))

@@ -8,6 +8,9 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from typer.core import TyperArgument, TyperCommand, TyperGroup, TyperOption
+lazy from rich.console import Console
+lazy from rich.panel import Panel
+lazy from rich.table import Table
 
 Parameter = TyperArgument | TyperOption
 
@@ -33,11 +36,6 @@ def print_help(
     command: TyperCommand | TyperGroup, ctx: Any, sections: Mapping[str, list[Row]]
 ) -> None:
     """Prints the help at the terminal's width. ``sections`` lists the commands of a group."""
-    # Imported late, because rich would slow down the start of every command.
-    from rich.console import Console
-    from rich.panel import Panel
-    from rich.table import Table
-
     console = Console(markup=False, emoji=False, highlight=False)
     console.print("Usage:", ctx.command_path, *command.collect_usage_pieces(ctx), style="bold")
     console.print(f"\n{command.help or ''}\n")

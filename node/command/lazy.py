@@ -15,6 +15,7 @@ from typer.main import get_command
 
 from node.command.help import Command, Row, print_help
 from node.command.platforms import Unavailable, runs_here
+lazy from node.command.injection import callback_for  # not needed just to list the commands
 
 
 class LazyGroup(TyperGroup):
@@ -80,8 +81,6 @@ class _Commands(UserDict[str, Any]):
 
 
 def _load(name: str, entry: str) -> Any:
-    from node.command.injection import callback_for  # not needed just to list the commands
-
     module, _, function = entry.partition(":")
     implementation = getattr(import_module(f"{__package__}.{module}"), function)
     callback = callback_for(implementation, resume_collection)

@@ -21,6 +21,7 @@ from node.deploy.credential_store import CredentialStore
 from node.deploy.local.home import Home, NoCluster
 from node.deploy.machine_node import MachineNode, as_owner_of
 from node.deploy.remote_home import RemoteHome
+lazy from node.deploy.public_url import public_url_of
 
 Json = Annotated[
     bool,
@@ -174,9 +175,6 @@ def _url_for_clients(context: typer.Context, url: Annotated[str, From(url_of)]) 
     home = home_of(context)
     with suppress(OSError, ValueError):
         if home.config.is_file() and home.has_node(url):
-            # Imported late, because it would slow down the start of every command.
-            from node.deploy.public_url import public_url_of
-
             return public_url_of(home.config, url) or url
     return url
 

@@ -22,6 +22,11 @@ from node.common.text.files import read_toml
 from node.deploy.local import git_credentials, regions
 from node.deploy.local.home import Cluster, ClusterNode, Home
 from node.deploy.local.link_files import LinkFiles
+lazy from node.access.credentials import operators
+lazy from node.crypto.keys import KeyRefused, read_private
+lazy from node.deploy.local import processes
+lazy from node.deploy.local.folders import newest_list
+lazy from node.protocol.model.ids import NodeId
 
 TOKEN_VARIABLE = "GITQUORUM_TOKEN"
 RENEWED_AFTER_S = 240.0
@@ -75,8 +80,6 @@ class CredentialStore:
     def sign_in_code(self, url: str) -> str:
         """Returns the code that signs an operator in to the web UI at ``url``, or an empty string
         for other users."""
-        from node.access.credentials import operators
-
         cluster = self._cluster()
         if cluster and _is_open(cluster):
             return ""
@@ -121,11 +124,6 @@ class CredentialStore:
             return secret
 
     def _sign(self, to: str) -> str:
-        from node.access.credentials import operators
-        from node.crypto.keys import KeyRefused, read_private
-        from node.deploy.local.folders import newest_list
-        from node.protocol.model.ids import NodeId
-
         cluster = self._cluster()
         listed = newest_list(cluster.nodes) if cluster else None
         # The cluster refuses the keys of removed nodes.
@@ -190,9 +188,6 @@ class CredentialStore:
 
 
 def _is_running(place: ClusterNode) -> bool:
-    # Only a local cluster has processes, so a client does not load psutil for this.
-    from node.deploy.local import processes
-
     return processes.running(place) is not None
 
 

@@ -8,15 +8,15 @@ import re
 from collections.abc import Iterable
 from functools import cache
 from html import unescape
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy from markdown_it import MarkdownIt
+lazy from markdown_it.rules_block import StateBlock
+lazy from markdown_it.rules_core import StateCore
+lazy from markdown_it.rules_inline import StateInline
+lazy from mdit_py_plugins.gfm import gfm_plugin
 
 from node.pulls.references import REFERENCE, escape_raw_text_tags, prose_in
-
-if TYPE_CHECKING:
-    from markdown_it import MarkdownIt
-    from markdown_it.rules_block import StateBlock
-    from markdown_it.rules_core import StateCore
-    from markdown_it.rules_inline import StateInline
 
 MENTIONS_MAX = 50
 """How many names one text can mention."""
@@ -76,10 +76,7 @@ class _Budget(list[Any]):
 @cache
 def _parser() -> MarkdownIt:
     """Returns a parser with rules that match nothing, and only count.
-    It is imported on first use, so that it does not delay a node's start."""
-    from markdown_it import MarkdownIt
-    from mdit_py_plugins.gfm import gfm_plugin
-
+    It is built on first use, so that it does not delay a node's start."""
     parser = MarkdownIt("commonmark").use(gfm_plugin)
     parser.core.ruler.before("block", "budget", _count_blocks)
     first = parser.block.ruler.get_all_rules()[0]

@@ -7,6 +7,8 @@ need their exact bytes.
 import codecs
 import re
 
+lazy import chardet  # its models take 30 MB, which a node's own process never needs
+
 SNIFF_BYTES = 8000
 """Git calls a file binary if it has a NUL within this many bytes."""
 SAMPLE_BYTES = 64 * 1024
@@ -59,8 +61,6 @@ def decode(raw: bytes, charset: str = "") -> str:
 
 def charset_of(raw: bytes) -> str:
     """Detects the encoding, and returns the name that browsers use for it."""
-    import chardet  # its models take 30 MB, which a node's own process never needs
-
     # Otherwise, the code of a source file would outweigh the language of its comments.
     lines = (line for line in raw.split(b"\n") if not line.isascii() or b"\x1b" in line)
     found = chardet.detect(b"\n".join(lines), include_encodings=_DETECTED, compat_names=False)

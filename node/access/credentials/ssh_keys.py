@@ -6,6 +6,13 @@ from hashlib import sha256
 from typing import Annotated, Literal
 
 import msgspec
+lazy from cryptography.exceptions import UnsupportedAlgorithm
+lazy from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
+lazy from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    PublicFormat,
+    load_ssh_public_key,
+)
 
 from node.access.protection.ref_patterns import check_limit
 
@@ -97,15 +104,6 @@ def public_key(text: str) -> str:
 
 
 def _check(line: str) -> None:
-    # Imported here because every command imports this module, and few of them need the library.
-    from cryptography.exceptions import UnsupportedAlgorithm
-    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
-    from cryptography.hazmat.primitives.serialization import (
-        Encoding,
-        PublicFormat,
-        load_ssh_public_key,
-    )
-
     try:
         key = load_ssh_public_key(line.encode())
         # The fingerprint of a non-canonically encoded key would not match the fingerprint shown by

@@ -58,6 +58,7 @@ from node.protocol.model.register import Register
 from node.service.read.incomplete import unfinished_command
 from node.service.repositories.snapshot_reports import Signers
 from node.storage import gitignore
+lazy from node.backup.stores.bucket import BucketStore  # importing botocore costs time and memory
 
 KEYS = "keys.json"
 SECRET_CHECK = "secret-check"
@@ -532,6 +533,4 @@ def _sizes(wanted: PackRef | LargeFile) -> dict[str, int]:
 def _store_of(destination: Destination) -> Store:
     if destination.path:
         return DirectoryStore(destination.path)
-    from node.backup.stores.bucket import BucketStore  # importing botocore costs time and memory
-
     return BucketStore(destination)

@@ -13,6 +13,8 @@ from node.client.stored import stored
 from node.command.integrity.in_place import consequences, recovered
 from node.command.options import At, ById, From, StoreOptions, url_of
 from node.command.output import Output
+lazy from node.command.backup.destination import destination_of
+lazy from node.command.integrity.recover_all import recover_all
 
 
 def recover(
@@ -66,10 +68,6 @@ def recover(
         raise CommandError(f"{store.arguments[0]} needs --into", Exit.USAGE)
     url = url_of(context, node)
     if name is None:
-        # It imports the slow backup modules.
-        from node.command.backup.destination import destination_of
-        from node.command.integrity.recover_all import recover_all
-
         backups = None if into is None else destination_of(into, store)
         recover_all(url, source, backups, output, accept_loss=accept_loss)
         return

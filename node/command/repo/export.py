@@ -16,6 +16,8 @@ from node.exporting.large_files import Lack
 from node.exporting.pulls import PULLS
 from node.exporting.releases import RELEASES
 from node.exporting.repository import export_repository
+lazy from node.command.repo.export_all import export_and_report
+lazy from node.exporting.by_id import export_by_id
 
 ALL_FOLDER = "repositories"
 
@@ -70,9 +72,6 @@ def export(
             raise CommandError("--all takes only a folder, and no repository", Exit.USAGE)
         if by_id or local:
             raise CommandError("--all cannot be used with --id or --local", Exit.USAGE)
-        # Imported late, to keep other exports fast.
-        from node.command.repo.export_all import export_and_report
-
         export_and_report(url, Path(name or ALL_FOLDER), output, missing_files=missing_files)
     elif name is None:
         raise CommandError("name a repository as OWNER/REPO, or use --all", Exit.USAGE)
@@ -113,8 +112,6 @@ def _export_one(
 def _export_id(
     url: str, name: str, folder: Path | None, output: Output, *, local: bool, missing_files: bool
 ) -> None:
-    from node.exporting.by_id import export_by_id
-
     repository = repository_name(name)
     target = folder or Path(f"{repository.name}.git")
     lacking, command = export_by_id(url, repository, target, output, local=local)

@@ -34,6 +34,9 @@ from node.deploy.local.home import BrokerChoice, Cluster, ClusterNode, Home
 from node.deploy.local.rabbitmq import PrivateRabbitmq, RabbitmqRefused, server_script
 from node.protocol.model.ids import NodeId
 from node.storage.files import write_private_text
+lazy from broker.topology import OPERATOR, VHOST, definitions
+lazy from node.config import Config
+lazy from node.deploy.local.settings_file import set_transport
 
 _WAITING = {
     "local": "starting rabbitmq-server privately …",
@@ -192,9 +195,6 @@ def _candidates(wanted: str) -> Iterator[str]:
 
 def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
     """Writes the broker's address into each node's configuration."""
-    from broker.topology import VHOST
-    from node.deploy.local.settings_file import set_transport
-
     if choice.kind == "url" and urlsplit(choice.wanted).username in {
         node.id for node in cluster.nodes
     }:
@@ -235,8 +235,6 @@ def _through_link(url: str, host: str, port: int) -> str:
 
 
 def management_user() -> str:
-    from broker.topology import OPERATOR
-
     return OPERATOR
 
 
@@ -260,9 +258,6 @@ def passwords(home: Home, cluster: Cluster) -> dict[str, str]:
 
 
 def _definitions(home: Home, cluster: Cluster) -> Mapping[str, Any]:
-    from broker.topology import definitions
-    from node.config import Config
-
     words = passwords(home, cluster)
     members = [NodeId(node.id) for node in cluster.nodes]
     config = Config.from_file(cluster.nodes[0].config)

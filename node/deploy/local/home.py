@@ -50,6 +50,7 @@ from node.common.text.hosts import url_host
 from node.common.text.shell import quoted
 from node.storage import gitignore
 from node.storage.files import write_private_text
+lazy from node.storage.node_list import load_nodes
 
 FOLDER = ".gitquorum"
 LOCK_WAIT_S = 120.0
@@ -371,8 +372,6 @@ class Home:
     def _addresses(self, settings: dict[str, Any]) -> dict[str, str]:
         """Returns the members' addresses as last recorded by this folder's node.
         That node's own address is as configured."""
-        from node.storage.node_list import load_nodes
-
         configured = {each["id"]: each["url"].rstrip("/") for each in settings["members"]}
         listed = load_nodes(self.folder / settings.get("data_dir", "data"), self.folder / "key.pem")
         if listed is None:

@@ -6,6 +6,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+lazy import tomlkit  # only the commands that write a file need it
+
 from node.client.errors import CommandError
 from node.common.text.files import read_text, read_toml
 from node.storage.files import write_private_text
@@ -28,8 +30,6 @@ def settings_toml(
 ) -> str:
     """Returns the text of a ``node.toml``.
     ``comments`` explain single settings, and ``remark`` is a comment at the top."""
-    import tomlkit  # only the commands that write a file need it
-
     document = tomlkit.document()
     document.add(tomlkit.comment(f"Made by {made_by}. {_REFERENCE}"))
     if remark:
@@ -74,8 +74,6 @@ def set_members(file: Path, members: Sequence[Mapping[str, Any]]) -> None:
 def _edited(file: Path) -> Iterator[dict[str, Any]]:
     """Yields the file's settings, and saves them if they have changed.
     Raises ``InvalidFile`` and ``CommandError``."""
-    import tomlkit
-
     read_toml(file)  # checks the syntax; an error names the file
     before = read_text(file).removesuffix("\n") + "\n"  # tomlkit may move the last line
     document = tomlkit.parse(before)

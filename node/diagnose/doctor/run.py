@@ -51,6 +51,7 @@ from node.diagnose.doctor.links import LinkTests
 from node.diagnose.doctor.statuses import Statuses
 from node.migrations.backup_timer import installed_timer
 from node.migrations.journals_moved_aside import journals_moved_aside
+lazy from node.diagnose.doctor import machine
 
 LIMIT_S = 25.0
 RECHECK_S = 2.0
@@ -98,8 +99,6 @@ def _check(home: Home, findings: list[Check], *, every: bool) -> None:
     removed = list[ClusterNode]()
     if not remote:
         # These checks need Linux, and a client does not.
-        from node.diagnose.doctor import machine
-
         findings += machine.environment() + machine.clock_set()
         # Only gitquorum up starts a broker on this machine.
         if not home.config.is_file():

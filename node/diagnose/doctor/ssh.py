@@ -4,6 +4,8 @@ import asyncio
 import os
 from urllib.parse import urlsplit
 
+lazy import asyncssh
+
 from node.answers.nodes import Ssh
 from node.checks.check import Check
 from node.client.proxy import proxy_for
@@ -50,8 +52,6 @@ def _probe(node: ClusterNode) -> Check | None:
 async def _handshake(url: str, known_hosts: list[str]) -> str:
     """Returns the problem, or an empty string if there is none.
     The user's SSH configuration and keys are not used."""
-    import asyncssh
-
     # asyncssh insists on a local user name, which a container's user may lack.
     os.environ.setdefault("LOGNAME", "git")
     parts = urlsplit(url)

@@ -10,6 +10,7 @@ from node.config import Config
 from node.hooks.mail.message import Mail, written
 from node.ports.mail import REJECTED, UNAVAILABLE, MailReception, MailServer
 from node.replica.parts import ClusterView, Environment
+lazy from node.hooks.mail.smtp import SmtpServer  # a node without mail need not load aiosmtplib
 
 
 class Mailer:
@@ -77,6 +78,4 @@ class Mailer:
 def mail_server(config: Config) -> MailServer | None:
     if not (config.smtp_url and config.mail_from):
         return None
-    from node.hooks.mail.smtp import SmtpServer  # a node without mail need not load aiosmtplib
-
     return SmtpServer(parse_smtp_url(config.smtp_url), parse_sender(config.mail_from).addr_spec)

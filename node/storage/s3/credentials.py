@@ -20,6 +20,7 @@ from botocore.credentials import Credentials  # type: ignore[import-untyped]
 from node.common.text.files import InvalidFile, read_text
 from node.ports.errors import BucketFailed
 from node.storage.s3.credential_source import CredentialSource
+lazy from node.storage.s3.role import Role  # it imports much more of botocore
 
 _EXPIRED = ("ExpiredToken", "TokenRefreshRequired")
 _UNKNOWN = ("InvalidToken", "InvalidTokenId", "InvalidAccessKeyId")
@@ -46,8 +47,6 @@ class BucketCredentials:
         self._file_problem = ""
         self._role = None
         if source.role_region:
-            from node.storage.s3.role import Role  # it imports much more of botocore
-
             self._role = Role(source.role_region)
 
     async def current(self) -> Credentials:

@@ -11,6 +11,7 @@ from node.workers.html.formatting import render
 from node.workers.html.job import PageJob, PageResult
 from node.workers.html.markup.sanitize import sanitized
 from node.workers.links import manual_address
+lazy from node.workers.html.markup.markdown import to_html
 
 
 def show(git: Git, job: PageJob) -> PageResult:
@@ -18,9 +19,6 @@ def show(git: Git, job: PageJob) -> PageResult:
     if job.query:
         html = render("manual.html", job, address=address, hits=manual.search(job.query))
         return PageResult(f"{job.query} · Manual", html)
-
-    # Imported late, like every converter.
-    from node.workers.html.markup.markdown import to_html
 
     sections = manual.sections_of(job.path)
     markdown = "".join(each.markdown for each in sections)
