@@ -250,7 +250,7 @@ def _authentications(
             {},
             {
                 "client_assertion_type": kind,
-                "client_assertion": jwt.encode(claims, secret, "HS256"),
+                "client_assertion": jwt.encode(claims, logins.secret_key(secret, "HS256")),
             },
         )
 

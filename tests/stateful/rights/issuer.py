@@ -33,6 +33,5 @@ def login(subject):
             "iat": now,
             "exp": now + 3600,
         },
-        _KEY,
-        "EdDSA",
+        jwt.Key.load(_KEY, "EdDSA"),
     )

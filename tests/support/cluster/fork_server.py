@@ -32,6 +32,7 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 from tests import ROOT
+from tests.longruns.crash.seccomp import pidfd_open
 
 COMMAND = [sys.executable, "-P", "-m", "node"]
 REQUEST_BYTES_MAX = 1 << 17
@@ -123,9 +124,7 @@ class _Fork:
         with self._line, ExitStack() as stack:
             stack.callback(os.kill, self.pid, signal.SIGKILL)
             waiting = select.poll()
-            waiting.register(
-                stack.enter_context(open(os.pidfd_open(self.pid), "rb")), select.POLLIN
-            )
+            waiting.register(stack.enter_context(open(pidfd_open(self.pid), "rb")), select.POLLIN)
             if not waiting.poll(timeout_s * 1000):
                 raise subprocess.TimeoutExpired(self._command, timeout_s)
             return os.waitstatus_to_exitcode(_stat(self.pid)[52])

@@ -95,7 +95,7 @@ class FakeIssuer:
             }
             said = jwt.decode(
                 assertion,
-                self.client[1],
+                jwt.Key.load(self.client[1], "HS256"),
                 ["HS256"],
                 options,
                 issuer=self.client[0],
@@ -156,7 +156,8 @@ class FakeIssuer:
             "exp": NOW_S + 3600,
         }
         payload = {name: value for name, value in {**usual, **claims}.items() if value is not None}
-        return jwt.encode(payload, key, algorithm, headers={"kid": key_id} if key_id else {})
+        headers = {"kid": key_id} if key_id else {}
+        return jwt.encode(payload, jwt.Key.load(key, algorithm), algorithm, headers=headers)
 
     async def metadata(self, request: web.Request) -> web.Response:
         paths = {

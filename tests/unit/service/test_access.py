@@ -316,7 +316,7 @@ async def test_a_node_trusts_only_the_issuers_in_its_configuration() -> None:
     async with closed() as cluster:
         access = cluster[A].service.access
         stranger = await access.credential(
-            jwt.encode({"iss": "https://login.example.org"}, "x" * 32)
+            jwt.encode({"iss": "https://login.example.org"}, jwt.Key.load("x" * 32, "HS256"))
         )
         assert "not in this node's configuration" in stranger.flaw
         assert (await access.decide(stranger, Right.FETCH, NAME.key)).answer is Ruling.UNIDENTIFIED
