@@ -190,9 +190,9 @@ def create_app(
     if isolation is not None:
         routers.append(DrillRoutes(isolation, config).router)
 
-    authorizer = [Depends(Authorizer(lambda: service.access, rate_limiter))]
+    authorizer = Authorizer(lambda: service.access, rate_limiter)
     for router in routers:
-        app.include_router(router, dependencies=authorizer)
+        app.include_router(router, dependencies=[Depends(_check_method), Depends(authorizer)])
     app.state.config = config
     app.sub_path = SubPath.of(config, service) if config else None
     # A 405 response must list the allowed methods, but FastAPI hides them.
@@ -305,6 +305,12 @@ async def _explain_status(request: Request, error: Exception) -> Response:
             return explained(problem("method-not-allowed", headers=headers), request.scope)
         case _:
             return explained(problem("bad-framing", str(error.detail)), request.scope)
+
+
+async def _check_method(request: Request) -> None:
+    """Refuses HEAD, which FastAPI would pass to a route for GET."""
+    if request.method not in request.scope["route"].methods:
+        raise HTTPException(405)
 
 
 def _methods_of(request: Request) -> list[str]:

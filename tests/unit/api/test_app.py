@@ -61,10 +61,11 @@ async def test_routing_errors_are_problem_documents(
     ("target", "allowed"),
     [("/repos", "GET, POST"), ("/repos/a/b", "DELETE, GET, PATCH"), ("/health", "GET")],
 )
+@pytest.mark.parametrize("method", ["PUT", "HEAD"])
 async def test_a_405_response_lists_all_allowed_methods(
-    app: Any, target: str, allowed: str
+    app: Any, method: str, target: str, allowed: str
 ) -> None:
-    assert (await ask(app, "PUT", target)).headers["allow"] == allowed
+    assert (await ask(app, method, target)).headers["allow"] == allowed
 
 
 async def test_a_valid_request_id_is_echoed_in_the_header_and_the_body(app: Any) -> None:
