@@ -3,7 +3,6 @@ Only the adapters that are listed here test the text of a message."""
 
 import ast
 import re
-from collections import ChainMap
 from pathlib import Path
 
 import pytest
@@ -73,16 +72,27 @@ def strings(node, constants):
     return constants.get(getattr(node, "id", ""), [])
 
 
+def imported(statements, own):
+    """Returns the constants that these statements take from other files."""
+    found = {}
+    for statement in statements:
+        theirs = own.get(statement.module.replace(".", "/") + ".py", {})
+        found |= {each.asname or each.name: theirs.get(each.name, []) for each in statement.names}
+    return found
+
+
 def decisions(sources):
     """Yields the file and line of each test that searches a message, or that compares anything with
     a sentence."""
     nodes = []
     codes = set()
     own = {}
+    imports = {}
     for name, source in sources.items():  # keeping the trees of all files would double the time
         tree = ast.parse(source)
         assignments = (each for each in tree.body if isinstance(each, ast.Assign))
         own[name] = {ast.unparse(each.targets[0]): strings(each.value, {}) for each in assignments}
+        imports[name] = [each for each in tree.body if isinstance(each, ast.ImportFrom)]
         for node in ast.walk(tree):
             match node:
                 case ast.Subscript(ast.Name("Literal")):
@@ -91,7 +101,7 @@ def decisions(sources):
                     nodes.append((name, node))
                 case ast.Call(ast.Attribute(attr=method)) if method in SEARCHES:
                     nodes.append((name, node))
-    shared = {name: texts for each in own.values() for name, texts in each.items() if texts}
+    constants = {name: imported(imports[name], own) | own[name] for name in sources}
     for name, node in nodes:
         match node:
             case ast.Compare(
@@ -106,9 +116,7 @@ def decisions(sources):
                 searched = []
             case _:
                 continue
-        texts = {
-            text for each in operands for text in strings(each, ChainMap(own[name], shared))
-        } - codes
+        texts = {text for each in operands for text in strings(each, constants[name])} - codes
         words = max((len(text.split()) for text in texts), default=0)
         if any(map(is_message, searched)) or words > (1 if any(map(is_message, operands)) else 2):
             yield name, node.lineno
@@ -134,8 +142,9 @@ outcome.reason != MEANWHILE
 reason in (Abstention.NO_VOTER.value, Abstention.SUPERSEDED.value)
 re.search(pattern, body.get("detail"))
 match error.message:\n case "too late": pass"""
+    tests += "\nfrom b import MEANWHILE, STALE"
     codes = (
         'STALE = ("fetch first", "it does not exist")\nMEANWHILE = "try again"\n'
         'reason == "oversize"\nkind is Kind.ABORTED'
     )
-    assert sorted(decisions({"a": tests, "b": codes})) == [("a", line) for line in range(1, 11)]
+    assert sorted(decisions({"a": tests, "b.py": codes})) == [("a", line) for line in range(1, 11)]
