@@ -6,7 +6,8 @@ error.
 """
 
 import re
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import urlsafe_b64encode
+from binascii import URLSAFE_BASE64_ALPHABET, a2b_base64
 from collections.abc import Awaitable, Callable
 from typing import Annotated, Any
 
@@ -166,7 +167,7 @@ def only(*names: str) -> Callable[[Request], Awaitable[None]]:
 
 
 def write_cursor(text: str) -> str:
-    return urlsafe_b64encode(text.encode()).decode().rstrip("=")
+    return urlsafe_b64encode(text.encode(), padded=False).decode()
 
 
 def read_cursor(cursor: str | None) -> str:
@@ -175,7 +176,7 @@ def read_cursor(cursor: str | None) -> str:
     if cursor is None:
         return ""
     try:
-        text = urlsafe_b64decode(cursor.encode("ascii") + b"=" * (-len(cursor) % 4)).decode("utf-8")
+        text = a2b_base64(cursor, alphabet=URLSAFE_BASE64_ALPHABET, padded=False).decode()
     except ValueError:  # includes binascii.Error and UnicodeError
         text = ""
     if not text or write_cursor(text) != cursor:

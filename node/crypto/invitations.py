@@ -6,7 +6,8 @@ encrypted to the new key (a libsodium sealed box) and signed. So an eavesdropper
 replay yields nothing readable, and the machine needs no CA.
 """
 
-from base64 import b64encode, urlsafe_b64decode, urlsafe_b64encode
+from base64 import b64encode, urlsafe_b64encode
+from binascii import URLSAFE_BASE64_ALPHABET, a2b_base64
 from collections.abc import Callable
 from typing import Any
 
@@ -80,8 +81,9 @@ class InvitationText(msgspec.Struct, frozen=True, array_like=True):
     def parse(cls, text: str) -> InvitationText:
         """Raises ``KeyRefused``."""
         try:
-            padded = text.strip().removeprefix(PREFIX) + "=="
-            return msgspec.msgpack.decode(urlsafe_b64decode(padded), type=cls)
+            encoded = text.strip().removeprefix(PREFIX)
+            decoded = a2b_base64(encoded, alphabet=URLSAFE_BASE64_ALPHABET, padded=False)
+            return msgspec.msgpack.decode(decoded, type=cls)
         except (ValueError, msgspec.DecodeError) as error:
             raise KeyRefused(
                 f"invalid invitation: copy all of it, including the prefix {PREFIX}"

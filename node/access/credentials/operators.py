@@ -10,7 +10,8 @@ Operators must be able to repair a node whose clocks cannot decide. Such a node 
 accepts a secret that is valid by its own clock. No other credential has this exception.
 """
 
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import urlsafe_b64encode
+from binascii import URLSAFE_BASE64_ALPHABET, a2b_base64
 from collections.abc import Callable
 from datetime import UTC, datetime
 
@@ -53,7 +54,9 @@ def credential(
     try:
         if len(text) > LENGTH_MAX:
             raise ValueError("too long")
-        name, at, to_, signature = urlsafe_b64decode(text.removeprefix(PREFIX)).split(b" ", 3)
+        encoded = text.removeprefix(PREFIX)
+        decoded = a2b_base64(encoded, alphabet=URLSAFE_BASE64_ALPHABET, padded=False)
+        name, at, to_, signature = decoded.split(b" ", 3)
         node = check_node_id(name.decode("ascii"))
         at_s = int(at)
         to = to_.decode("ascii")

@@ -1,7 +1,8 @@
 """Signed payloads with an expiry time, for cookies and tickets.
 Any node can verify a payload, so no node stores it."""
 
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import urlsafe_b64encode
+from binascii import URLSAFE_BASE64_ALPHABET, a2b_base64
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -37,16 +38,13 @@ class Form:
         """Signs ``words`` with the node's key, and encodes the result.
         The words must not contain spaces."""
         said = " ".join((node, str(ends_s), *words)).encode()
-        return (
-            urlsafe_b64encode(b"%b %b" % (said, sign(self._statement(cluster, said))))
-            .decode()
-            .rstrip("=")
-        )
+        signed = b"%b %b" % (said, sign(self._statement(cluster, said)))
+        return urlsafe_b64encode(signed, padded=False).decode()
 
     def open(self, text: str, cluster: str, now_ms: int, verify: Verify) -> Payload | None:
         """Returns the payload, or ``None`` if the text is forged or had expired by ``now_ms``."""
         try:
-            decoded = urlsafe_b64decode(text[:LENGTH_MAX] + "==")
+            decoded = a2b_base64(text[:LENGTH_MAX], alphabet=URLSAFE_BASE64_ALPHABET, padded=False)
             *fields, signature = decoded.split(b" ", 2 + self.words)
             node, ends_s, *words = (field.decode("ascii") for field in fields)
             ends_ms = 1000 * (int(ends_s) + 1)

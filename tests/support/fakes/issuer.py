@@ -157,7 +157,8 @@ class FakeIssuer:
         }
         payload = {name: value for name, value in {**usual, **claims}.items() if value is not None}
         headers = {"kid": key_id} if key_id else {}
-        return jwt.encode(payload, jwt.Key.load(key, algorithm), algorithm, headers=headers)
+        loaded = None if key is None else jwt.Key.load(key, algorithm)
+        return jwt.encode(payload, loaded, algorithm, headers=headers)
 
     async def metadata(self, request: web.Request) -> web.Response:
         paths = {

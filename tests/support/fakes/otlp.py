@@ -2,7 +2,7 @@
 rejects unknown fields."""
 
 import json
-from base64 import b64encode
+from base64 import urlsafe_b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -23,7 +23,7 @@ def parsed(body: bytes) -> Any:
         for name in fields.keys() & _ID_BYTES.keys():
             raw = bytes.fromhex(fields[name])
             assert len(raw) in _ID_BYTES[name], fields
-            fields[name] = b64encode(raw).decode()
+            fields[name] = urlsafe_b64encode(raw).decode()
         return fields
 
     return ParseDict(json.loads(body, object_hook=with_base64), ExportTraceServiceRequest())
