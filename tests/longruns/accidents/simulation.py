@@ -26,6 +26,7 @@ from api.git import receive_pack
 from api.git.smart_http import SmartHttp
 from api.server import middleware
 from node.client import names, pools, rest, trust
+from node.client.patient_response import PatientResponse
 from node.command.local import up
 from node.crypto.keys import KeyRefused
 from node.deploy.local import account, link, processes, sockets, start
@@ -260,6 +261,10 @@ class _KeyedNetwork(Network):
         ):
             raise PeerUnreachable(f"{to} refused: unknown sender")
         return receiver
+
+
+# Unlike a real socket's, our ``makefile`` can raise. The unfinished response must still be closable.
+PatientResponse.fp = None
 
 
 class _Socket:

@@ -272,16 +272,16 @@ async def test_a_raw_file_is_never_served_as_html(here: WebSite, you: Visitor) -
 
 @pytest.mark.long
 async def test_a_file_is_shown_as_plain_text_if_pygments_hangs(here: WebSite, you: Visitor) -> None:
-    # For each "<!--", the lexer scans to the end of the file.
-    await here.create(WEB, {"slow.html": "<!--" * 100_000})
-    page = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.html"))
+    # For each "/*", the lexer scans to the end of the file.
+    await here.create(WEB, {"slow.css": "/* " * 100_000})
+    page = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.css"))
     longest_s = 0.0
     await here.commit(WEB, {"b": "1"})
     while not page.done():
         began = time.process_time()
         await asyncio.sleep(0.1)
         longest_s = max(longest_s, time.process_time() - began)
-    assert "!--" * 2 in page.result().replace("&lt;", "").replace("<", "")
+    assert "/* /* " in page.result()
     assert longest_s < 0.5, "the node's own process was busy"
     ((kept, _),) = here.workers[A]._cache._entries.values()
     assert kept.result.hurried, "the alarm has rung"
