@@ -263,7 +263,7 @@ class _KeyedNetwork(Network):
         return receiver
 
 
-# Unlike a real socket's, our ``makefile`` can raise. The unfinished response must still be closable.
+# Unlike that of a real socket, our ``makefile`` can raise. The response must still be closable.
 PatientResponse.fp = None
 
 
