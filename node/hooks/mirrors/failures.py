@@ -18,8 +18,9 @@ Only the sender remembers this. Another node, or a changed record, begins afresh
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
+from itertools import takewhile
 from math import inf
-from os.path import commonprefix
+from operator import eq
 
 from cachetools import FIFOCache
 
@@ -298,7 +299,7 @@ def _boundary(refs: Sequence[str]) -> int:
     """Returns where sorted names differ most, because hosts protect refs by their prefixes."""
 
     def rank(at: int) -> tuple[int, int]:
-        shared = commonprefix([refs[at - 1], refs[at]])  # noqa: RUF071
-        return len(shared), abs(2 * at - len(refs))
+        shared = takewhile(bool, map(eq, refs[at - 1], refs[at], strict=False))
+        return sum(shared), abs(2 * at - len(refs))
 
     return min(range(1, len(refs)), key=rank, default=0)

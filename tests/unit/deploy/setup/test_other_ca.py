@@ -22,6 +22,7 @@ from node.deploy.setup import folder, former
 from node.deploy.setup.plan import Founding
 from node.diagnose.doctor.certificates import same_authority
 from node.membership.welcome import welcome
+from node.net.tls import trusting_only
 
 HOST = "127.0.0.1"
 EC = "-newkey ec -pkeyopt ec_paramgen_curve:P-256"
@@ -160,7 +161,7 @@ def test_a_second_login_keeps_the_saved_ca_only_if_the_cluster_still_uses_it(tmp
     live = lineage(tmp_path / "live")
     node = tmp_path / "node"
     found(node)
-    system = ssl.create_default_context(cafile=live / "public.pem")
+    system = trusting_only((live / "public.pem").read_text())
     system.load_verify_locations(node / authority.CA)
     monkeypatch.setattr(trust, "tls_context", lambda url: system)
     for name in ("SSL_CERT_FILE", "GIT_SSL_CAINFO"):
