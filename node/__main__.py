@@ -25,7 +25,9 @@ from node.deploy.local.home import FOLDER, Home
 app = typer.Typer(
     name="gitquorum",
     cls=RootGroup,
-    help="A replicated Git server. A push is acknowledged once a quorum of nodes has stored it.",
+    description=(
+        "A replicated Git server. A push is acknowledged once a quorum of nodes has stored it."
+    ),
     epilog=(
         "Exit codes: 0 done, 1 failed, 2 usage error, 3 not found, 4 unavailable or aborted, "
         "5 outcome unknown."
@@ -53,13 +55,16 @@ def settings(
             "-C",
             envvar="GITQUORUM_HOME",
             metavar="FOLDER",
-            help="Folder of the cluster: nodes, keys, repositories and logs.",
+            description="Folder of the cluster: nodes, keys, repositories and logs.",
         ),
     ] = Path(FOLDER),
     version: Annotated[
         bool,
         typer.Option(
-            "--version", help="Print the version and exit.", is_eager=True, callback=_print_version
+            "--version",
+            description="Print the version and exit.",
+            is_eager=True,
+            callback=_print_version,
         ),
     ] = False,
 ) -> None:
@@ -80,14 +85,16 @@ def settings(
 def serve(
     config: Annotated[
         Path,
-        typer.Option("--config", metavar="FILE", help="Configuration file of the node (TOML)."),
+        typer.Option(
+            "--config", metavar="FILE", description="Configuration file of the node (TOML)."
+        ),
     ],
     log: Annotated[
         Path | None,
         typer.Option(
             "--log",
             metavar="FILE",
-            help="Write the log to this file. At 16 MiB it is renamed to FILE.1.",
+            description="Write the log to this file. At 16 MiB it is renamed to FILE.1.",
         ),
     ] = None,
 ) -> None:

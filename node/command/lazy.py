@@ -85,7 +85,7 @@ def _load(name: str, entry: str) -> Any:
     implementation = getattr(import_module(f"{__package__}.{module}"), function)
     callback = callback_for(implementation, resume_collection)
     app = typer.Typer(add_completion=False, rich_markup_mode="rich")
-    app.command(name, cls=Command, help=_unwrapped(implementation.__doc__))(callback)
+    app.command(name, cls=Command, description=_unwrapped(implementation.__doc__))(callback)
     return get_command(app)
 
 

@@ -25,7 +25,7 @@ _JSON = {"Content-Type": "application/vnd.git-lfs+json"}
 def unlock(
     url: NodeUrl,
     name: RepoName,
-    path: Annotated[str, typer.Argument(help="The locked file, as git lfs locks shows it.")],
+    path: Annotated[str, typer.Argument(description="The locked file, as git lfs locks shows it.")],
     output: Output,
 ) -> None:
     """Remove any user's lock. Requires a token with the admin role on the repository."""
@@ -52,7 +52,7 @@ def prune(
     url: NodeUrl,
     output: Output,
     *,
-    delete: Annotated[bool, typer.Option("--yes", help="Delete them.")] = False,
+    delete: Annotated[bool, typer.Option("--yes", description="Delete them.")] = False,
 ) -> None:
     """List the large files in the bucket that no repository uses, and that are older than a day.
     All nodes must be up."""

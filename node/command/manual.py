@@ -14,7 +14,7 @@ def show(
     topic: Annotated[
         list[str] | None,
         typer.Argument(
-            help="A page such as run/backup, a section such as run/scaling#add-a-node, "
+            description="A page such as run/backup, a section such as run/scaling#add-a-node, "
             "or words to search for. Without it, the pages are listed."
         ),
     ],

@@ -25,24 +25,28 @@ lazy from node.deploy.public_url import public_url_of
 
 Json = Annotated[
     bool,
-    typer.Option("--json", help="Print the result as JSON on stdout. Progress goes to stderr."),
+    typer.Option(
+        "--json", description="Print the result as JSON on stdout. Progress goes to stderr."
+    ),
 ]
 NodeName = Annotated[
-    str, typer.Argument(help="Id (node-2) or number (2) of a node.", metavar="NODE")
+    str, typer.Argument(description="Id (node-2) or number (2) of a node.", metavar="NODE")
 ]
 RepoName = Annotated[
-    str, typer.Argument(help="The repository, such as acme/web.", metavar="OWNER/REPO")
+    str, typer.Argument(description="The repository, such as acme/web.", metavar="OWNER/REPO")
 ]
 ById = Annotated[
     bool,
     typer.Option(
         "--id",
-        help="Treat the argument as a repository's ID, as shown by repo trash and in messages.",
+        description=(
+            "Treat the argument as a repository's ID, as shown by repo trash and in messages."
+        ),
     ),
 ]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", description="Do not ask for confirmation.")]
 Apply = Annotated[
-    bool, typer.Option("--yes", "-y", help="Apply the changes instead of only showing them.")
+    bool, typer.Option("--yes", "-y", description="Apply the changes instead of only showing them.")
 ]
 Access = Annotated[Literal["tokens", "open"], typer.Option(envvar="GITQUORUM_ACCESS", hidden=True)]
 """``open`` is for tests and benchmarks on one machine: it turns off access control."""
@@ -51,7 +55,7 @@ At = Annotated[
     typer.Option(
         "--node",
         envvar="GITQUORUM_NODE",
-        help="Node to contact: id, number or URL. Default: the first reachable node.",
+        description="Node to contact: id, number or URL. Default: the first reachable node.",
     ),
 ]
 
@@ -72,38 +76,47 @@ class StoreOptions:
         Path | None,
         typer.Option(
             metavar="FILE",
-            help="The secret of encrypted backups. Default: the text in GITQUORUM_BACKUP_SECRET.",
+            description=(
+                "The secret of encrypted backups. Default: the text in GITQUORUM_BACKUP_SECRET."
+            ),
         ),
     ] = None
     no_encryption: Annotated[
-        bool, typer.Option("--no-encryption", help="The backups in the bucket are not encrypted.")
+        bool,
+        typer.Option("--no-encryption", description="The backups in the bucket are not encrypted."),
     ] = False
     s3_endpoint: Annotated[
         str | None,
-        typer.Option(metavar="URL", help="The S3 server. Default: AWS_ENDPOINT_URL, or Amazon's."),
+        typer.Option(
+            metavar="URL", description="The S3 server. Default: AWS_ENDPOINT_URL, or Amazon's."
+        ),
     ] = None
     s3_region: Annotated[
         str | None,
         typer.Option(
-            metavar="REGION", help="The bucket's region. Default: AWS_REGION, or us-east-1."
+            metavar="REGION", description="The bucket's region. Default: AWS_REGION, or us-east-1."
         ),
     ] = None
     s3_credentials: Annotated[
         Path | None,
         typer.Option(
             metavar="FILE",
-            help="An AWS credentials file. Default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
+            description=(
+                "An AWS credentials file. Default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
+            ),
         ),
     ] = None
     s3_role: Annotated[
         bool,
-        typer.Option("--s3-role", help="Use the role of this machine or pod instead of a key."),
+        typer.Option(
+            "--s3-role", description="Use the role of this machine or pod instead of a key."
+        ),
     ] = False
     s3_virtual_host: Annotated[
         bool,
         typer.Option(
             "--s3-virtual-host",
-            help="Put the bucket's name before the endpoint's host name, not in the path.",
+            description="Put the bucket's name before the endpoint's host name, not in the path.",
         ),
     ] = False
 

@@ -13,7 +13,7 @@ from node.command.options import Confirm
 from node.command.output import Output
 from node.common.text.printable import printable
 
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")]
+DryRun = Annotated[bool, typer.Option("--dry-run", description="Only show what would be deleted.")]
 
 REMOVALS_SHOWN_MAX = 100
 

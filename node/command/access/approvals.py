@@ -13,20 +13,20 @@ from node.client.records import Patch
 Approvals = Annotated[
     int | None,
     typer.Option(
-        help=(
+        description=(
             "Let the branches move only by the merge of a pull request with this many approvals. "
             "Required statuses then apply to the pull request's head, so a rule that already has "
             "some becomes --strict, unless you add --no-strict."
         ),
         metavar="N",
-        min=0,
-        max=APPROVALS_MAX,
+        ge=0,
+        le=APPROVALS_MAX,
     ),
 ]
 Approvers = Annotated[
     list[str] | None,
     typer.Option(
-        help=(
+        description=(
             "Whose approvals count: a group, an account or admin. The value write lets every "
             "writer's approvals count, and is the default for a new rule. Repeatable."
         ),
@@ -37,7 +37,7 @@ CodeOwners = Annotated[
     bool | None,
     typer.Option(
         "--code-owners/--no-code-owners",
-        help=(
+        description=(
             "For a rule with approvals: each changed path also needs the approval of one of its "
             "owners in CODEOWNERS."
         ),
@@ -45,13 +45,16 @@ CodeOwners = Annotated[
 ]
 SkipReview = Annotated[
     list[str] | None,
-    typer.Option(help="Who may push or merge without approvals. Repeatable.", metavar="NAME"),
+    typer.Option(
+        description="Who may push or merge without approvals. Repeatable.", metavar="NAME"
+    ),
 ]
 NoSkipReview = Annotated[
-    bool, typer.Option("--no-skip-review", help="Remove all exemptions from review.")
+    bool, typer.Option("--no-skip-review", description="Remove all exemptions from review.")
 ]
 NoApprovals = Annotated[
-    bool, typer.Option("--no-approvals", help="Stop requiring pull requests, and keep the rest.")
+    bool,
+    typer.Option("--no-approvals", description="Stop requiring pull requests, and keep the rest."),
 ]
 
 NO_APPROVALS = dict.fromkeys(REVIEW_FIELDS)

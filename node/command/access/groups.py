@@ -22,15 +22,15 @@ LIST_COMMAND = "gitquorum group list"
 NAMED_MAX = 20
 """How many members of each group the table of all groups names."""
 
-Name = Annotated[str, typer.Argument(help="Name of the group.", metavar="GROUP")]
+Name = Annotated[str, typer.Argument(description="Name of the group.", metavar="GROUP")]
 OneGroup = Annotated[
     str | None,
-    typer.Argument(help="List all members of this group, one per line.", metavar="GROUP"),
+    typer.Argument(description="List all members of this group, one per line.", metavar="GROUP"),
 ]
-Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
+Account = Annotated[str, typer.Argument(description="Name of the account.", metavar="NAME")]
 Role = Annotated[
     Literal["read", "write", "admin", "none"],
-    typer.Argument(help="The member's role. none removes the account from the group."),
+    typer.Argument(description="The member's role. none removes the account from the group."),
 ]
 
 
@@ -104,7 +104,7 @@ def edit(
         bool,
         typer.Option(
             "--writers-create/--no-writers-create",
-            help=(
+            description=(
                 "Whether members with the role write may create repositories. "
                 "The creator becomes an admin of the new one."
             ),

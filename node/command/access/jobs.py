@@ -24,30 +24,32 @@ def job(
     job: Annotated[
         str | None,
         typer.Argument(
-            help="The name under which the job appears in the history. Omit it to list all jobs."
+            description=(
+                "The name under which the job appears in the history. Omit it to list all jobs."
+            )
         ),
     ] = None,
     issuer: Annotated[
-        str | None, typer.Argument(help="Name of the OIDC issuer in node.toml.")
+        str | None, typer.Argument(description="Name of the OIDC issuer in node.toml.")
     ] = None,
     subject: Annotated[
-        str | None, typer.Argument(help="The job's OIDC subject (sub claim).")
+        str | None, typer.Argument(description="The job's OIDC subject (sub claim).")
     ] = None,
     claim: Annotated[
         list[str] | None,
         typer.Option(
-            help="Another required claim, such as repository_id=456. Repeatable.",
+            description="Another required claim, such as repository_id=456. Repeatable.",
             metavar="NAME=VALUE",
         ),
     ] = None,
-    read: Annotated[bool, typer.Option("--read", help="Read-only access.")] = False,
+    read: Annotated[bool, typer.Option("--read", description="Read-only access.")] = False,
     add: Annotated[
         bool,
         typer.Option(
-            "--add", help="Add the claims to the job's others, instead of replacing them."
+            "--add", description="Add the claims to the job's others, instead of replacing them."
         ),
     ] = False,
-    off: Annotated[bool, typer.Option("--off", help="Revoke its access.")] = False,
+    off: Annotated[bool, typer.Option("--off", description="Revoke its access.")] = False,
     confirm: Confirm = never_ask,
     consent: Consent = never_ask,
 ) -> None:

@@ -27,19 +27,23 @@ from node.common.text.files import decode, read_limited
 from node.protocol.model.names import NameRefused, check_token_name
 
 User = Annotated[
-    str | None, typer.Option("--user", help="The key of another account.", metavar="NAME")
+    str | None, typer.Option("--user", description="The key of another account.", metavar="NAME")
 ]
 Repo = Annotated[
     str | None,
     typer.Option(
-        "--repo", help="A deploy key, which works for this repository only.", metavar="OWNER/REPO"
+        "--repo",
+        description="A deploy key, which works for this repository only.",
+        metavar="OWNER/REPO",
     ),
 ]
 
 File = Annotated[
     Path,
     typer.Argument(
-        help="The public key's file, such as ~/.ssh/id_ed25519.pub. Use - for standard input."
+        description=(
+            "The public key's file, such as ~/.ssh/id_ed25519.pub. Use - for standard input."
+        )
     ),
 ]
 
@@ -69,15 +73,16 @@ def add(
     file: File,
     key: Annotated[str, From(read)],
     name: Annotated[
-        str | None, typer.Option(help="Name of the key. Default: the name of the file.")
+        str | None, typer.Option(description="Name of the key. Default: the name of the file.")
     ],
     url: NodeUrl,
     holder: KeyHolder,
     output: Output,
     *,
-    read_only: Annotated[bool, typer.Option("--read", help="Read-only access.")] = False,
+    read_only: Annotated[bool, typer.Option("--read", description="Read-only access.")] = False,
     days: Annotated[
-        int | None, typer.Option(min=1, max=36_500, help="Days until it expires. Default: never.")
+        int | None,
+        typer.Option(ge=1, le=36_500, description="Days until it expires. Default: never."),
     ] = None,
     refs: Refs = None,
 ) -> None:
@@ -183,7 +188,7 @@ def show_list(url: NodeUrl, holder: KeyHolder, output: Output) -> None:
 def remove(
     url: NodeUrl,
     holder: KeyHolder,
-    name: Annotated[str, typer.Argument(help="Name of the key.", metavar="NAME")],
+    name: Annotated[str, typer.Argument(description="Name of the key.", metavar="NAME")],
     output: Output,
     confirm: Confirm,
 ) -> None:

@@ -16,8 +16,8 @@ from node.command.output import Output
 from node.command.previews import review
 from node.common.text.printable import printable
 
-Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
-Issuer = Annotated[str, typer.Argument(help="Name of the OIDC issuer in node.toml.")]
+Account = Annotated[str, typer.Argument(description="Name of the account.", metavar="NAME")]
+Issuer = Annotated[str, typer.Argument(description="Name of the OIDC issuer in node.toml.")]
 
 
 def link(
@@ -27,13 +27,13 @@ def link(
     subject: Annotated[
         str,
         typer.Argument(
-            help="The user's OIDC subject. A sign-in attempt without a link displays it."
+            description="The user's OIDC subject. A sign-in attempt without a link displays it."
         ),
     ],
     output: Output,
     *,
     add: Annotated[
-        bool, typer.Option("--add", help="Keep the account's other links at this issuer.")
+        bool, typer.Option("--add", description="Keep the account's other links at this issuer.")
     ] = False,
     consent: Consent = never_ask,
 ) -> None:
@@ -73,7 +73,8 @@ def unlink(
     issuer: Issuer,
     output: Output,
     subject: Annotated[
-        str | None, typer.Argument(help="Only this subject. Default: all links at the issuer.")
+        str | None,
+        typer.Argument(description="Only this subject. Default: all links at the issuer."),
     ] = None,
     confirm: Confirm = never_ask,
 ) -> None:

@@ -31,14 +31,14 @@ def show(
     url: NodeUrl,
     account: Annotated[
         str | None,
-        typer.Argument(help="Only changes made by or to this account.", metavar="NAME"),
+        typer.Argument(description="Only changes made by or to this account.", metavar="NAME"),
     ],
     output: Output,
     since: Annotated[
-        datetime | None, typer.Option(help="Only changes from this time on (UTC).")
+        datetime | None, typer.Option(description="Only changes from this time on (UTC).")
     ] = None,
     until: Annotated[
-        datetime | None, typer.Option(help="Only changes before this time (UTC).")
+        datetime | None, typer.Option(description="Only changes before this time (UTC).")
     ] = None,
 ) -> None:
     """Show the history of permission changes for everything you administer.

@@ -23,7 +23,8 @@ def lost(
     accept: Annotated[
         bool,
         typer.Option(
-            "--accept", help="Give them up for good, and keep what is left. Requires an operator."
+            "--accept",
+            description="Give them up for good, and keep what is left. Requires an operator.",
         ),
     ] = False,
 ) -> None:

@@ -30,8 +30,8 @@ PAGES_BEFORE_LOCKOUT = 10
 that."""
 SETTLE_TIMEOUT_S = 120.0
 
-Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
-GroupName = Annotated[str, typer.Argument(help="Name of the group.", metavar="GROUP")]
+Account = Annotated[str, typer.Argument(description="Name of the account.", metavar="NAME")]
+GroupName = Annotated[str, typer.Argument(description="Name of the group.", metavar="GROUP")]
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,13 +48,13 @@ class Choices:
 def _choices(
     *,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Only show what would be affected.")
+        bool, typer.Option("--dry-run", description="Only show what would be affected.")
     ] = False,
     revoke: Annotated[
         bool,
         typer.Option(
             "--revoke",
-            help=(
+            description=(
                 "Revoke the credentials, webhooks, mirrors and backup schedule that it created, "
                 "and its locks."
             ),
@@ -63,7 +63,7 @@ def _choices(
     hand_over: Annotated[
         str | None,
         typer.Option(
-            help=(
+            description=(
                 "Let this account take over whatever would be left without an admin or a pusher. "
                 "Without --revoke, the credentials, webhooks and mirrors keep working too, "
                 "although their creator may still know the secrets and own the targets."

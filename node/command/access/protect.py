@@ -43,7 +43,7 @@ from node.common.text.access_records import ANY_REPORTER
 Target = Annotated[
     str,
     typer.Argument(
-        help="A repository, or an owner for all of its repositories.", metavar="OWNER[/REPO]"
+        description="A repository, or an owner for all of its repositories.", metavar="OWNER[/REPO]"
     ),
 ]
 
@@ -60,7 +60,7 @@ def protect(
     pattern: Annotated[
         str | None,
         typer.Argument(
-            help=(
+            description=(
                 "The refs to protect, such as main, 'release/*', '*-stable' or 'refs/tags/v*'. "
                 "HEAD means the default branch. Omit it to show the rules."
             )
@@ -71,7 +71,7 @@ def protect(
     push: Annotated[
         list[str] | None,
         typer.Option(
-            help=(
+            description=(
                 "Who may push to these refs: read, write, admin, an account or a group. Repeatable."
             ),
             metavar="NAME",
@@ -80,13 +80,13 @@ def protect(
     force: Annotated[
         list[str] | None,
         typer.Option(
-            help="Who may also force-push or delete them. Default: admin.", metavar="NAME"
+            description="Who may also force-push or delete them. Default: admin.", metavar="NAME"
         ),
     ] = None,
     status: Annotated[
         list[str] | None,
         typer.Option(
-            help="Accept only commits on which this status has succeeded. Repeatable.",
+            description="Accept only commits on which this status has succeeded. Repeatable.",
             metavar="CONTEXT",
         ),
     ] = None,
@@ -94,7 +94,7 @@ def protect(
         bool | None,
         typer.Option(
             "--strict/--no-strict",
-            help=(
+            description=(
                 "For a rule with statuses or approvals: also require that the new commit, or the "
                 "pull request's head, contains the current commit, and forbid deletion."
             ),
@@ -103,16 +103,16 @@ def protect(
     bypass: Annotated[
         list[str] | None,
         typer.Option(
-            help="Who is exempt from the statuses and --strict. Repeatable.", metavar="NAME"
+            description="Who is exempt from the statuses and --strict. Repeatable.", metavar="NAME"
         ),
     ] = None,
     no_bypass: Annotated[
-        bool, typer.Option("--no-bypass", help="Remove all exemptions from the statuses.")
+        bool, typer.Option("--no-bypass", description="Remove all exemptions from the statuses.")
     ] = False,
     reporter: Annotated[
         list[str] | None,
         typer.Option(
-            help=(
+            description=(
                 "Whose statuses count: an account, a group, admin, or token:NAME for a token or "
                 "CI job of the repository. The value write lets every writer's statuses count, "
                 "and is the default for a new rule. Repeatable."
@@ -121,7 +121,7 @@ def protect(
         ),
     ] = None,
     no_status: Annotated[
-        bool, typer.Option("--no-status", help="Remove all required statuses from the rule.")
+        bool, typer.Option("--no-status", description="Remove all required statuses from the rule.")
     ] = False,
     approvals: Approvals = None,
     approver: Approvers = None,
@@ -132,10 +132,11 @@ def protect(
     add: Annotated[
         bool,
         typer.Option(
-            "--add", help="Add the given statuses and names to the rule's lists, and keep the rest."
+            "--add",
+            description="Add the given statuses and names to the rule's lists, and keep the rest.",
         ),
     ] = False,
-    off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
+    off: Annotated[bool, typer.Option("--off", description="Remove this rule.")] = False,
     confirm: Confirm = never_ask,
     consent: Consent = never_ask,
 ) -> None:

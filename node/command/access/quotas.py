@@ -20,10 +20,14 @@ from node.common.text.sizes import size_text
 _SIZE = re.compile(r"(\d{1,16}(?:\.\d{1,3})?) ?(?:([kmgt])(i?)b|b)?", re.ASCII)
 
 Name = Annotated[
-    str, typer.Argument(help="A repository (acme/web), an account or a group.", metavar="NAME")
+    str,
+    typer.Argument(description="A repository (acme/web), an account or a group.", metavar="NAME"),
 ]
 Size = Annotated[
-    str, typer.Argument(help="For example 500MiB or 10GB. none removes the quota.", metavar="SIZE")
+    str,
+    typer.Argument(
+        description="For example 500MiB or 10GB. none removes the quota.", metavar="SIZE"
+    ),
 ]
 
 

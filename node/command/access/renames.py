@@ -11,8 +11,8 @@ from node.command.options import NodeUrl
 from node.command.output import Output
 from node.common.text.wording import counted
 
-Old = Annotated[str, typer.Argument(help="The present name.", metavar="NAME")]
-New = Annotated[str, typer.Argument(help="The new name.", metavar="NEW_NAME")]
+Old = Annotated[str, typer.Argument(description="The present name.", metavar="NAME")]
+New = Annotated[str, typer.Argument(description="The new name.", metavar="NEW_NAME")]
 
 
 def user(url: NodeUrl, name: Old, new_name: New, output: Output) -> None:

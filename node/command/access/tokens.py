@@ -29,22 +29,24 @@ from node.common.text.access_records import expiry_of, scope_of
 from node.deploy.credential_store import TOKEN_VARIABLE, CredentialStore
 from node.deploy.local.home import Home
 
-Name = Annotated[str, typer.Argument(help="Name of the token, for example laptop.", metavar="NAME")]
+Name = Annotated[
+    str, typer.Argument(description="Name of the token, for example laptop.", metavar="NAME")
+]
 User = Annotated[
-    str | None, typer.Option("--user", help="The token of another account.", metavar="NAME")
+    str | None, typer.Option("--user", description="The token of another account.", metavar="NAME")
 ]
 Repo = Annotated[
     str | None,
     typer.Option(
-        "--repo", help="A token for one repository only, as for CI.", metavar="OWNER/REPO"
+        "--repo", description="A token for one repository only, as for CI.", metavar="OWNER/REPO"
     ),
 ]
 Days = Annotated[
     int | None,
     typer.Option(
-        min=0,
-        max=36_500,
-        help=(
+        ge=0,
+        le=36_500,
+        description=(
             "Days until it expires. 0 means never. Default: 365 for an account, never for a "
             "repository."
         ),
@@ -52,13 +54,15 @@ Days = Annotated[
 ]
 Minutes = Annotated[
     int | None,
-    typer.Option(min=1, max=525_600, help="Minutes until it expires, instead of --days."),
+    typer.Option(ge=1, le=525_600, description="Minutes until it expires, instead of --days."),
 ]
 Refs = Annotated[
     list[str] | None,
     typer.Option(
         "--refs",
-        help="Write only these refs: main, 'bot/*', 'env/*/live' or 'refs/tags/v*'. Repeatable.",
+        description=(
+            "Write only these refs: main, 'bot/*', 'env/*/live' or 'refs/tags/v*'. Repeatable."
+        ),
         metavar="PATTERN",
     ),
 ]
@@ -106,12 +110,14 @@ def create(
     output: Output,
     *,
     read: Annotated[
-        bool, typer.Option("--read", help="Read-only access: short for --may read.")
+        bool, typer.Option("--read", description="Read-only access: short for --may read.")
     ] = False,
     may: Annotated[
         Literal["read", "write", "all"],
         typer.Option(
-            help="What the token may do. With all, it can also manage settings and other tokens."
+            description=(
+                "What the token may do. With all, it can also manage settings and other tokens."
+            )
         ),
     ] = "write",
     days: Days = None,
@@ -136,9 +142,11 @@ def rotate(
     days: Annotated[
         int | None,
         typer.Option(
-            min=0,
-            max=36_500,
-            help="Days until it expires. 0 means never. Default: as long as the old one had left.",
+            ge=0,
+            le=36_500,
+            description=(
+                "Days until it expires. 0 means never. Default: as long as the old one had left."
+            ),
         ),
     ] = None,
     minutes: Minutes = None,
@@ -220,14 +228,16 @@ def revoke_command(
     output: Output,
     confirm: Confirm,
     consent: Consent,
-    name: Annotated[str | None, typer.Argument(help="Name of the token.", metavar="NAME")] = None,
+    name: Annotated[
+        str | None, typer.Argument(description="Name of the token.", metavar="NAME")
+    ] = None,
     user: User = None,
     repo: Repo = None,
     all_: Annotated[
         bool,
         typer.Option(
             "--all",
-            help=(
+            description=(
                 "Revoke all tokens, SSH keys, company logins and CI jobs of that account or "
                 "repository, and those that the account created for others."
             ),
@@ -237,7 +247,7 @@ def revoke_command(
         bool,
         typer.Option(
             "--everybody",
-            help=(
+            description=(
                 "With --all: revoke those of every account and repository, also in the trash. Asks "
                 "for confirmation."
             ),

@@ -60,7 +60,9 @@ def import_(
     url: NodeUrl,
     file: Annotated[
         Path,
-        typer.Argument(help="A file with the output of gitquorum access export.", metavar="FILE"),
+        typer.Argument(
+            description="A file with the output of gitquorum access export.", metavar="FILE"
+        ),
     ],
     output: Output,
     *,

@@ -22,10 +22,10 @@ from node.common.text.shell import quoted
 
 LIST_COMMAND = "gitquorum user list"
 
-Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
+Account = Annotated[str, typer.Argument(description="Name of the account.", metavar="NAME")]
 Email = Annotated[
     str | None,
-    typer.Option("--email", help="The address for the account's mail.", metavar="ADDRESS"),
+    typer.Option("--email", description="The address for the account's mail.", metavar="ADDRESS"),
 ]
 
 
@@ -45,7 +45,7 @@ def add(
     output: Output,
     *,
     admin: Annotated[
-        bool, typer.Option("--admin", help="Make the account a cluster admin.")
+        bool, typer.Option("--admin", description="Make the account a cluster admin.")
     ] = False,
     email: Email = None,
 ) -> dict[str, object]:
@@ -139,10 +139,13 @@ def edit(
     output: Output,
     *,
     admin: Annotated[
-        bool | None, typer.Option("--admin/--no-admin", help="Whether this is a cluster admin.")
+        bool | None,
+        typer.Option("--admin/--no-admin", description="Whether this is a cluster admin."),
     ] = None,
     email: Email = None,
-    no_email: Annotated[bool, typer.Option("--no-email", help="Remove the address.")] = False,
+    no_email: Annotated[
+        bool, typer.Option("--no-email", description="Remove the address.")
+    ] = False,
 ) -> None:
     """Set an account's mail address, or grant or revoke the cluster admin role."""
     account = owner_name(name)

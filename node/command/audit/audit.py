@@ -26,39 +26,46 @@ def audit(
     home: OwnedHome,
     output: Output,
     since: Annotated[
-        datetime | None, typer.Option(help="Only changes from this time on (UTC).")
+        datetime | None, typer.Option(description="Only changes from this time on (UTC).")
     ] = None,
     until: Annotated[
-        datetime | None, typer.Option(help="Only changes before this time (UTC).")
+        datetime | None, typer.Option(description="Only changes before this time (UTC).")
     ] = None,
     quick: Annotated[
         bool,
-        typer.Option("--quick", help="Read and verify only the time of --since and --until."),
+        typer.Option(
+            "--quick", description="Read and verify only the time of --since and --until."
+        ),
     ] = False,
     account: Annotated[
-        str | None, typer.Option(help="Only changes made by or to this account.", metavar="NAME")
+        str | None,
+        typer.Option(description="Only changes made by or to this account.", metavar="NAME"),
     ] = None,
     repo: Annotated[
         str | None,
         typer.Option(
-            help="Only this repository, and the rights and rules that have governed it.",
+            description="Only this repository, and the rights and rules that have governed it.",
             metavar="OWNER/REPO",
         ),
     ] = None,
     node: Annotated[
         str | None,
         typer.Option(
-            help="Node whose disk is read (id or number). Default: the first node on this machine."
+            description=(
+                "Node whose disk is read (id or number). Default: the first node on this machine."
+            )
         ),
     ] = None,
     members: Annotated[
         list[str] | None,
         typer.Option(
-            help="Members of the cluster at an earlier time, if they have changed. Repeatable.",
+            description=(
+                "Members of the cluster at an earlier time, if they have changed. Repeatable."
+            ),
             metavar="NODE,…",
         ),
     ] = None,
-    as_csv: Annotated[bool, typer.Option("--csv", help="Print the changes as CSV.")] = False,
+    as_csv: Annotated[bool, typer.Option("--csv", description="Print the changes as CSV.")] = False,
 ) -> None:
     """Show who wrote what, when and from which node, and check the nodes' signatures."""
     if as_csv and output.as_json:

@@ -26,9 +26,9 @@ def make(
     keep: Annotated[
         int | None,
         typer.Option(
-            min=1,
+            ge=1,
             metavar="N",
-            help="Afterwards, keep only the last N backups, as backup prune does.",
+            description="Afterwards, keep only the last N backups, as backup prune does.",
         ),
     ],
     output: Output,
@@ -39,7 +39,7 @@ def make(
         bool,
         typer.Option(
             "--with-keys",
-            help=(
+            description=(
                 "On a deployed node's machine: also save the shared keys and settings, for "
                 "setup --restore."
             ),

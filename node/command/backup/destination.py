@@ -59,7 +59,10 @@ def destination_of(text: str, store: StoreOptions) -> Destination:
 
 def _from_arguments(
     path: Annotated[
-        str, typer.Argument(help="The folder of backups, or s3://BUCKET/PREFIX.", metavar="FOLDER")
+        str,
+        typer.Argument(
+            description="The folder of backups, or s3://BUCKET/PREFIX.", metavar="FOLDER"
+        ),
     ],
     store: Annotated[StoreOptions, From(StoreOptions)],
 ) -> Destination:

@@ -20,15 +20,19 @@ from node.common.text.wording import counted, some
 class Periods:
     keep_hourly: Annotated[
         int | None,
-        typer.Option(min=0, metavar="N", help="Keep one backup for each of the last N hours."),
+        typer.Option(
+            ge=0, metavar="N", description="Keep one backup for each of the last N hours."
+        ),
     ] = None
     keep_daily: Annotated[
         int | None,
-        typer.Option(min=0, metavar="N", help="Keep one backup for each of the last N days."),
+        typer.Option(ge=0, metavar="N", description="Keep one backup for each of the last N days."),
     ] = None
     keep_monthly: Annotated[
         int | None,
-        typer.Option(min=0, metavar="N", help="Keep one backup for each of the last N months."),
+        typer.Option(
+            ge=0, metavar="N", description="Keep one backup for each of the last N months."
+        ),
     ] = None
 
     def with_last(self, last: int | None) -> Keep | None:
@@ -42,19 +46,23 @@ NO_PERIODS = Periods()
 
 def prune(
     path: BackupFolder,
-    keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Keep the last N backups.")],
+    keep: Annotated[
+        int | None, typer.Option(ge=1, metavar="N", description="Keep the last N backups.")
+    ],
     output: Output,
     *,
     periods: Annotated[Periods, From(Periods)] = NO_PERIODS,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Only show what would be removed.")
+        bool, typer.Option("--dry-run", description="Only show what would be removed.")
     ] = False,
     give_up: Annotated[
         list[int] | None,
         typer.Option(
-            min=1,
+            ge=1,
             metavar="NUMBER",
-            help="Remove this backup, even if it has the only copy of some data. Repeatable.",
+            description=(
+                "Remove this backup, even if it has the only copy of some data. Repeatable."
+            ),
         ),
     ] = None,
     confirm: Confirm = never_ask,

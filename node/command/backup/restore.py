@@ -20,30 +20,33 @@ def restore(
     number: Annotated[
         int | None,
         typer.Option(
-            min=1, metavar="N", help="Use the backup with this number. Default: the last."
+            ge=1, metavar="N", description="Use the backup with this number. Default: the last."
         ),
     ] = None,
     at: Annotated[
         str | None,
-        typer.Option(metavar="TIME", help=f"Use the last backup that began by this time, {HELP}."),
+        typer.Option(
+            metavar="TIME", description=f"Use the last backup that began by this time, {HELP}."
+        ),
     ] = None,
     only: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="OWNER/REPO", help="Restore only this repository, and no accounts. Repeatable."
+            metavar="OWNER/REPO",
+            description="Restore only this repository, and no accounts. Repeatable.",
         ),
     ] = None,
     as_: Annotated[
         str | None,
         typer.Option(
-            "--as", metavar="OWNER/NEW", help="With one --only: restore it under this name."
+            "--as", metavar="OWNER/NEW", description="With one --only: restore it under this name."
         ),
     ] = None,
     trust_names: Annotated[
         bool,
         typer.Option(
             "--trust-names",
-            help=(
+            description=(
                 "When restoring to another cluster: let its existing accounts and groups own the "
                 "saved repositories whose owner has the same name."
             ),
@@ -53,7 +56,7 @@ def restore(
         bool,
         typer.Option(
             "--accounts",
-            help=(
+            description=(
                 "After a rollback: overwrite accounts and rights with the saved ones. No "
                 "repository is restored."
             ),
@@ -63,7 +66,7 @@ def restore(
         bool,
         typer.Option(
             "--reopen",
-            help=(
+            description=(
                 "With an earlier backup: also restore the access that a later backup records as "
                 "closed, such as disabled accounts, revoked tokens and public repositories."
             ),

@@ -16,7 +16,7 @@ COMMENT = "# The secret of gitquorum's backups. Nobody can restore them without 
 
 
 def create(
-    file: Annotated[Path, typer.Argument(help="The file to create.", metavar="FILE")],
+    file: Annotated[Path, typer.Argument(description="The file to create.", metavar="FILE")],
     output: Output,
 ) -> None:
     """Create the secret for encrypted backups. Keep a copy away from the cluster."""

@@ -27,7 +27,8 @@ def open_page(
     repository: Annotated[
         str,
         typer.Argument(
-            metavar="OWNER/REPO", help="The repository to open. Default: the list of repositories."
+            metavar="OWNER/REPO",
+            description="The repository to open. Default: the list of repositories.",
         ),
     ] = "",
 ) -> None:

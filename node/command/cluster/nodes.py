@@ -43,14 +43,14 @@ NewRegion = Annotated[
     bool,
     typer.Option(
         "--new-region",
-        help=(
+        description=(
             "Confirm that --region names a new region. This is needed if the cluster already "
             "has several."
         ),
     ),
 ]
 Watch = Annotated[
-    bool, typer.Option("--watch", help="Show progress until the repositories have moved.")
+    bool, typer.Option("--watch", description="Show progress until the repositories have moved.")
 ]
 
 
@@ -74,15 +74,17 @@ def show_list(url: NodeUrl, output: Output, watching: Watch = False) -> None:
 def add_node(
     at: NodeUrl,
     output: Output,
-    name: Annotated[str, typer.Argument(help="Id of the new node, such as node-4.")],
-    url: Annotated[str, typer.Option(help=URL)],
-    region: Annotated[str, typer.Option(help=REGION)] = "",
+    name: Annotated[str, typer.Argument(description="Id of the new node, such as node-4.")],
+    url: Annotated[str, typer.Option(description=URL)],
+    region: Annotated[str, typer.Option(description=REGION)] = "",
     new_region: NewRegion = False,
-    zone: Annotated[str, typer.Option(help=ZONE)] = "",
-    weight: Annotated[float, typer.Option(help=WEIGHT)] = 1.0,
+    zone: Annotated[str, typer.Option(description=ZONE)] = "",
+    weight: Annotated[float, typer.Option(description=WEIGHT)] = 1.0,
     key: Annotated[
         str | None,
-        typer.Option(help="Public key of a node that is already running. Needs no invitation."),
+        typer.Option(
+            description="Public key of a node that is already running. Needs no invitation."
+        ),
     ] = None,
 ) -> None:
     """Print an invitation for a new machine.
@@ -127,7 +129,7 @@ def drain(
     name: NodeName,
     output: Output,
     stop: Annotated[
-        bool, typer.Option("--stop", help="Stop draining, and make the node active again.")
+        bool, typer.Option("--stop", description="Stop draining, and make the node active again.")
     ] = False,
     watching: Watch = False,
 ) -> None:
@@ -149,14 +151,18 @@ def update_node(
     context: typer.Context,
     name: NodeName,
     output: Output,
-    url: Annotated[str | None, typer.Option(help=f"{URL} It must already answer there.")] = None,
-    region: Annotated[str | None, typer.Option(help=REGION)] = None,
+    url: Annotated[
+        str | None, typer.Option(description=f"{URL} It must already answer there.")
+    ] = None,
+    region: Annotated[str | None, typer.Option(description=REGION)] = None,
     new_region: NewRegion = False,
-    zone: Annotated[str | None, typer.Option(help=ZONE)] = None,
-    weight: Annotated[float | None, typer.Option(help=WEIGHT)] = None,
+    zone: Annotated[str | None, typer.Option(description=ZONE)] = None,
+    weight: Annotated[float | None, typer.Option(description=WEIGHT)] = None,
     key: Annotated[
         str | None,
-        typer.Option(help="The public key that the node now uses. Its other keys are retired."),
+        typer.Option(
+            description="The public key that the node now uses. Its other keys are retired."
+        ),
     ] = None,
     node: At = None,
 ) -> None:
@@ -177,7 +183,7 @@ def set_replicas(
         str,
         typer.Argument(
             metavar="N|all",
-            help="The number of replicas. Three survive one failure, and five survive two.",
+            description="The number of replicas. Three survive one failure, and five survive two.",
         ),
     ],
     output: Output,
@@ -217,8 +223,8 @@ def set_read_replicas(
         int,
         typer.Argument(
             metavar="N",
-            min=0,
-            help="The number of copies. With 0, all reads go to the home region.",
+            ge=0,
+            description="The number of copies. With 0, all reads go to the home region.",
         ),
     ],
     output: Output,
@@ -239,7 +245,7 @@ def set_home(
     region: Annotated[
         str,
         typer.Argument(
-            help="The new home region. If the cluster has only one region, this renames it."
+            description="The new home region. If the cluster has only one region, this renames it."
         ),
     ],
     output: Output,

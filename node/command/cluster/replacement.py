@@ -24,7 +24,9 @@ def replace_nodes(
     home: Home,
     names: Annotated[
         list[str],
-        typer.Argument(help="Ids (node-2) or numbers (2) of the lost nodes.", metavar="NODE"),
+        typer.Argument(
+            description="Ids (node-2) or numbers (2) of the lost nodes.", metavar="NODE"
+        ),
     ],
     output: Output,
     confirm: Confirm,
@@ -33,7 +35,7 @@ def replace_nodes(
         bool,
         typer.Option(
             "--accept-loss",
-            help=(
+            description=(
                 "If a cluster of machines has lost its majority, give up the pushes that only the "
                 "lost nodes had."
             ),

@@ -29,7 +29,7 @@ def show(
     transaction: Annotated[
         str,
         typer.Argument(
-            help=(
+            description=(
                 "The transaction's ID, as a push prints it. You can also give, in quotes, the URL "
                 "that came with an unknown outcome."
             )
@@ -39,14 +39,15 @@ def show(
     repo: Annotated[
         str | None,
         typer.Option(
-            metavar="OWNER/REPO", help="With --base: the repository that is named in that URL."
+            metavar="OWNER/REPO",
+            description="With --base: the repository that is named in that URL.",
         ),
     ] = None,
     base: Annotated[
         int | None,
         typer.Option(
-            min=0,
-            help=(
+            ge=0,
+            description=(
                 "The value of base in that URL. With it, the outcome is found even after the "
                 "transaction's record has expired."
             ),

@@ -26,40 +26,51 @@ from node.deploy.observability.receiver import Receiver, receiver_of
 
 @dataclass(frozen=True, slots=True)
 class InitOptions:
-    nodes: Annotated[int, typer.Option(help="Number of nodes.")] = 3
+    nodes: Annotated[int, typer.Option(description="Number of nodes.")] = 3
     base_port: Annotated[
         int,
-        typer.Option(metavar="PORT", help="Port of node-1. The other nodes use the next ports."),
+        typer.Option(
+            metavar="PORT", description="Port of node-1. The other nodes use the next ports."
+        ),
     ] = 3001
     cluster: Annotated[
         str,
-        typer.Option(metavar="NAME", help="Name of the cluster. It is part of every signature."),
+        typer.Option(
+            metavar="NAME", description="Name of the cluster. It is part of every signature."
+        ),
     ] = "gitquorum"
     force: Annotated[
         bool,
-        typer.Option("--force", help="Replace an existing cluster and delete its repositories."),
+        typer.Option(
+            "--force", description="Replace an existing cluster and delete its repositories."
+        ),
     ] = False
     compose: Annotated[
         bool,
         typer.Option(
             "--compose",
-            help="Write .env, keys and passwords for compose.yaml instead. Overwrites nothing.",
+            description=(
+                "Write .env, keys and passwords for compose.yaml instead. Overwrites nothing."
+            ),
         ),
     ] = False
     broker_cluster: Annotated[
         bool,
         typer.Option(
             "--broker-cluster",
-            help="With --compose: use three RabbitMQ brokers with quorum queues.",
+            description="With --compose: use three RabbitMQ brokers with quorum queues.",
         ),
     ] = False
     management_port: Annotated[
-        int, typer.Option(metavar="PORT", help="With --compose: port of RabbitMQ's management UI.")
+        int,
+        typer.Option(
+            metavar="PORT", description="With --compose: port of RabbitMQ's management UI."
+        ),
     ] = 15672
     url: Annotated[
         list[str] | None,
         typer.Option(
-            help=(
+            description=(
                 "For a cluster on several machines: a machine's https:// URL. Give it once for "
                 "each machine. The command makes a folder for each."
             )
@@ -69,7 +80,7 @@ class InitOptions:
         str | None,
         typer.Option(
             metavar="NAMESPACE/RELEASE",
-            help=(
+            description=(
                 "Write keys and values for the Helm chart. --url is then the address that clients "
                 "use."
             ),
@@ -79,14 +90,16 @@ class InitOptions:
         list[str] | None,
         typer.Option(
             metavar="NODE",
-            help="With --helm: a node that you have removed. Its pod gets a new node name and key.",
+            description=(
+                "With --helm: a node that you have removed. Its pod gets a new node name and key."
+            ),
         ),
     ] = None
     observability: Annotated[
         bool,
         typer.Option(
             "--observability",
-            help=(
+            description=(
                 "Configure Prometheus, Alertmanager and Grafana. Use it with --compose, or for an "
                 "existing cluster."
             ),
@@ -96,14 +109,16 @@ class InitOptions:
         str | None,
         typer.Option(
             metavar="URL|ADDRESS",
-            help="With --observability: the webhook or e-mail address for alerts.",
+            description="With --observability: the webhook or e-mail address for alerts.",
         ),
     ] = None
     smtp: Annotated[
         str | None,
         typer.Option(
             metavar="[USER@]HOST:PORT",
-            help="The mail server for --alert-to. A password is read from GITQUORUM_SMTP_PASSWORD.",
+            description=(
+                "The mail server for --alert-to. A password is read from GITQUORUM_SMTP_PASSWORD."
+            ),
         ),
     ] = None
     smtp_password: Annotated[

@@ -30,15 +30,19 @@ from node.storage.gitignore import ignore_folder
 def join(
     invitation: Annotated[
         str,
-        typer.Argument(help="The invitation that node add printed, or - to read it from stdin."),
+        typer.Argument(
+            description="The invitation that node add printed, or - to read it from stdin."
+        ),
     ],
     output: Output,
     folder: Annotated[
         Path,
-        typer.Option(metavar="FOLDER", help="Where to keep the node's key, settings and data."),
+        typer.Option(
+            metavar="FOLDER", description="Where to keep the node's key, settings and data."
+        ),
     ] = Path(NODE_FOLDER),
     serve: Annotated[
-        bool, typer.Option("--serve", help="Then run the node in the foreground.")
+        bool, typer.Option("--serve", description="Then run the node in the foreground.")
     ] = False,
 ) -> None:
     """On a new machine: make a private key, and fetch the cluster's settings. gitquorum setup

@@ -12,7 +12,7 @@ from node.storage.gitignore import ignore_file
 
 def node_key(
     file: Annotated[
-        Path, typer.Argument(help="The file for the private key. It must not exist yet.")
+        Path, typer.Argument(description="The file for the private key. It must not exist yet.")
     ],
     output: Output,
 ) -> None:

@@ -30,7 +30,7 @@ def doctor(
     output: Output,
     *,
     every: Annotated[
-        bool, typer.Option("--all", help="Check every repository, however long that takes.")
+        bool, typer.Option("--all", description="Check every repository, however long that takes.")
     ] = False,
 ) -> None:
     """Check the cluster for problems, and show how to fix them. Ends within 25 seconds."""

@@ -31,22 +31,23 @@ def command(
     rounds: Annotated[
         int | None,
         typer.Option(
-            help=(
+            description=(
                 "How often to inject each fault. Each round hits the next node. Default: once for "
                 "each node."
             )
         ),
     ] = None,
     only: Annotated[
-        str | None, typer.Option(help="Faults to inject: kill,pause,partition.", metavar="FAULTS")
+        str | None,
+        typer.Option(description="Faults to inject: kill,pause,partition.", metavar="FAULTS"),
     ] = None,
     hold: Annotated[
-        float, typer.Option(metavar="SECONDS", help="How long each fault lasts.")
+        float, typer.Option(metavar="SECONDS", description="How long each fault lasts.")
     ] = 5.0,
     url: Annotated[
         list[str] | None,
         typer.Option(
-            help=(
+            description=(
                 "URL of a node of a remote cluster. Give it once for each node. Only partitions "
                 "can be injected there."
             ),
@@ -57,20 +58,22 @@ def command(
         str,
         typer.Option(
             envvar="GITQUORUM_DRILL_TOKEN",
-            help="The nodes' drill_token. Not needed for a local cluster.",
+            description="The nodes' drill_token. Not needed for a local cluster.",
         ),
     ] = "",
     deadline: Annotated[
         float,
         typer.Option(
             metavar="SECONDS",
-            help="The cluster's prepare_timeout_s. The drill's time limits are multiples of it.",
+            description=(
+                "The cluster's prepare_timeout_s. The drill's time limits are multiples of it."
+            ),
         ),
     ] = 2.0,
     recovery: Annotated[
         float,
         typer.Option(
-            metavar="SECONDS", help="How soon after a fault a node must be current again."
+            metavar="SECONDS", description="How soon after a fault a node must be current again."
         ),
     ] = 30.0,
 ) -> None:

@@ -14,7 +14,7 @@ from node.command.output import Output
 TEST_S = 45.0
 """It must exceed the node's own timeout for the mail server."""
 
-Address = Annotated[str, typer.Argument(help="Where the mail goes.", metavar="ADDRESS")]
+Address = Annotated[str, typer.Argument(description="Where the mail goes.", metavar="ADDRESS")]
 
 
 def test(url: NodeUrl, address: Address, output: Output) -> None:

@@ -39,11 +39,11 @@ POLL_S = 0.5
 CHECKED_MAX = 20
 """The number of mirrors whose patterns a listing compares with the refs."""
 
-Name = Annotated[str, typer.Argument(help="Name of the mirror.", metavar="NAME")]
+Name = Annotated[str, typer.Argument(description="Name of the mirror.", metavar="NAME")]
 Url = Annotated[
     str,
     typer.Argument(
-        help=(
+        description=(
             "HTTPS URL of the repository on the other host. {name} and {owner} stand for the parts "
             "of each repository's name. mirror_targets in node.toml must list its origin. "
             "If the host needs a user name, write https://USER@HOST/PATH."
@@ -55,7 +55,7 @@ Repos = Annotated[
     list[str],
     typer.Option(
         "--repos",
-        help=(
+        description=(
             "The repositories to copy: acme/web, 'acme/*' or '*'. You must be their admin. "
             "Repeatable."
         ),
@@ -66,14 +66,16 @@ Refs = Annotated[
     list[str] | None,
     typer.Option(
         "--refs",
-        help="Send only these refs: main, 'release/*' or 'refs/tags/v*'. Repeatable.",
+        description="Send only these refs: main, 'release/*' or 'refs/tags/v*'. Repeatable.",
         metavar="PATTERN",
     ),
 ]
 Covered = Annotated[
     str,
     typer.Option(
-        "--repo", help="List only the mirrors that cover this repository.", metavar="OWNER/REPO"
+        "--repo",
+        description="List only the mirrors that cover this repository.",
+        metavar="OWNER/REPO",
     ),
 ]
 
@@ -135,12 +137,14 @@ def set_token(url: NodeUrl, name: Name, output: Output) -> None:
 def overwrite(
     context: typer.Context,
     name: Name,
-    repository: Annotated[str, typer.Argument(help="The repository here.", metavar="OWNER/REPO")],
+    repository: Annotated[
+        str, typer.Argument(description="The repository here.", metavar="OWNER/REPO")
+    ],
     output: Output,
     confirm: Confirm,
     refs: Annotated[
         list[str] | None,
-        typer.Argument(help="Default: all that are reported.", metavar="REF"),
+        typer.Argument(description="Default: all that are reported.", metavar="REF"),
     ] = None,
     node: At = None,
 ) -> None:

@@ -25,11 +25,12 @@ LIST_COMMAND = "gitquorum hook list"
 TEST_S = 30.0
 """The timeout of a webhook test. It must exceed the node's own timeout for the receiver."""
 
-Name = Annotated[str, typer.Argument(help="Name of the hook.", metavar="NAME")]
+Name = Annotated[str, typer.Argument(description="Name of the hook.", metavar="NAME")]
 Url = Annotated[
     str,
     typer.Argument(
-        help="URL of the receiver. hook_targets in node.toml must list its origin.", metavar="URL"
+        description="URL of the receiver. hook_targets in node.toml must list its origin.",
+        metavar="URL",
     ),
 ]
 Repos = Annotated[
@@ -37,7 +38,7 @@ Repos = Annotated[
     typer.Option(
         "--repos",
         metavar="PATTERN",
-        help=(
+        description=(
             "The repositories to report on: acme/web, 'acme/*' or '*'. Requires the admin "
             "role on them. Repeatable."
         ),
@@ -47,7 +48,7 @@ Format = Annotated[
     Literal["gitquorum", "github", "slack"],
     typer.Option(
         "--format",
-        help=(
+        description=(
             "The format of the events. github sends GitHub's payloads, and slack "
             "sends a line of text for an incoming webhook."
         ),
@@ -57,7 +58,7 @@ Refs = Annotated[
     list[str] | None,
     typer.Option(
         "--refs",
-        help="Report only these refs: main, 'release/*' or 'refs/tags/v*'. Repeatable.",
+        description="Report only these refs: main, 'release/*' or 'refs/tags/v*'. Repeatable.",
         metavar="PATTERN",
     ),
 ]
@@ -65,14 +66,16 @@ Events = Annotated[
     list[str] | None,
     typer.Option(
         "--events",
-        help=f"The events to send: {', '.join(EVENTS)}. The default is push. Repeatable.",
+        description=f"The events to send: {', '.join(EVENTS)}. The default is push. Repeatable.",
         metavar="EVENT",
     ),
 ]
 Covered = Annotated[
     str,
     typer.Option(
-        "--repo", help="List only the hooks that cover this repository.", metavar="OWNER/REPO"
+        "--repo",
+        description="List only the hooks that cover this repository.",
+        metavar="OWNER/REPO",
     ),
 ]
 

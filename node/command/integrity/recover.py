@@ -21,14 +21,14 @@ def recover(
     context: typer.Context,
     output: Output,
     name: Annotated[
-        str | None, typer.Argument(help="The repository.", metavar="OWNER/REPO")
+        str | None, typer.Argument(description="The repository.", metavar="OWNER/REPO")
     ] = None,
     by_id: ById = False,
     source: Annotated[
         str | None,
         typer.Option(
             "--from",
-            help=(
+            description=(
                 "Continue from this node's copy. With --all, continue from the copies in its "
                 "region. Default: the newest copy."
             ),
@@ -37,12 +37,14 @@ def recover(
     ] = None,
     everything: Annotated[
         bool,
-        typer.Option("--all", help="Recover every stored repository that has lost its majority."),
+        typer.Option(
+            "--all", description="Recover every stored repository that has lost its majority."
+        ),
     ] = False,
     into: Annotated[
         str | None,
         typer.Option(
-            help=(
+            description=(
                 "With --all, if the home region is lost: save the surviving copies as a backup in "
                 "this folder or bucket."
             ),
@@ -53,7 +55,7 @@ def recover(
     accept_loss: Annotated[
         bool,
         typer.Option(
-            "--accept-loss", help="Recover. Without this option, only show what may be lost."
+            "--accept-loss", description="Recover. Without this option, only show what may be lost."
         ),
     ] = False,
     node: At = None,

@@ -25,14 +25,14 @@ from node.quorum_loss.reports import Stored
 def rejoin(
     home: DefaultCluster,
     name: Annotated[
-        str, typer.Option("--node", help="Node that cannot rejoin by itself (id or number).")
+        str, typer.Option("--node", description="Node that cannot rejoin by itself (id or number).")
     ],
     sources: Annotated[
         str | None,
         typer.Option(
             "--from",
             metavar="NODE,…|none",
-            help=(
+            description=(
                 "Nodes whose records replace what was lost. With none, the node continues with "
                 "its own data, however old that is."
             ),
@@ -44,7 +44,9 @@ def rejoin(
         bool,
         typer.Option(
             "--accept-loss",
-            help="Accept that acknowledged pushes held only by other nodes are permanently lost.",
+            description=(
+                "Accept that acknowledged pushes held only by other nodes are permanently lost."
+            ),
         ),
     ] = False,
     yes: Apply = False,

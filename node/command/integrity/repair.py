@@ -29,7 +29,7 @@ def repair(
     home: DefaultCluster,
     name: RepoName,
     node_name: Annotated[
-        str, typer.Option("--node", help="Node whose copy is repaired (id or number).")
+        str, typer.Option("--node", description="Node whose copy is repaired (id or number).")
     ],
     output: Output,
     *,

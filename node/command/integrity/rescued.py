@@ -53,7 +53,8 @@ def rescue(
     url: NodeUrl,
     output: Output,
     owner: Annotated[
-        str | None, typer.Option(help=f"The owner of the new repositories. Default: {OWNER}.")
+        str | None,
+        typer.Option(description=f"The owner of the new repositories. Default: {OWNER}."),
     ] = None,
     yes: Apply = False,
 ) -> None:

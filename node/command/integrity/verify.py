@@ -22,7 +22,9 @@ def verify(
     home: WholeCluster,
     name: Annotated[
         str | None,
-        typer.Argument(help="The repository to check. Default: everything.", metavar="OWNER/REPO"),
+        typer.Argument(
+            description="The repository to check. Default: everything.", metavar="OWNER/REPO"
+        ),
     ],
     output: Output,
     *,

@@ -23,7 +23,8 @@ def command(
     output: Output,
     confirm: Confirm,
     purge: Annotated[
-        bool, typer.Option("--purge", help="Also delete repositories, keys and configuration.")
+        bool,
+        typer.Option("--purge", description="Also delete repositories, keys and configuration."),
     ] = False,
     dry_run: DryRun = False,
 ) -> None:

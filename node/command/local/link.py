@@ -17,13 +17,14 @@ from node.deploy.local.link_files import direction_name
 
 Region = Annotated[
     str | None,
-    typer.Argument(help="Only the links of this region. Default: all.", metavar="REGION"),
+    typer.Argument(description="Only the links of this region. Default: all.", metavar="REGION"),
 ]
 Source = Annotated[
-    str | None, typer.Option("--from", metavar="REGION", help="Only what this region sends.")
+    str | None, typer.Option("--from", metavar="REGION", description="Only what this region sends.")
 ]
 Destination = Annotated[
-    str | None, typer.Option("--to", metavar="REGION", help="Only what this region receives.")
+    str | None,
+    typer.Option("--to", metavar="REGION", description="Only what this region receives."),
 ]
 
 

@@ -33,24 +33,24 @@ _BY_TIME = itemgetter("timestamp")
 def show(
     home: Home,
     follow: Annotated[
-        bool, typer.Option("--follow", "-f", help="Keep printing new lines until Ctrl-C.")
+        bool, typer.Option("--follow", "-f", description="Keep printing new lines until Ctrl-C.")
     ] = False,
     tx: Annotated[
         str,
         typer.Option(
-            metavar="ID", help="Only the lines of this transaction, or of this request id."
+            metavar="ID", description="Only the lines of this transaction, or of this request id."
         ),
     ] = "",
     names: Annotated[
         list[str] | None,
-        typer.Option("--node", help="Only this node, such as node-2 or 2. Repeatable."),
+        typer.Option("--node", description="Only this node, such as node-2 or 2. Repeatable."),
     ] = None,
     lines: Annotated[
         int | None,
-        typer.Option("--lines", "-n", min=0, help="Number of lines to show. Default: 100."),
+        typer.Option("--lines", "-n", ge=0, description="Number of lines to show. Default: 100."),
     ] = None,
     as_json: Annotated[
-        bool, typer.Option("--json", help="Print one JSON object per line.")
+        bool, typer.Option("--json", description="Print one JSON object per line.")
     ] = False,
 ) -> None:
     """Show the logs of the nodes on this machine, merged by time."""

@@ -26,21 +26,23 @@ from node.storage.reset import FORMER, request_reset
 def reset(
     home: Home,
     names: Annotated[
-        list[str], typer.Argument(metavar="NODE", help="Nodes whose files are on this machine.")
+        list[str],
+        typer.Argument(metavar="NODE", description="Nodes whose files are on this machine."),
     ],
     output: Output,
     *,
     join: Annotated[
-        str, typer.Option(metavar="ID", help="Rejoin only the cluster with this ID.")
+        str, typer.Option(metavar="ID", description="Rejoin only the cluster with this ID.")
     ] = "",
     found: Annotated[
         bool,
         typer.Option(
-            "--found", help="Found a new, empty cluster. All nodes must be reset with this option."
+            "--found",
+            description="Found a new, empty cluster. All nodes must be reset with this option.",
         ),
     ] = False,
     yes: Annotated[
-        bool, typer.Option("--yes", help="Apply the changes instead of only showing them.")
+        bool, typer.Option("--yes", description="Apply the changes instead of only showing them.")
     ] = False,
 ) -> None:
     """Move a node's data aside, so that it rejoins the cluster of the other nodes."""

@@ -42,18 +42,20 @@ class UpOptions:
 
     nodes: Annotated[
         int | None,
-        typer.Option(help="Number of nodes. An existing cluster grows to this size. Default: 3."),
+        typer.Option(
+            description="Number of nodes. An existing cluster grows to this size. Default: 3."
+        ),
     ] = None
     base_port: Annotated[
         int | None,
-        typer.Option(metavar="PORT", help="Port of node-1 of a new cluster. Default: 3001."),
+        typer.Option(metavar="PORT", description="Port of node-1 of a new cluster. Default: 3001."),
     ] = None
     broker: Annotated[
         str | None,
         typer.Option(
             envvar="GITQUORUM_BROKER",
             metavar="URL|auto|local|docker|direct",
-            help=(
+            description=(
                 "The message broker. local starts a private rabbitmq-server, docker starts one in "
                 "a container, and direct uses none. auto takes the first of these that works. For "
                 "your own broker, give amqp://user:password@host:port/vhost."
@@ -66,7 +68,8 @@ class UpOptions:
     admin: Annotated[
         str | None,
         typer.Option(
-            help="Name of your account on a new cluster. Default: your user name.", metavar="NAME"
+            description="Name of your account on a new cluster. Default: your user name.",
+            metavar="NAME",
         ),
     ] = None
     access: Access = "tokens"
@@ -74,7 +77,7 @@ class UpOptions:
         str | None,
         typer.Option(
             metavar="NAME[:NODES],…",
-            help=(
+            description=(
                 "Regions of a new cluster, such as us,eu or us:3,eu:1. The first is the home "
                 "region. By default, it has 3 nodes and each other region has 2."
             ),
@@ -83,14 +86,14 @@ class UpOptions:
     delay: Annotated[
         str | None,
         typer.Option(
-            metavar="TIME", help="Round trip between the regions, such as 80ms. Default: 0."
+            metavar="TIME", description="Round trip between the regions, such as 80ms. Default: 0."
         ),
     ] = None
     bandwidth: Annotated[
         str | None,
         typer.Option(
             metavar="RATE",
-            help=(
+            description=(
                 "Bandwidth between the regions, in each direction, such as 100Mbit. Default: "
                 "unlimited."
             ),
@@ -103,7 +106,7 @@ def command(
     options: Annotated[UpOptions, From(UpOptions)],
     output: Output,
     selfcheck: Annotated[
-        bool, typer.Option("--selfcheck", help="Run gitquorum selfcheck afterwards.")
+        bool, typer.Option("--selfcheck", description="Run gitquorum selfcheck afterwards.")
     ] = False,
 ) -> None:
     """Start the cluster, or the parts of it that are down.

@@ -50,13 +50,15 @@ def _preferred_folder(context: typer.Context) -> Path | None:
 def login(
     given: Annotated[
         list[str],
-        typer.Argument(help="URL of a node. Name several nodes for failover.", metavar="URL"),
+        typer.Argument(
+            description="URL of a node. Name several nodes for failover.", metavar="URL"
+        ),
     ],
     ca_file: Annotated[
         Path | None,
         typer.Option(
             metavar="FILE",
-            help="Certificate of a private CA to trust for this cluster.",
+            description="Certificate of a private CA to trust for this cluster.",
             exists=True,
             dir_okay=False,
         ),
@@ -67,7 +69,7 @@ def login(
         str | None,
         typer.Option(
             metavar="sha256:HEX",
-            help="Fetch the cluster's own CA, and trust it if it has this fingerprint.",
+            description="Fetch the cluster's own CA, and trust it if it has this fingerprint.",
         ),
     ] = None,
     proxy_url: Annotated[
@@ -75,11 +77,11 @@ def login(
         typer.Option(
             "--proxy",
             metavar="URL",
-            help="Reach this cluster through an HTTP proxy, now and in later commands.",
+            description="Reach this cluster through an HTTP proxy, now and in later commands.",
         ),
     ] = None,
     plaintext: Annotated[
-        bool, typer.Option("--plaintext", help="Allow an http:// URL on another machine.")
+        bool, typer.Option("--plaintext", description="Allow an http:// URL on another machine.")
     ] = False,
     folder: Annotated[Path | None, From(_preferred_folder)] = None,
 ) -> None:
@@ -212,7 +214,9 @@ def whoami(url: NodeUrl, output: Output) -> None:
 def logout(
     url: Annotated[
         str | None,
-        typer.Argument(help="URL of the cluster. Default: the most recent login.", metavar="URL"),
+        typer.Argument(
+            description="URL of the cluster. Default: the most recent login.", metavar="URL"
+        ),
     ],
     output: Output,
 ) -> None:

@@ -18,25 +18,30 @@ def autolink(
     name: Annotated[
         str,
         typer.Argument(
-            help="A repository (acme/web), or an account or a group for all of its repositories.",
+            description=(
+                "A repository (acme/web), or an account or a group for all of its repositories."
+            ),
             metavar="NAME",
         ),
     ],
     output: Output,
     prefix: Annotated[
-        str | None, typer.Argument(help="For example JIRA-. Omit it to list the autolinks.")
+        str | None, typer.Argument(description="For example JIRA-. Omit it to list the autolinks.")
     ] = None,
     target: Annotated[
         str | None,
         typer.Argument(
-            help="Where the link leads. <num> stands for what follows the prefix.", metavar="URL"
+            description="Where the link leads. <num> stands for what follows the prefix.",
+            metavar="URL",
         ),
     ] = None,
     numeric: Annotated[
         bool,
-        typer.Option("--numeric", help="Match only digits after the prefix, and no letters."),
+        typer.Option(
+            "--numeric", description="Match only digits after the prefix, and no letters."
+        ),
     ] = False,
-    off: Annotated[bool, typer.Option("--off", help="Remove the autolink.")] = False,
+    off: Annotated[bool, typer.Option("--off", description="Remove the autolink.")] = False,
 ) -> None:
     """Turn words such as JIRA-123 into links in pull requests and commit messages.
 

@@ -31,7 +31,7 @@ def delete(
     consent: Consent,
     *,
     permanent: Annotated[
-        bool, typer.Option("--permanent", help="Bypass the trash. This cannot be undone.")
+        bool, typer.Option("--permanent", description="Bypass the trash. This cannot be undone.")
     ] = False,
     dry_run: DryRun = False,
 ) -> Deleted | None:

@@ -27,31 +27,36 @@ def export(
     name: Annotated[
         str | None,
         typer.Argument(
-            help=f"The repository. With --all, the destination, which defaults to ./{ALL_FOLDER}.",
+            description=(
+                f"The repository. With --all, the destination, which defaults to ./{ALL_FOLDER}."
+            ),
             metavar="OWNER/REPO",
         ),
     ],
     folder: Annotated[
-        Path | None, typer.Argument(help="Destination. Default: REPO.git in this folder.")
+        Path | None, typer.Argument(description="Destination. Default: REPO.git in this folder.")
     ],
     output: Output,
     *,
     all_: Annotated[
         bool,
         typer.Option(
-            "--all", help="Save every repository that you may read, with all its stored files."
+            "--all",
+            description="Save every repository that you may read, with all its stored files.",
         ),
     ] = False,
     local: Annotated[
         bool,
-        typer.Option("--local", help="Read from the node without a quorum. The data may be stale."),
+        typer.Option(
+            "--local", description="Read from the node without a quorum. The data may be stale."
+        ),
     ] = False,
     by_id: ById = False,
     missing_files: Annotated[
         bool,
         typer.Option(
             "--missing-files",
-            help="Succeed even if a stored large file cannot be saved. It is still listed.",
+            description="Succeed even if a stored large file cannot be saved. It is still listed.",
         ),
     ] = False,
 ) -> None:

@@ -27,13 +27,14 @@ def import_(
     source: Annotated[
         str,
         typer.Argument(
-            help="URL or folder, as for git clone. With --all, an owner's URL.", metavar="URL"
+            description="URL or folder, as for git clone. With --all, an owner's URL.",
+            metavar="URL",
         ),
     ],
     name: Annotated[
         str | None,
         typer.Argument(
-            help="Name of the new repository. With --all, give only its owner, or omit it.",
+            description="Name of the new repository. With --all, give only its owner, or omit it.",
             metavar="OWNER/REPO",
         ),
     ],
@@ -43,7 +44,7 @@ def import_(
         bool,
         typer.Option(
             "--all",
-            help=(
+            description=(
                 "Import every repository of an owner on GitHub, Gitea or GitLab. "
                 "Set GITQUORUM_SOURCE_TOKEN for private ones."
             ),
@@ -52,63 +53,68 @@ def import_(
     jobs: Annotated[
         int | None,
         typer.Option(
-            min=1, max=16, help=f"With --all: how many imports run at once. Default: {JOBS}."
+            ge=1, le=16, description=f"With --all: how many imports run at once. Default: {JOBS}."
         ),
     ] = None,
     exclude: Annotated[
         list[str] | None,
         typer.Option(
             metavar="PATTERN",
-            help="With --all: leave out these repositories, such as 'old-*'. Repeatable.",
+            description="With --all: leave out these repositories, such as 'old-*'. Repeatable.",
         ),
     ] = None,
     public: Annotated[
         bool,
         typer.Option(
             "--public",
-            help="With --all: make a new repository public if its source needs no sign-in.",
+            description="With --all: make a new repository public if its source needs no sign-in.",
         ),
     ] = False,
     update: Annotated[
         bool,
         typer.Option(
             "--update",
-            help="Bring an imported repository up to date. Changes made in this cluster are kept.",
+            description=(
+                "Bring an imported repository up to date. Changes made in this cluster are kept."
+            ),
         ),
     ] = False,
     prune: Annotated[
         bool,
         typer.Option(
             "--prune",
-            help="With --update: overwrite changes made here, and delete what the source lacks.",
+            description=(
+                "With --update: overwrite changes made here, and delete what the source lacks."
+            ),
         ),
     ] = False,
     dry_run: Annotated[
         bool,
         typer.Option(
-            "--dry-run", help="With --prune: only show what would be deleted or overwritten."
+            "--dry-run", description="With --prune: only show what would be deleted or overwritten."
         ),
     ] = False,
     allow_unrelated: Annotated[
         bool,
         typer.Option(
             "--allow-unrelated-histories",
-            help="Continue or update a repository that came from another source.",
+            description="Continue or update a repository that came from another source.",
         ),
     ] = False,
     skip_invalid_refs: Annotated[
         bool,
         typer.Option(
-            "--skip-invalid-refs", help="Leave out refs whose names are too long or not UTF-8."
+            "--skip-invalid-refs",
+            description="Leave out refs whose names are too long or not UTF-8.",
         ),
     ] = False,
     missing_files: Annotated[
-        bool, typer.Option("--missing-files", help="Skip files that the source has lost.")
+        bool, typer.Option("--missing-files", description="Skip files that the source has lost.")
     ] = False,
     missing_rules: Annotated[
         bool,
         typer.Option(
-            "--missing-rules", help="Succeed even if some protection rules cannot be copied."
+            "--missing-rules", description="Succeed even if some protection rules cannot be copied."
         ),
     ] = False,
     client_url: ClientUrl = "",

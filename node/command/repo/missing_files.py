@@ -27,7 +27,8 @@ def missing(
     name: Annotated[
         str | None,
         typer.Argument(
-            help="The repository to check. Default: all that you may read.", metavar="OWNER/REPO"
+            description="The repository to check. Default: all that you may read.",
+            metavar="OWNER/REPO",
         ),
     ] = None,
     *,
@@ -35,7 +36,9 @@ def missing(
         bool,
         typer.Option(
             "--accept",
-            help="Accept their loss, so that they are no longer reported. Requires the admin role.",
+            description=(
+                "Accept their loss, so that they are no longer reported. Requires the admin role."
+            ),
         ),
     ] = False,
 ) -> None:

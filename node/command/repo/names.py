@@ -55,7 +55,7 @@ def rename(
     new: Annotated[
         str,
         typer.Argument(
-            help="The new name. If it has another owner, the repository is transferred.",
+            description="The new name. If it has another owner, the repository is transferred.",
             metavar="OWNER/NEW",
         ),
     ],
@@ -65,7 +65,7 @@ def rename(
         bool,
         typer.Option(
             "--keep-access",
-            help=(
+            description=(
                 "In a transfer, keep the grants, tokens, deploy keys, CI jobs, webhooks and push "
                 "mirrors."
             ),
@@ -127,9 +127,9 @@ def trash(
     days: Annotated[
         int | None,
         typer.Option(
-            min=0,
-            max=3650,
-            help=(
+            ge=0,
+            le=3650,
+            description=(
                 "Set how many days the trash keeps repositories that are deleted from now on. 0 "
                 "turns the trash off."
             ),
@@ -178,7 +178,7 @@ def undelete(
     output: Output,
     *,
     new: Annotated[
-        str | None, typer.Option("--as", metavar="OWNER/NEW", help="Give it another name.")
+        str | None, typer.Option("--as", metavar="OWNER/NEW", description="Give it another name.")
     ] = None,
     by_id: ById = False,
 ) -> None:

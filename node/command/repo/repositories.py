@@ -43,13 +43,15 @@ def create(
         str | None,
         typer.Option(
             metavar="REGION",
-            help="The region whose nodes vote on it. Default: the cluster's home region.",
+            description="The region whose nodes vote on it. Default: the cluster's home region.",
         ),
     ] = None,
     object_format: Annotated[
         ObjectFormat | None,
         typer.Option(
-            help="The hash function that names its objects. By default, the first push decides."
+            description=(
+                "The hash function that names its objects. By default, the first push decides."
+            )
         ),
     ] = None,
     *,
@@ -79,7 +81,7 @@ def fork(
     parent: Annotated[
         str,
         typer.Argument(
-            help="The repository to copy. Requires write access.", metavar="OWNER/PARENT"
+            description="The repository to copy. Requires write access.", metavar="OWNER/PARENT"
         ),
     ],
     name: RepoName,
@@ -211,10 +213,11 @@ def show_list(
     url: NodeUrl,
     output: Output,
     owner: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Only the repositories of this owner.")
+        str | None, typer.Option(metavar="NAME", description="Only the repositories of this owner.")
     ] = None,
     after: Annotated[
-        str | None, typer.Option(metavar="OWNER/REPO", help="Continue the list after this name.")
+        str | None,
+        typer.Option(metavar="OWNER/REPO", description="Continue the list after this name."),
     ] = None,
 ) -> None:
     """List the repositories that you may read."""

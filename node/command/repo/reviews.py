@@ -36,12 +36,16 @@ def reviews(
     name: RepoName,
     output: Output,
     branch: Annotated[
-        str, typer.Argument(help="Default: the default branch.", show_default=False)
+        str, typer.Argument(description="Default: the default branch.", show_default=False)
     ] = "",
     *,
-    since: Annotated[datetime | None, typer.Option(help="Only from this time on (UTC).")] = None,
-    until: Annotated[datetime | None, typer.Option(help="Only before this time (UTC).")] = None,
-    as_csv: Annotated[bool, typer.Option("--csv", help="Print the rows as CSV.")] = False,
+    since: Annotated[
+        datetime | None, typer.Option(description="Only from this time on (UTC).")
+    ] = None,
+    until: Annotated[
+        datetime | None, typer.Option(description="Only before this time (UTC).")
+    ] = None,
+    as_csv: Annotated[bool, typer.Option("--csv", description="Print the rows as CSV.")] = False,
 ) -> None:
     """Show who wrote, approved and merged each change of a branch.
 

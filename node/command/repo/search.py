@@ -20,18 +20,22 @@ It must exceed the node's own timeouts for getting a worker and for running git.
 def search(
     url: NodeUrl,
     name: RepoName,
-    text: Annotated[str, typer.Argument(help="The text to find.")],
+    text: Annotated[str, typer.Argument(description="The text to find.")],
     output: Output,
-    rev: Annotated[str, typer.Option(help="The branch, tag or commit to search.")] = "HEAD",
-    path: Annotated[str, typer.Option(help="Search only this file or directory.")] = "",
+    rev: Annotated[str, typer.Option(description="The branch, tag or commit to search.")] = "HEAD",
+    path: Annotated[str, typer.Option(description="Search only this file or directory.")] = "",
     regex: Annotated[
         bool,
-        typer.Option("--regex", "-E", help="Treat TEXT as a POSIX extended regular expression."),
+        typer.Option(
+            "--regex", "-E", description="Treat TEXT as a POSIX extended regular expression."
+        ),
     ] = False,
     ignore_case: Annotated[
-        bool, typer.Option("--ignore-case", "-i", help="Match upper and lower case alike.")
+        bool, typer.Option("--ignore-case", "-i", description="Match upper and lower case alike.")
     ] = False,
-    limit: Annotated[int, typer.Option(min=1, max=1000, help="Number of lines to show.")] = 100,
+    limit: Annotated[
+        int, typer.Option(ge=1, le=1000, description="Number of lines to show.")
+    ] = 100,
 ) -> None:
     """Find lines in a repository's text files, like git grep, without a clone."""
     options = {

@@ -20,10 +20,10 @@ from node.command.output import Output, table
 from node.command.previews import review, show_replaced
 from node.command.repo import outposts
 
-Who = Annotated[str, typer.Argument(help="An account or a group.", metavar="NAME")]
+Who = Annotated[str, typer.Argument(description="An account or a group.", metavar="NAME")]
 Role = Annotated[
     Literal["read", "write", "admin", "none"],
-    typer.Argument(help="The role to grant. none revokes access."),
+    typer.Argument(description="The role to grant. none revokes access."),
 ]
 
 
@@ -75,34 +75,37 @@ def edit_command(
         bool | None,
         typer.Option(
             "--public/--private",
-            help="Anyone may read a public repository. A private one requires a role.",
+            description="Anyone may read a public repository. A private one requires a role.",
         ),
     ] = None,
     internal: Annotated[
         bool,
         typer.Option(
             "--internal",
-            help=(
+            description=(
                 "Let every account read the repository. Guests and the tokens and keys of other "
                 "repositories cannot."
             ),
         ),
     ] = False,
     about: Annotated[
-        str | None, typer.Option(metavar="TEXT", help="Description, up to 350 characters.")
+        str | None, typer.Option(metavar="TEXT", description="Description, up to 350 characters.")
     ] = None,
     default_branch: Annotated[
-        str | None, typer.Option(help="The branch that a clone checks out.", metavar="BRANCH")
+        str | None,
+        typer.Option(description="The branch that a clone checks out.", metavar="BRANCH"),
     ] = None,
     archived: Annotated[
         bool | None,
-        typer.Option("--archived/--no-archived", help="An archived repository rejects pushes."),
+        typer.Option(
+            "--archived/--no-archived", description="An archived repository rejects pushes."
+        ),
     ] = None,
     archive_lfs: Annotated[
         bool | None,
         typer.Option(
             "--archive-lfs/--no-archive-lfs",
-            help=(
+            description=(
                 "Put large files instead of their pointers into tar and zip downloads. "
                 "This changes their checksums."
             ),
@@ -112,7 +115,7 @@ def edit_command(
         str | None,
         typer.Option(
             metavar="REGION",
-            help=(
+            description=(
                 "Add an outpost, which accepts pushes in that region, or change the outpost's "
                 "settings."
             ),
@@ -121,7 +124,7 @@ def edit_command(
     writes: Annotated[
         Literal["cut-off", "always"] | None,
         typer.Option(
-            help=(
+            description=(
                 "Whether the outpost accepts pushes always, or only while it is cut off from "
                 "home. A new outpost starts with cut-off."
             )
@@ -130,7 +133,7 @@ def edit_command(
     policy: Annotated[
         Literal["keep-both", "last-writer-wins", "manual"] | None,
         typer.Option(
-            help=(
+            description=(
                 "How the outpost's conflicts with home are resolved. "
                 "A new outpost starts with keep-both."
             )
@@ -141,14 +144,14 @@ def edit_command(
         typer.Option(
             "--no-outpost",
             metavar="REGION",
-            help="Remove that outpost, once its pushes have reached home.",
+            description="Remove that outpost, once its pushes have reached home.",
         ),
     ] = None,
     accept_loss: Annotated[
         bool,
         typer.Option(
             "--accept-loss",
-            help="With --no-outpost: discard its pushes that have not reached home.",
+            description="With --no-outpost: discard its pushes that have not reached home.",
         ),
     ] = False,
     node: At = None,

@@ -59,7 +59,7 @@ def sweep(
         bool,
         typer.Option(
             "--now",
-            help=(
+            description=(
                 "Remove all unreachable objects now, such as a leaked secret. "
                 "Asks for confirmation."
             ),
@@ -70,7 +70,7 @@ def sweep(
         typer.Option(
             "--commit",
             metavar="ID",
-            help=(
+            description=(
                 "A commit with a leaked secret, which is removed even from the pull requests that "
                 "have it. Implies --now, and can be repeated."
             ),
@@ -80,7 +80,7 @@ def sweep(
         bool | None,
         typer.Option(
             "--delete-orphans/--keep-orphans",
-            help=(
+            description=(
                 "Whether to delete the large files to which the repository has no pointer, such "
                 "as those of a refused push. They are kept by default, because other "
                 "repositories may use them through lfs.url."
@@ -92,9 +92,9 @@ def sweep(
         float,
         typer.Option(
             "--wait",
-            min=0,
+            ge=0,
             metavar="SECONDS",
-            help=(
+            description=(
                 "How long to wait for the sweep to finish. After that, it continues in the "
                 "background."
             ),

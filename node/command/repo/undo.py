@@ -29,10 +29,12 @@ def reflog(
     output: Output,
     ref: Annotated[
         str,
-        typer.Argument(help="A branch, tag or full ref name. Default: all.", show_default=False),
+        typer.Argument(
+            description="A branch, tag or full ref name. Default: all.", show_default=False
+        ),
     ] = "",
     limit: Annotated[
-        int, typer.Option(min=1, max=1_000_000, help="Number of updates to show.")
+        int, typer.Option(ge=1, le=1_000_000, description="Number of updates to show.")
     ] = 50,
 ) -> list[RefChange]:
     """Show who created, moved and deleted refs, newest first."""
@@ -51,23 +53,26 @@ def reflog(
 def restore_ref(
     url: NodeUrl,
     name: RepoName,
-    ref: Annotated[str, typer.Argument(help="A branch, tag or full ref name.")],
+    ref: Annotated[str, typer.Argument(description="A branch, tag or full ref name.")],
     output: Output,
     confirm: Confirm,
     *,
     before: Annotated[
         int | None,
         typer.Option(
-            min=1, metavar="VERSION", help="The version in repo reflog to undo. Default: the last."
+            ge=1,
+            metavar="VERSION",
+            description="The version in repo reflog to undo. Default: the last.",
         ),
     ] = None,
     at: Annotated[
-        str | None, typer.Option(metavar="TIME", help=f"Restore its value at this time, {HELP}.")
+        str | None,
+        typer.Option(metavar="TIME", description=f"Restore its value at this time, {HELP}."),
     ] = None,
     as_: Annotated[
         str,
         typer.Option(
-            "--as", metavar="NAME", help="Create this ref instead, and leave REF unchanged."
+            "--as", metavar="NAME", description="Create this ref instead, and leave REF unchanged."
         ),
     ] = "",
 ) -> Mapping[str, object]:

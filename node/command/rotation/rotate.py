@@ -12,18 +12,21 @@ from node.crypto.shared_keys import Kind
 from node.deploy.rotation.rotation import Rotation
 
 Finish = Annotated[
-    bool, typer.Option("--finish", help="Drop the old key, once all clients have the new one.")
+    bool,
+    typer.Option("--finish", description="Drop the old key, once all clients have the new one."),
 ]
 Now = Annotated[
     bool,
     typer.Option(
         "--now",
-        help="Replace the key without an overlap. Clients fail until they have the new one.",
+        description="Replace the key without an overlap. Clients fail until they have the new one.",
     ),
 ]
 CopyFrom = Annotated[
     str | None,
-    typer.Option(metavar="NODE", help="Copy this node's keys to all nodes, and make no new key."),
+    typer.Option(
+        metavar="NODE", description="Copy this node's keys to all nodes, and make no new key."
+    ),
 ]
 
 

@@ -20,19 +20,22 @@ USUAL = {"hourly": 24, "daily": 30, "monthly": 12}
 
 
 def _count(what: str) -> typer.models.OptionInfo:
-    return cast("typer.models.OptionInfo", typer.Option(min=0, metavar="N", help=what))
+    return cast("typer.models.OptionInfo", typer.Option(ge=0, metavar="N", description=what))
 
 
 @dataclass(frozen=True, kw_only=True)
 class PlanOptions:
     every: Annotated[
-        int, typer.Option(metavar="HOURS", help="The interval: 1, 2, 3, 4, 6, 8, 12 or 24 hours.")
+        int,
+        typer.Option(
+            metavar="HOURS", description="The interval: 1, 2, 3, 4, 6, 8, 12 or 24 hours."
+        ),
     ] = 24
     at: Annotated[
         str,
         typer.Option(
             metavar="HH:MM",
-            help=(
+            description=(
                 "When the backup runs, by this machine's clock. With --every, the other runs are "
                 "counted from this time."
             ),
@@ -52,16 +55,17 @@ class PlanOptions:
     keep_all: Annotated[
         bool,
         typer.Option(
-            "--keep-all", help="Never remove a backup. Use this if the credentials cannot delete."
+            "--keep-all",
+            description="Never remove a backup. Use this if the credentials cannot delete.",
         ),
     ] = False
     verify_every: Annotated[
         int,
         typer.Option(
-            min=0,
-            max=366,
+            ge=0,
+            le=366,
             metavar="DAYS",
-            help="Days between verifications of the backups. 0 means never.",
+            description="Days between verifications of the backups. 0 means never.",
         ),
     ] = 7
 

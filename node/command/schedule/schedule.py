@@ -76,7 +76,7 @@ def schedule_backup(
     path: Annotated[
         str | None,
         typer.Argument(
-            help="s3://BUCKET/PREFIX, or a folder on another disk of this machine.",
+            description="s3://BUCKET/PREFIX, or a folder on another disk of this machine.",
             metavar="DESTINATION",
         ),
     ],
@@ -88,12 +88,17 @@ def schedule_backup(
     *,
     given: Annotated[set[str], From(given_options)],
     update: Annotated[
-        bool, typer.Option("--update", help="Fail unless the destination has a schedule already.")
+        bool,
+        typer.Option("--update", description="Fail unless the destination has a schedule already."),
     ] = False,
-    show: Annotated[bool, typer.Option("--show", help="Show the schedules and results.")] = False,
-    now: Annotated[bool, typer.Option("--now", help="Run an existing schedule now.")] = False,
+    show: Annotated[
+        bool, typer.Option("--show", description="Show the schedules and results.")
+    ] = False,
+    now: Annotated[
+        bool, typer.Option("--now", description="Run an existing schedule now.")
+    ] = False,
     off: Annotated[
-        bool, typer.Option("--off", help="Remove the schedule. The backups stay.")
+        bool, typer.Option("--off", description="Remove the schedule. The backups stay.")
     ] = False,
     dry_run: DryRun = False,
 ) -> None:

@@ -17,7 +17,9 @@ from node.deploy.running.statuses import node_statuses
 from node.deploy.setup import folder, service
 from node.deploy.setup.waiting import wait_until_ready
 
-DryRun = Annotated[bool, typer.Option("--dry-run", help="List the steps, but change nothing.")]
+DryRun = Annotated[
+    bool, typer.Option("--dry-run", description="List the steps, but change nothing.")
+]
 
 
 def machine_of(context: typer.Context) -> MachineNode:

@@ -34,14 +34,14 @@ CHAIN = "fullchain.pem"
 PRIVATE_KEY = "privkey.pem"
 
 Force = Annotated[
-    bool, typer.Option("--force", help="Restart the node even while another one is down.")
+    bool, typer.Option("--force", description="Restart the node even while another one is down.")
 ]
 
 
 def set_public_url(
     home: Machine,
     url: Annotated[
-        str, typer.Argument(help="The URL for clients, such as https://git.example.org.")
+        str, typer.Argument(description="The URL for clients, such as https://git.example.org.")
     ],
     output: Output,
     confirm: Confirm,
@@ -100,7 +100,7 @@ def install_certificate(
         typer.Argument(
             envvar="RENEWED_LINEAGE",
             metavar="FOLDER",
-            help=f"The folder with {CHAIN} and {PRIVATE_KEY}, as certbot makes it.",
+            description=f"The folder with {CHAIN} and {PRIVATE_KEY}, as certbot makes it.",
         ),
     ],
     output: Output,

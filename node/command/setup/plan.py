@@ -45,20 +45,22 @@ PASSWORD_LENGTH_MAX = 1024
 class SetupOptions:
     url: Annotated[
         str | None,
-        typer.Option(help="On the first machine: its URL, such as https://git1.example.org."),
+        typer.Option(
+            description="On the first machine: its URL, such as https://git1.example.org."
+        ),
     ] = None
     admin: Annotated[
         str | None,
         typer.Option(
             metavar="NAME",
-            help="With --url: the name of the first account, which is a cluster admin.",
+            description="With --url: the name of the first account, which is a cluster admin.",
         ),
     ] = None
     join: Annotated[
         str | None,
         typer.Option(
             metavar="INVITATION",
-            help=(
+            description=(
                 "On the other machines: the invitation that node add printed, or - to read it "
                 "from stdin."
             ),
@@ -68,7 +70,7 @@ class SetupOptions:
         str | None,
         typer.Option(
             metavar="URL",
-            help=(
+            description=(
                 "With --url: vote through RabbitMQ, at amqps://USER@HOST/VHOST. "
                 f"The password is read from stdin, or from {PASSWORD_VARIABLE}."
             ),
@@ -78,29 +80,32 @@ class SetupOptions:
         Path | None,
         typer.Option(
             metavar="FILE",
-            help="The broker's private CA, or its self-signed certificate.",
+            description="The broker's private CA, or its self-signed certificate.",
             exists=True,
             dir_okay=False,
         ),
     ] = None
     ssh: Annotated[
-        bool, typer.Option("--ssh", help=f"With --url: enable git over SSH, on port {SSH_PORT}.")
+        bool,
+        typer.Option("--ssh", description=f"With --url: enable git over SSH, on port {SSH_PORT}."),
     ] = False
     ssh_port: Annotated[
         int | None,
-        typer.Option(min=1, max=65_535, metavar="PORT", help="Enable git over SSH, on this port."),
+        typer.Option(
+            ge=1, le=65_535, metavar="PORT", description="Enable git over SSH, on this port."
+        ),
     ] = None
     cluster: Annotated[
         str | None,
         typer.Option(
-            metavar="NAME", help="With --url: the name of the cluster. Default: gitquorum."
+            metavar="NAME", description="With --url: the name of the cluster. Default: gitquorum."
         ),
     ] = None
     restore: Annotated[
         str | None,
         typer.Option(
             metavar="FOLDER",
-            help=(
+            description=(
                 "After all data is lost: found the cluster again, from the last backup in this "
                 "folder or in s3://BUCKET/PREFIX."
             ),
@@ -109,23 +114,23 @@ class SetupOptions:
     number: Annotated[
         int | None,
         typer.Option(
-            min=1,
+            ge=1,
             metavar="N",
-            help="With --restore: use the backup with this number instead of the last.",
+            description="With --restore: use the backup with this number instead of the last.",
         ),
     ] = None
     at: Annotated[
         str | None,
         typer.Option(
             metavar="TIME",
-            help=f"With --restore: use the last backup that began by this time, {HELP}.",
+            description=f"With --restore: use the last backup that began by this time, {HELP}.",
         ),
     ] = None
     without: Annotated[
         list[Service] | None,
         typer.Option(
             metavar="SERVICE",
-            help=(
+            description=(
                 "With --restore: leave out the saved settings for a service that is gone: "
                 f"{', '.join(Service)}. Repeatable."
             ),

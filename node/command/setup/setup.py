@@ -55,12 +55,16 @@ def setup(
         bool,
         typer.Option(
             "--force",
-            help="If this machine has another node, stop it, and put its data and keys aside.",
+            description=(
+                "If this machine has another node, stop it, and put its data and keys aside."
+            ),
         ),
     ] = False,
     dry_run: Annotated[
         bool,
-        typer.Option("--dry-run", help="Run the checks and list the steps, but change nothing."),
+        typer.Option(
+            "--dry-run", description="Run the checks and list the steps, but change nothing."
+        ),
     ] = False,
 ) -> None:
     """Make this machine a node that runs as a service. Run it as root, after make install.

@@ -24,11 +24,15 @@ def uninstall(
     *,
     purge: Annotated[
         bool,
-        typer.Option("--purge", help="Also delete the node's repositories, keys and settings."),
+        typer.Option(
+            "--purge", description="Also delete the node's repositories, keys and settings."
+        ),
     ] = False,
     force: Annotated[
         bool,
-        typer.Option("--force", help="Continue although the node is still a member of a cluster."),
+        typer.Option(
+            "--force", description="Continue although the node is still a member of a cluster."
+        ),
     ] = False,
     yes: Apply = False,
 ) -> None:
