@@ -230,8 +230,8 @@ def _find_or_make(
     home: Home, options: UpOptions, counts: dict[str, int], output: Output
 ) -> Cluster:
     if not home.exists:
-        nodes = sum(counts.values()) or options.nodes or 3
-        base_port = options.base_port or PORT
+        nodes = sum(counts.values()) or (3 if options.nodes is None else options.nodes)
+        base_port = PORT if options.base_port is None else options.base_port
         check_numbers(nodes, base_port)
         numbers = range(1, nodes + 1)
         planned = [
