@@ -107,9 +107,10 @@ def _prepare(target: Repository, source: Source) -> Sequence[int]:
 @contextmanager
 def _looping(send: Send) -> Iterator[Synchronized[int]]:
     """Repeats a request in another process, and yields the number of answers."""
-    stop = multiprocessing.Event()
-    answers = multiprocessing.Value("i", 0)
-    process = multiprocessing.Process(target=_repeat, args=(send, stop, answers), daemon=True)
+    forks = multiprocessing.get_context("fork")  # ``send`` cannot be pickled
+    stop = forks.Event()
+    answers = forks.Value("i", 0)
+    process = forks.Process(target=_repeat, args=(send, stop, answers), daemon=True)
     process.start()
     try:
         yield answers

@@ -87,7 +87,6 @@ def recover(data, tell, made_room):
 
 @pytest.mark.slow
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
 def test_a_node_rejoins_after_being_killed_at_any_step_of_journal_recovery(data):
     damaged = b"X" + (data / FILE).read_bytes()[1:]
     log = (data / f"{FILE}-wal").read_bytes()
