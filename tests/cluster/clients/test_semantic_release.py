@@ -14,6 +14,8 @@ from tests.support.cluster.lab import lab
 
 OWN_FOLDER = f"{sys.prefix}/semantic-release/bin"
 PROGRAM = shutil.which("semantic-release", path=OWN_FOLDER) or shutil.which("semantic-release")
+PATH = f"{sys.prefix}/git/bin:{os.environ['PATH']}"
+"""Its library for Git needs git 2.42, which is newer than that of Debian 12."""
 
 pytestmark = [
     pytest.mark.long,
@@ -60,7 +62,7 @@ def test_python_semantic_release_can_publish_a_release(tmp_path):
         )
         git("push", "--set-upstream", "origin", "main", cwd=work)
         for command in ("version", "publish"):
-            environment = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "GH_TOKEN": token}
+            environment = {"PATH": PATH, "HOME": str(tmp_path), "GH_TOKEN": token}
             done = subprocess.run(
                 [PROGRAM, command],
                 cwd=work,
