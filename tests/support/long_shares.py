@@ -31,6 +31,8 @@ def shares(items, seconds):
     brief = {}
     costly = {}
     for item in sorted(items, key=lambda item: item.nodeid):
+        if item.get_closest_marker("in_no_share"):
+            continue
         workers = WORKERS if item.get_closest_marker("alone") else 1
         duration_s = seconds.get(function_of(item.nodeid))
         cost_s = COSTLY_SHARE_S if duration_s is None else duration_s * workers

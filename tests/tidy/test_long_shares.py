@@ -44,6 +44,11 @@ def test_successive_commits_run_every_long_test_and_all_other_tests_every_time(m
     assert printed[3][-1].endswith(f"--long-share {19:040x}")
 
 
+def test_a_test_can_be_kept_out_of_all_shares():
+    kept_out = Item("a::test", ("long", "in_no_share"))
+    assert long_shares.shares([kept_out], {"a::test": 1}) == ([], [])
+
+
 def test_the_brief_tests_of_a_file_are_spread_over_shares_of_about_equal_cost():
     seconds = {
         f"{file:02}::test_{number}": 1 + (file + 7 * number) % long_shares.BRIEF_S

@@ -17,7 +17,8 @@ from tests.support.commands import entries
 from tests.support.values.ssh import need, public_line
 from tests.support.waiting import wait
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+# Not every mirror of conda-forge has the required Python for Windows, so CI cannot rely on it.
+pytestmark = [pytest.mark.long, pytest.mark.in_no_share, pytest.mark.timeout(900)]
 
 EVERY_HELP = """
 import sys
