@@ -24,7 +24,7 @@ from api.rest.openapi import (
     WRITE_PROBLEMS,
     documented,
 )
-from api.rest.outcomes import committed_on, note, noted, unconfirmed
+from api.rest.outcomes import note, noted, unconfirmed
 from api.rest.parameters import (
     PAGE_MAX,
     Cursor,
@@ -495,7 +495,7 @@ def changed_answer(
         changed=True,
         version=outcome.position.version if outcome.position else 0,
         transaction_id=outcome.txn,
-        committed_on=[*committed_on(outcome)],
+        committed_on=[*outcome.committed_on],
         quorum=outcome.quorum,
         changes=shown_changes(found),
         **noted(outcome),

@@ -23,7 +23,7 @@ def note(request: Request, outcome: Outcome | None) -> None:
 
 
 def committed(name: RepositoryName, outcome: Outcome, me: NodeId) -> CommittedChange:
-    nodes = committed_on(outcome)
+    nodes = outcome.committed_on
     took = origin(outcome, me)
     return {
         "repo_id": str(name),
@@ -39,15 +39,6 @@ def committed(name: RepositoryName, outcome: Outcome, me: NodeId) -> CommittedCh
 def noted(outcome: Outcome | None) -> Noted:
     notes = notes_of(outcome)
     return Noted(notes=notes) if notes else Noted()
-
-
-def committed_on(outcome: Outcome) -> list[NodeId]:
-    """Returns the nodes that voted yes, and so are known to have stored the change durably. An
-    outcome read from history has no votes, so the certificate's signers are returned instead."""
-    voted = {report.node for report in outcome.votes if report.vote == "yes"}
-    if outcome.certificate is not None:
-        voted |= {vote.node for vote in outcome.certificate.votes}
-    return sorted(voted)
 
 
 def origin(outcome: Outcome, me: NodeId) -> NodeId:

@@ -154,12 +154,20 @@ class Outcome:
         return self
 
     @property
+    def committed_on(self) -> list[NodeId]:
+        """The voters known to hold the change durably. If another node has finished the change,
+        this one has not seen all votes, so the certificate's signers count too."""
+        voted = {report.node for report in self.votes if report.vote == "yes"}
+        signed = {vote.node for vote in self.certificate.votes} if self.certificate else set()
+        return sorted(voted | signed)
+
+    @property
     def confirmed(self) -> int:
-        """The number of voters known to hold the change durably. If another node has finished
-        the change, this one has not seen all votes, but a commit always takes a majority."""
-        seen = sum(vote.vote == "yes" for vote in self.votes)
+        """The number of voters that hold the change durably. A commit always takes a majority,
+        even if this node cannot name it for lack of a certificate."""
+        known = len(self.committed_on)
         is_committed = self.kind is OutcomeKind.COMMITTED and self.voters
-        return max(seen, self.voters // 2 + 1) if is_committed else seen
+        return max(known, self.voters // 2 + 1) if is_committed else known
 
     @property
     def code(self) -> Reason | None:
