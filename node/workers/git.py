@@ -542,8 +542,15 @@ class Git:
 
     def sample(self, entry: Entry, bytes_max: int) -> bytes | None:
         """Returns the beginning of a file of any size, or ``None`` if it is too large to look
-        into."""
-        return self.blob(entry.oid, bytes_max) if entry.size <= SAMPLED_BYTES_MAX else None
+        into. A smaller file can be so too, if it is a delta of a huge one."""
+        if entry.size > SAMPLED_BYTES_MAX:
+            return None
+        try:
+            return self.blob(entry.oid, bytes_max)
+        except TooMuch:
+            if entry.size <= bytes_max:
+                raise
+            return None
 
 
 class _Matches:

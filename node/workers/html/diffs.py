@@ -148,10 +148,8 @@ def between(git: Git, job: Options, old: str, new: str) -> Diff:
     else:
         whole = (*words, "-p", "--full-index")
         command = shown[0].patch_command(old, new, *spaces) if job.file else whole
-        patch, complete = git.limited_output(*command, bytes_max=BYTES_MAX)
+        patch, complete = _patch(git, command, shown, is_single=bool(job.file))
         if not complete:
-            if job.file and len(patch) < BYTES_MAX:  # the time has run out
-                raise TooMuch
             excess = f"{BYTES_MAX >> 20} MiB"
         complete = complete and patch.count(b"\n") <= FILE_LINES_MAX + 1000
     if job.file and not complete:
@@ -178,6 +176,22 @@ def between(git: Git, job: Options, old: str, new: str) -> Diff:
 
     hurried = _highlight(git, shown)
     return Diff(files, shown, complete, hurried)
+
+
+def _patch(
+    git: Git, command: Sequence[str], shown: Sequence[File], *, is_single: bool
+) -> tuple[bytes, bool]:
+    """Returns the patch up to its limit, and whether it is complete."""
+    try:
+        patch, complete = git.limited_output(*command, bytes_max=BYTES_MAX)
+    except TooMuch:
+        # Git loads a whole binary file that is added or deleted, which may exhaust its memory.
+        if any(file.binary for file in shown):
+            return b"", False
+        raise
+    if is_single and not complete and len(patch) < BYTES_MAX:  # the time has run out
+        raise TooMuch
+    return patch, complete
 
 
 def _requested(job: Options, files: list[File]) -> list[File]:

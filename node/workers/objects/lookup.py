@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from node.workers.charsets import decode_field
-from node.workers.git import Git, ObjectReader, Unreadable, batches
+from node.workers.git import Git, Header, ObjectReader, Unreadable, batches
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,10 +55,15 @@ def _required(oid: str, content: bytes | None) -> bytes:
     return content
 
 
+def headers_of(git: Git, oids: Iterable[str]) -> list[Header]:
+    """Describes the objects without reading them. Absent objects are left out."""
+    names = [oid for oid in set(oids) if oid and not git.abbreviates_record(oid)]
+    return [each for each in git.headers(names) if each]
+
+
 def types_of(git: Git, oids: Iterable[str]) -> dict[str, str]:
     """Returns the type of each object by its full id. Absent objects are left out."""
-    names = [oid for oid in set(oids) if oid and not git.abbreviates_record(oid)]
-    return {each.oid: each.kind for each in git.headers(names) if each}
+    return {each.oid: each.kind for each in headers_of(git, oids)}
 
 
 def merge_base(git: Git, one: str, other: str) -> str:

@@ -5,10 +5,10 @@ from codecs import getincrementaldecoder
 from contextlib import suppress
 
 from node.github.values import Json, escaped
-from node.workers.git import LINK, SUBMODULE, Absent, Entry, Git, TooMuch
+from node.workers.git import LINK, SUBMODULE, Absent, Entry, Git, Header, TooMuch
 from node.workers.objects import shapes
 from node.workers.objects.calls import Call, CallResult, Refused
-from node.workers.objects.lookup import parse, types_of, valid
+from node.workers.objects.lookup import headers_of, parse, types_of, valid
 from node.workers.objects.shapes import result_of
 from node.workers.readme import find_readme, follow_symlinks
 from node.workers.submodules import submodules_of
@@ -42,7 +42,8 @@ def readme(git: Git, call: Call) -> CallResult:
 
 
 def blob(git: Git, call: Call) -> CallResult:
-    entry = git.object(_typed(git, call, "blob"), call.rev)
+    found = _typed(git, call, "blob")
+    entry = Entry("100644", found.oid, found.size, "")
     if call.media == "raw":
         return _raw(git, entry)
     if entry.size > BLOB_BYTES_MAX:
@@ -60,7 +61,7 @@ def git_commit(git: Git, call: Call) -> CallResult:
 
 
 def tag(git: Git, call: Call) -> CallResult:
-    (parsed,) = parse(git, [_typed(git, call, "tag")])
+    (parsed,) = parse(git, [_typed(git, call, "tag").oid])
     return result_of(shapes.tag(call, parsed))
 
 
@@ -93,10 +94,10 @@ def _refs(git: Git, call: Call) -> list[Json]:
     return [shapes.ref(call, name, types.get(oid, "commit"), oid) for name, oid in call.refs]
 
 
-def _typed(git: Git, call: Call, kind: str) -> str:
-    for oid, found in types_of(git, [call.oid]).items():
-        if found == kind:
-            return oid
+def _typed(git: Git, call: Call, kind: str) -> Header:
+    for found in headers_of(git, [call.oid]):
+        if found.kind == kind:
+            return found
     raise Absent(f"There is no {kind} {call.rev}.")
 
 

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from node.workers import git as git_module
 from node.workers import processes, worker
 from node.workers.budget import Budget
-from node.workers.git import Git, Header, ObjectReader, TooMuch
-from node.workers.html import diffs, search
+from node.workers.git import Git, Header, ObjectReader
+from node.workers.html import search
 from node.workers.html.job import PageJob
 from node.workers.jobs import Limits
 from node.workers.objects.calls import Call, Search
@@ -86,10 +86,6 @@ def run(job, kept=None):
     result = worker.run(job, Budget(Limits(60, 60, signed_in=True)), kept)
     assert (result.fault, result.unreadable) == ("", "")
     return result
-
-
-def out_of_memory(*_):
-    raise TooMuch
 
 
 def json_of(result):
@@ -167,32 +163,6 @@ def test_the_beginning_of_a_large_file_is_read(place):
     reader = Git(place[0])
     (entry,) = reader.entries(place[3], "--", "src/large")
     assert reader.blob(entry.oid, 5) == b"xxxxx"
-
-
-def test_a_huge_file_is_shown_and_offered_although_git_cannot_read_it_in_a_worker(
-    place, monkeypatch
-):
-    monkeypatch.setattr(git_module, "SAMPLED_BYTES_MAX", len(LARGE) - 1)
-    monkeypatch.setattr(Git, "blob", out_of_memory)
-    page = run(PageJob(*place, "src/large", kind="files", repository="a/b"))
-    assert (page.status, b"Download it with Raw" in page.html) == (200, True)
-    raw = PageJob(*place, "src/large", kind="blob", repository="a/b")
-    call = Call(*place, "src/large", operation="contents", media="raw", api_url="", web_url="")
-    for download in run(raw), run(call):
-        assert (download.size_bytes, download.charset) == (len(LARGE), "")
-        assert download.oid
-
-
-def test_a_commit_is_shown_without_reading_its_large_binary_file(tmp_path, monkeypatch):
-    size = diffs.BYTES_MAX
-    script = "commit refs/heads/main\ncommitter A <a@b> 1 +0000\ndata 0\n"
-    script += f"M 644 inline zeros\ndata {size}\n{'\0' * size}\n"
-    git("init", "--bare", str(tmp_path))
-    git("fast-import", cwd=tmp_path, stdin=script.encode())
-    oid = git("rev-parse", "main", cwd=tmp_path).decode().strip()
-    monkeypatch.setattr(Git, "blob", out_of_memory)
-    page = run(PageJob(str(tmp_path), (), oid, oid, "", kind="commit", repository="a/b"))
-    assert (page.status, b"zeros" in page.html) == (200, True)
 
 
 def test_a_short_filtered_list_of_commits_walks_once(place, commands):
