@@ -10,7 +10,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from api.web import authorization, cluster
-from api.web.pushes import push_rows
+from api.web.pushes import push_rows, pushes
 from node.access.rules import Credential
 from node.catalog.backup_schedules import Plan
 from node.ports.errors import BeingRepaired, ReadUnavailable, StorageError
@@ -162,6 +162,24 @@ async def test_every_node_shows_the_verified_details_of_a_push(tmp_path: Path) -
         assert "signature of node-1 is wrong" in await here.service.overview.flaw(
             replace(entry, certificate=forged)
         )
+
+
+async def test_a_push_that_a_later_round_has_decided_is_not_shown_as_lacking_votes(
+    here, monkeypatch
+):
+    ada = await here.account("ada")
+    await here.create("ada/Web", {"a": "1"})
+    address, _ = await listed(ada)
+    assert "with 1 vote; 1 is needed" in await ada.reads(address)
+    find = pushes.find
+
+    async def with_too_few_votes(*arguments, **options):
+        return replace(await find(*arguments, **options), quorum=2)
+
+    monkeypatch.setattr(pushes, "find", with_too_few_votes)
+    said = await ada.reads(address)
+    assert "in a later round" in said
+    assert "needed" not in said
 
 
 async def test_a_transaction_url_shows_the_outcome_even_if_no_node_recorded_it(
