@@ -213,12 +213,14 @@ class Reads:
             voters = self._locator.likely_voters(name.key)
             is_stuck = self._peers.outages.lacks(voters.nodes, voters.majority)
             if is_stuck or self._clock.now() >= give_up_at:
-                raise ReadUnavailable(f"{name.asked} is being deleted; try again")
+                raise ReadUnavailable(f"the repository {name.asked} is being deleted; try again")
             await asyncio.sleep(DELETION_POLL_S)
 
     def _lacks_label(self, name: Resolved) -> bool:
         listing = self._catalog.get(name.key)
         if not (listing and listing.pending and listing.last) or listing.state == "live":
+            return False
+        if listing.last.action == "erased" and listing.until_ms:  # it was in the trash
             return False
         known = self.peek(name)
         return known is None or known.labeled <= listing.last.version

@@ -77,6 +77,19 @@ async def test_a_read_waits_until_another_node_has_finished_an_abandoned_deletio
         assert cluster[cluster.second].service.reads.peek(NAME).labeled
 
 
+@ON_ANY_NODE
+@simulated
+async def test_a_repository_stays_absent_while_it_is_purged_from_the_trash(role, monkeypatch):
+    async with Placed() as cluster:
+        finish = await delete_without_label(cluster, permanent=False)
+        await finish()
+        outcome = await cluster[cluster.first].service.names.purge(NAME.key, by=Credential())
+        assert outcome.kind is OutcomeKind.UNKNOWN
+        monkeypatch.setattr(Outages, "lacks", lambda *_: True)
+        with pytest.raises(RepositoryAbsent):
+            await look_up(cluster[getattr(cluster, role)].service)
+
+
 @simulated
 async def test_a_voter_reports_a_finished_deletion_without_waiting():
     async with Placed() as cluster:
