@@ -9,7 +9,6 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -32,6 +31,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long]
 
 ROTEL = "rotel==0.0.1a15"
 """A collector in Rust, which its makers publish on PyPI."""
+ROTEL_PYTHON = "3.13"
+"""Rotel embeds Python, and has no build for a later version."""
 RSYSLOG = ("rsyslog", "rsyslog-elasticsearch", "libestr0", "libfastjson4", "liblognorm5")
 INSTALL_S = 300
 CLIENTS_TRACE = "0af7651916cd43dd8448eb211c80319c"
@@ -51,17 +52,8 @@ action.resumeRetryCount="-1")
 
 def test_a_real_collector_understands_the_traces_of_pushes(tmp_path: Path) -> None:
     """Rotel parses the nodes' JSON, and passes on what it has understood as protobuf."""
-    pip = [
-        sys.executable,
-        "-m",
-        "pip",
-        "install",
-        "--quiet",
-        "--no-deps",
-        "--target",
-        "rotel",
-        ROTEL,
-    ]
+    conda = installed(tmp_path, f"python={ROTEL_PYTHON}", "pip")
+    pip = [conda / "bin/pip", "install", "--quiet", "--no-deps", "--target", "rotel", ROTEL]
     run(pip, os.environ, tmp_path, INSTALL_S)
     http, grpc = free_ports(2)
     tracing = {"OTLP_URL": f"http://127.0.0.1:{http}/v1/traces", "TRACE_SHARE": "1"}
@@ -73,8 +65,9 @@ def test_a_real_collector_understands_the_traces_of_pushes(tmp_path: Path) -> No
             "--otlp-exporter-protocol=http",
         ]
         agent += [f"--otlp-exporter-endpoint={sink}", f"--otlp-http-endpoint=127.0.0.1:{http}"]
+        agent += [f"--otlp-grpc-endpoint=127.0.0.1:{grpc}"]
         with (
-            serving([*agent, f"--otlp-grpc-endpoint=127.0.0.1:{grpc}"], tmp_path, http),
+            serving(agent, tmp_path, http, LD_LIBRARY_PATH=str(conda / "lib")),
             own(tmp_path, tracing) as cluster,
         ):
             linked, degraded, doubtful = three_pushes(cluster, tmp_path)
@@ -185,6 +178,15 @@ def own(folder: Path, settings: dict[str, str]) -> Iterator[Cluster]:
         cluster.close()
 
 
+def installed(folder: Path, *packages: str) -> Path:
+    """Installs packages of conda-forge, and returns their prefix."""
+    need("micromamba")
+    prefix = folder / "conda"
+    create = ["micromamba", "create", "--quiet", "--yes", "--channel", "conda-forge"]
+    run([*create, "--prefix", prefix, *packages], os.environ, folder, INSTALL_S)
+    return prefix
+
+
 @contextmanager
 def serving(
     command: list, folder: Path, port: int = 0, user: str | None = None, **env: str
@@ -249,18 +251,7 @@ def opensearch() -> Iterator[int]:
     with tempfile.TemporaryDirectory(prefix="opensearch-") as name:
         folder = Path(name)
         folder.chmod(0o755)
-        install = [
-            "micromamba",
-            "create",
-            "--quiet",
-            "--yes",
-            "--channel",
-            "conda-forge",
-            "--prefix",
-            f"{folder}/conda",
-        ]
-        run([*install, "opensearch"], os.environ, folder, INSTALL_S)
-        home = folder / "conda/libexec/opensearch"
+        home = installed(folder, "opensearch") / "libexec/opensearch"
         state = folder / "state"
         for lacking in ("plugins", "extensions"):
             (home / lacking).mkdir(exist_ok=True)
