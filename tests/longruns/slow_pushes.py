@@ -13,6 +13,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
 
+from node.client.rest import request
 from node.common import timeline
 from node.deploy.local import processes
 from node.diagnose.drill.push import ZERO, Fate, commit
@@ -83,7 +84,10 @@ def told(cluster: Lab, pushes: int, words: str, name: str) -> dict[str, object]:
     """Pushes, and counts how many diagnoses contain ``words``.
     Also returns any diagnosis that starts with other text."""
     txns = []
-    with closing(cluster.client(1, cluster.create(name))) as client:
+    cluster.create(name)
+    # A slow node-3 may still be writing the creation, and would rightly be reported as catching up.
+    request(cluster.node(3).url, "GET", f"/repos/{name}")
+    with closing(cluster.client(1, name)) as client:
         for number in range(pushes):
             pushed = client.push(f"refs/heads/b{number}", ZERO, *commit(ZERO, str(number)))
             assert pushed.fate is Fate.ACKNOWLEDGED, pushed
