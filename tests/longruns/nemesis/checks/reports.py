@@ -8,11 +8,13 @@ Users return to earlier values, so a value does not identify its writer. The sea
 linearization therefore follows the values that each ref has in the repository's final history.
 It must find a different command for each write, so it also detects a command that wrote twice.
 
-A second write is allowed in two cases, in which a copy of a POST looks exactly like a new push:
+A second write is allowed in three cases, in which a copy of a POST looks exactly like a new push:
 
 - The copy reaches its node only after git has ended.
 - Between the two copies, one push overwrites the ref, and another with the same token reads the
   refs.
+- Between the two copies, one push overwrites the ref, and the second copy reaches a node that has
+  missed the first because of a fault (D3).
 """
 
 import re
@@ -101,7 +103,7 @@ def check_reports(
     violations = []
     for ref, own in by_ref.items():
         model = RefModel(written.get(ref, ()))
-        finding = check(model, list(_calls(own, reports)))
+        finding = check(model, list(_calls(own, reports, outages)))
         if finding.verdict is not Verdict.LINEARIZABLE:
             violations.append(f"{ref}: {_explained(finding, model, own)}")
         violations += [f"{ref}: {each}" for each in _wrong_failures(own, outages)]
@@ -139,14 +141,14 @@ def _wrong_failures(reports: Sequence[Report], outages: Sequence[Outage]) -> Ite
 
 
 def _calls(
-    reports: Sequence[Report], of_all_refs: Sequence[Report]
+    reports: Sequence[Report], of_all_refs: Sequence[Report], outages: Sequence[Outage]
 ) -> Iterator[Call[Report | None]]:
     for report in reports:
         if report.told is not Told.REFUSED:
             end = inf if report.told is Told.UNKNOWN else report.end
             call = Call(report.start, end, report, effect=report.value)
             yield call
-            if _repeat_may_look_new(report, of_all_refs):
+            if _repeat_may_look_new(report, of_all_refs, outages):
                 yield call
         has_copy_in_transit = any(not post.answer for post in report.posts[:-1])
         if has_copy_in_transit:
@@ -155,13 +157,20 @@ def _calls(
     yield Call(afterwards, afterwards, None)
 
 
-def _repeat_may_look_new(report: Report, reports: Sequence[Report]) -> bool:
+def _repeat_may_look_new(
+    report: Report, reports: Sequence[Report], outages: Sequence[Outage]
+) -> bool:
     if len(report.posts) < 2:
         return False
     pushes = (each for each in reports if each.told is not Told.LISTED)
     # The reports of one command have the same start.
     concurrent = {each.start for each in pushes if report.overlaps(each.start, each.end)}
-    return len(concurrent - {report.start}) >= 2
+    may_lag = any(
+        post.node in outage.nodes and report.overlaps(outage.start, outage.end)
+        for post in report.posts[1:]
+        for outage in outages
+    )
+    return len(concurrent - {report.start}) >= (1 if may_lag else 2)
 
 
 def _may_be_unknown(report: Report, reports: Sequence[Report], outages: Sequence[Outage]) -> bool:

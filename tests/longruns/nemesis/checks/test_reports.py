@@ -73,6 +73,20 @@ def test_false_reports_are_found(reports, values):
     assert "not linearizable" in violation
 
 
+@pytest.mark.parametrize(
+    ("outage", "is_allowed"),
+    [
+        (Outage("isolate", 2.9, 5, (2,)), True),
+        (Outage("isolate", 2.9, 5, (1,)), False),
+        (Outage("isolate", 1, 2, (2,)), False),
+    ],
+)
+def test_a_node_that_has_missed_the_first_copy_may_write_the_second(outage, is_allowed):
+    reports, values = FALSE["a push that wrote twice"]
+    violations = check_reports(A_THEN_B + reports, {REF: values}, [outage])
+    assert (violations == []) == is_allowed
+
+
 def test_an_unknown_outcome_needs_a_cause():
     reports = [report("a", 100, Told.UNKNOWN)]
     assert check_reports(reports, {}, [Outage("kill", 98, 99)]) == []
