@@ -1,7 +1,7 @@
 """Encodes messages in envelopes and decodes them. An envelope is versioned, human-readable JSON,
 signed by its sender.
 
-    {"v":11,"cluster":…,"sender":…,"receiver":…,"life":{…},"incarnations":[…],"sent_at_ms":…,
+    {"v":12,"cluster":…,"sender":…,"receiver":…,"life":{…},"incarnations":[…],"sent_at_ms":…,
      "letters":[{"kind":"gitquorum.prepare.v1","id":…,"body":{…}}],"signature":"base64"}
 
 The signature is the last field, and covers every byte before it. Nothing is canonicalised, and no
@@ -15,7 +15,7 @@ Each message is validated separately: one that cannot be sealed or opened is log
 ``incarnations`` identify the sender's journal epoch (R4), and are read when the envelope is sealed
 (M5). ``ports.Origins`` alone decides whether they are current.
 
-``v`` gives the cluster level of the content: version 10 means level 8, and so on.
+``v`` gives the cluster level of the content: version 11 means level 9, and so on.
 ``protocol/levels.py`` decides which versions a node sends and accepts. A large envelope is signed
 by its SHA-256.
 

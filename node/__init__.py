@@ -1,3 +1,3 @@
 """A gitquorum node: the protocol core, the storage, and the runtime that connects them."""
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"

@@ -25,10 +25,10 @@ _NODE = {
 
 _MEMBER = {
     "node_id": "node-1",
-    "version": "0.10.0",
-    "level": 8,
-    "prepared_level": 8,
-    "supported_level": 9,
+    "version": "0.11.0",
+    "level": 9,
+    "prepared_level": 9,
+    "supported_level": 10,
     "obstacle": "",
 }
 
@@ -121,7 +121,7 @@ class UpgradeMember(TypedDict):
     obstacle: Annotated[str, "Why this member prevents finalizing; empty if it does not."]
 
 
-@example({"state": "ready", "level": 8, "supported_level": 9, "members": [_MEMBER]})
+@example({"state": "ready", "level": 9, "supported_level": 10, "members": [_MEMBER]})
 class UpgradeStatus(TypedDict):
     """The cluster level, and whether it can be raised."""
 

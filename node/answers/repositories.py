@@ -25,7 +25,7 @@ class RepositoryPage(TypedDict):
     next: Annotated[str | None, "Cursor of the next page; the Link header has it too."]
 
 
-_LIMITS = {"level": 9, "pack_bytes_max": 2 * 1024**3, "lfs_file_bytes_max": 4 * 1024**3}
+_LIMITS = {"level": 10, "pack_bytes_max": 2 * 1024**3, "lfs_file_bytes_max": 4 * 1024**3}
 
 
 @example(_LIMITS)

@@ -28,7 +28,7 @@ from node.protocol.features import Feature
 
 LOWEST = 8
 """The level of the previous release. A cluster below it is converted (``node/migrations``)."""
-HIGHEST = 9
+HIGHEST = 10
 """The highest cluster level.
 Each level needs its own journal format (``storage/journal/levels.py``) and envelope version."""
 UNKNOWN = 1

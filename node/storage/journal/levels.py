@@ -30,6 +30,7 @@ BASE_FORMAT = 20
 FORMATS = {
     BASE_FORMAT: FormatChange(LOWEST),
     21: FormatChange(9),
+    22: FormatChange(10),
 }
 
 

@@ -640,7 +640,7 @@ def test_a_modified_or_misdirected_message_is_refused(
         assert peer.send(question, 1, spoil=(b'"sender":"node-2"', b'"sender":"node-3"')) == 403
         assert peer.send(question, 1, spoil=(b'"sender":"node-2"', b'"sender":"node-9"')) == 403
         assert peer.send(question, 1, spoil=(b'"incarnation":', b'"incarnation":2')) == 403
-        assert peer.send(question, 1, spoil=(b'"v":11', b'"v":2')) == 400
+        assert peer.send(question, 1, spoil=(b'"v":12', b'"v":2')) == 400
         assert peer.post(1, "ping", peer.sealed(question, 1)).status == 400
         elsewhere = Forger(cluster, name, key_of=2, cluster_name="another")
         assert elsewhere.send(question, 1) == 403

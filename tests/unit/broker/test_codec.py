@@ -89,7 +89,7 @@ def test_every_message_kind_has_a_sample_and_a_table_entry() -> None:
 
 def test_an_envelope_is_human_readable_json() -> None:
     envelope = json.loads(sealed(prepare(), claim()))
-    assert envelope["v"] == 11
+    assert envelope["v"] == 12
     assert envelope["cluster"] == "test"
     assert envelope["sender"] == "node-1"
     assert envelope["receiver"] == "node-2"

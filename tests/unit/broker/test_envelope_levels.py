@@ -36,4 +36,4 @@ def test_an_upgrading_node_sends_old_envelopes_until_it_receives_a_new_one():
     sender, receiver = pair(FINAL, Levels(HIGHEST, HIGHEST))
     assert json.loads(sealed(receiver, claim()))["v"] == 10
     receiver.open(sealed(sender, claim()))
-    assert json.loads(sealed(receiver, claim()))["v"] == 11
+    assert json.loads(sealed(receiver, claim()))["v"] == 12

@@ -216,7 +216,7 @@ async def test_a_repository_is_shown_with_version_digest_and_size(
     await create(app)
     answer = await ask(app, "GET", "/repos/alice/project")
     assert answer.json == {
-        "limits": {"level": 9, "pack_bytes_max": 2 * 1024**3, "lfs_file_bytes_max": 4 * 1024**3},
+        "limits": {"level": 10, "pack_bytes_max": 2 * 1024**3, "lfs_file_bytes_max": 4 * 1024**3},
         "path": str(tmp_path / "alice/project.git"),
         "unfinished": "",
         "object_format": "sha1",
