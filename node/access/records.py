@@ -19,12 +19,10 @@ from node.access.credentials.ssh_keys import Key
 from node.access.credentials.tokens import Token
 from node.access.entries import Entries, Field, Part, inline
 from node.access.entries import Role as Role
-from node.access.hooks.hook_events import MERGE_GROUP
 from node.access.hooks.hooks import PREFIX, Hook, HookName, hook_name, short_name
 from node.access.protection.ref_patterns import check_pattern
 from node.access.unfinished import UnfinishedRun
 from node.access.visibility import Visibility
-from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId, RefName, RepoId
 from node.protocol.model.names import (
     NameRefused,
@@ -86,8 +84,6 @@ LOST_FILES_MAX = 500
 
 MUTED_MAX = 500
 """How many pull requests an account can have muted. Muting another unmutes the oldest."""
-MAIL_FIELDS = ("email", "email_issuer", "confirmation", "confirmations_s", "mail_off", "muted")
-"""The fields of an account that need ``Feature.MAIL``."""
 
 NOT_EXPORTED = ("armed", "confirmation", "confirmations_s")
 """The fields that no import or restore writes. So it leaves a mirror paused, and revives no link
@@ -400,25 +396,6 @@ def check_name(text: str) -> Name:
 
 def check_level(record: Record | None, level: int) -> None:
     """Raises ``RecordRefused`` if nodes at this cluster level could not read the record."""
-    refusal = Feature.AUTOLINKS.refusal("an autolink", level)
-    if refusal and autolinks_of(record):
-        raise RecordRefused(refusal)
-    refusal = Feature.IMPORTED_SETTINGS.refusal("recording what an import has written", level)
-    if refusal and isinstance(record, RepositoryRecord) and record.imported:
-        raise RecordRefused(refusal)
-    refusal = Feature.AUTOMATIC_MERGES.refusal("allow_auto_merge", level)
-    if refusal and isinstance(record, RepositoryRecord) and record.terraform_auto_merge:
-        raise RecordRefused(refusal)
-    refusal = Feature.AUTOMATIC_MERGES.refusal(f"a hook for only {MERGE_GROUP}", level)
-    events = record.request_events if isinstance(record, Hook) and not record.pushes else None
-    if refusal and events == frozenset([MERGE_GROUP]):
-        raise RecordRefused(refusal)
-    refusal = Feature.CODE_OWNERS.refusal("requiring the approval of code owners", level)
-    if refusal and any(rule.code_owners for rule in protect_of(record).values()):
-        raise RecordRefused(refusal)
-    refusal = Feature.MAIL.refusal("an account's address or choice of mail", level)
-    if refusal and isinstance(record, User) and any(getattr(record, each) for each in MAIL_FIELDS):
-        raise RecordRefused(refusal)
 
 
 _REPOSITORY = msgspec.json.Decoder(RepositoryRecord)

@@ -32,7 +32,6 @@ from node.access.records import (
 from node.access.state import ENTRY_BYTES, AccessState
 from node.access.terms import maker_of
 from node.catalog.repositories import requested_name
-from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.times import UNDECIDED
@@ -378,9 +377,6 @@ def allowed_by(access: AccessState, holder: str, credential: Made) -> tuple[Righ
 
     Its maker may know the secret. So it stops while the maker is disabled or removed, and the
     credential of a repository allows no more than its maker may do there.
-
-    The credential of an account stops only from level 9 on. An upgrade would otherwise lock out
-    everybody whom a departed admin has added. That level is refused while it would stop one.
     """
     problem = _disabled(access, holder)
     if problem:
@@ -388,8 +384,6 @@ def allowed_by(access: AccessState, holder: str, credential: Made) -> tuple[Righ
     may = RIGHTS[credential.may]
     maker = maker_of(credential)
     if maker in ("", holder):
-        return may, ""
-    if "/" not in holder and not Feature.ISSUED_CREDENTIALS.allowed_at(access.level):
         return may, ""
     maker = access.present_owner(maker)
     if has_left(access, maker):

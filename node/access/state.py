@@ -149,7 +149,7 @@ class AccessState:
     """The catalog at the same version as the records, so that names and rights are consistent
     (N4)."""
     level: int = HIGHEST
-    """The cluster's active level, which decides whose credentials stop with their maker."""
+    """The cluster's active level."""
     _caches: _Caches = field(default_factory=_Caches, repr=False)
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> AccessState:

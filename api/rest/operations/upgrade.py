@@ -74,7 +74,6 @@ class UpgradeRoutes:
         themselves."""
         level = (await read_json(request, _FinalizeBody, self._config)).level
         try:
-            await self._service.offboarding.require_level_locks_nobody_out(level)
             state = await self._service.upgrade.finalize(level)
         except UpgradeRefused as refusal:
             raise problem("upgrade-blocked", f"Nothing was changed. {refusal}.") from refusal

@@ -11,7 +11,6 @@ from node.client.departures import costs_of
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent, get_pages
 from node.diagnose.doctor.statuses import Statuses
-from node.protocol.features import Feature
 
 PAGES_MAX = 10
 NAMES_SHOWN = 20
@@ -28,10 +27,8 @@ def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
             pages = list(islice(all_pages, None if every else PAGES_MAX))
         removed = [each for page in pages for each in page["removed"]]
         disabled = [each for page in pages for each in page.get("disabled", ())]
-        checks = []
-        if _stops_issued_credentials(statuses):
-            checks += [_locked_out(each, "remove") for each in removed if _issued(each)]
-            checks += [_locked_out(each, "disable") for each in disabled if _issued(each)]
+        checks = [_locked_out(each, "remove") for each in removed if _issued(each)]
+        checks += [_locked_out(each, "disable") for each in disabled if _issued(each)]
         checks += map(_check, removed)
         checks += map(_stopped, disabled)
         found = checks[: None if every else NAMES_SHOWN]
@@ -48,11 +45,6 @@ def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
     return []
 
 
-def _stops_issued_credentials(statuses: Statuses) -> bool:
-    levels = ((state.get("health") or {}).get("level", 0) for state in statuses.values())
-    return any(map(Feature.ISSUED_CREDENTIALS.allowed_at, levels))
-
-
 def _issued(left: Leftover) -> list[Effect]:
     """Returns the tokens and keys with which other accounts used to sign in."""
     return [
@@ -63,7 +55,6 @@ def _issued(left: Leftover) -> list[Effect]:
 
 
 def _locked_out(left: Leftover, verb: str) -> Check:
-    """Finalizing is refused while it would lock somebody out, but a conversion cannot be."""
     name = left["name"]
     issued = _issued(left)
     named = ", ".join(f"the {each['kind']} {each['name']} of {each['record']}" for each in issued)

@@ -27,7 +27,6 @@ from node.catalog.restoration import awaits_takeover
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret, read_hook_keys
 from node.crypto.keys import KeyRefused
 from node.ports.journal import LevelStore
-from node.protocol.features import Feature
 from node.replica.parts import ClusterView, Environment
 from node.service.backups.report import report
 from node.service.records.writer import RecordWriter
@@ -83,7 +82,7 @@ class BackupSchedules:
         box = secrets and encrypt_secret(secrets, await self._keys())
         now_ms = self._env.clock.wall_ms()
         maker = actor.partition("/")[0]
-        if maker == OPERATOR or not self._levels.current.allows(Feature.SCHEDULE_MAKERS):
+        if maker == OPERATOR:
             maker = ""
 
         def edit(earlier: Schedule | None) -> Schedule:

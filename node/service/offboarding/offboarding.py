@@ -11,14 +11,13 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
-from itertools import chain, islice
+from itertools import islice
 from typing import NamedTuple
 
 from node.access.changes import SettingChange, changes_of
 from node.access.edit import edited
 from node.access.offboarding.bucket import bucket_effects, settled_schedule
 from node.access.offboarding.credentials import revocations, saved_settings
-from node.access.offboarding.dependents import choice_advice
 from node.access.offboarding.effects import Effect, Patch, joined, replacement_advice
 from node.access.offboarding.removed import account_names, is_removed
 from node.access.offboarding.survey import Section, Survey
@@ -28,10 +27,8 @@ from node.access.state import AccessState
 from node.access.terms import maker_of
 from node.catalog.index import Kind
 from node.config import Config
-from node.membership.upgrade import UpgradeRefused
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.queries import HOLDERS_MAX, LockQuery
@@ -241,30 +238,6 @@ class Offboarding:
                 found[holder.name].append(holder.locked(repository, lock))
 
         return {name: effects for name, effects in found.items() if effects}, continue_after
-
-    async def require_level_locks_nobody_out(self, level: int) -> None:
-        """Raises ``UpgradeRefused`` if that level would stop the credential of an enabled account,
-        because an admin who has left has issued it. The caller checks rights."""
-        active = self._journal.levels.current.active
-        feature = Feature.ISSUED_CREDENTIALS
-        if feature.allowed_at(active) or not feature.allowed_at(level):
-            return
-        await self._access.try_refresh()
-        access = self._access.state
-        for name in account_names(access):
-            await asyncio.sleep(0)
-            if access.present_owner(name) != name or not has_left(access, name):
-                continue
-            removing = is_removed(access, name)
-            survey = Survey(access, name, self._access.now, removing=removing)
-            for _, effects in chain(survey.created(""), survey.created_in_parts("")):
-                for effect in effects:
-                    if effect.is_issued and not has_left(access, effect.record):
-                        raise UpgradeRefused(
-                            f"Level {feature.level} would stop {effect.text}, because {name} has "
-                            f"left: {choice_advice(name, removing=removing)}"
-                        )
-                await asyncio.sleep(0)
 
     async def _admit(self, by: Credential) -> Who:
         who = await self._access.require(by, Right.ADMIN)

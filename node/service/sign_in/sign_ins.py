@@ -24,7 +24,6 @@ from node.access.state import AccessState
 from node.config import Config, Issuer
 from node.ports.errors import AccessRefused, NodeError
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.model.names import NameRefused, check_owner
 from node.service.access import code_flow
 from node.service.access.authorizer import Access
@@ -160,7 +159,7 @@ class SignIns:
 
         def patch(access: AccessState) -> Patch:
             account = _account_of(access, login)
-            user = access.user(account) if Feature.MAIL.allowed_at(access.level) else None
+            user = access.user(account)
             wish = user and mail_edits.from_issuer(user, issuer.name, address)
             return {account: wish} if wish else {}
 
