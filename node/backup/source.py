@@ -70,12 +70,6 @@ class Source:
         with suppress(OSError):  # closing retries any failed write, which fails again
             self._received.close()
 
-    def level(self) -> int:
-        """Asks the node for its cluster level.
-        Nothing that the node has served so far needs a higher level."""
-        body = self._get("", "cannot read the cluster level", Response.read)
-        return int(msgspec.json.decode(body)["level"])
-
     @cached_property
     def cluster_id(self) -> str:
         """Identifies the founding of the cluster. A rollback keeps it."""

@@ -3,7 +3,6 @@
 
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
 from typing import Any, NamedTuple, cast
 from urllib.parse import quote
 
@@ -305,26 +304,22 @@ def applied(
     removed although others may depend on what it has created.
 
     The answer lacks ``changes`` if the outcome had to be looked up."""
-    attempt = partial(
-        write,
-        url,
-        "PATCH",
-        body=dict(patch),
-        check_with=check_with,
-        if_committed={"changed": True},
-        basis=basis,
-        key=key,
-    )
     options = [] if wikis else ["wikis=false"]
     if settles_later:
         options.append("settle_later=true")
     try:
-        answer = attempt(_with_query(options))
+        answer = write(
+            url,
+            "PATCH",
+            _with_query(options),
+            body=dict(patch),
+            check_with=check_with,
+            if_committed={"changed": True},
+            basis=basis,
+            key=key,
+        )
     except Outdated as error:
         raise Outdated(f"{failed}: {error}") from error
-    # Nodes of 0.9.0 refuse ``settle_later``.
-    if settles_later and answer.problem.get("type") == "/problems/invalid-request":
-        answer = attempt(_with_query(options[:-1]))
     if answer.status == 404:
         raise CommandError(
             f"{failed}: there is no such repository, or you may not read it", Exit.NOT_FOUND

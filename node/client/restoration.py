@@ -25,20 +25,11 @@ def record_restoration(
     request(url, "PUT", PATH, body=msgspec.to_builtins(restoration)).require(failed)
 
 
-def record_revocation(url: str) -> bool:
-    """Keeps a restore from bringing back further credentials. Returns false if one is unfinished,
-    and the cluster's level is too low for that."""
+def record_revocation(url: str) -> None:
+    """Keeps a restore from bringing back further credentials."""
     state = restoration_at(url)
-    if not (state["backup"] or state["awaits_takeover"]):
-        return True
-    revoked = Restoration(credentials_revoked=True)
-    is_finished = "run" in state and state["run"]["finished"]
-    answer = request(url, "PUT", PATH, body=msgspec.to_builtins(revoked))
-    # Nodes of 0.9.0 refuse the field.
-    if answer.problem.get("type") in ("/problems/upgrade-blocked", "/problems/invalid-request"):
-        return is_finished
-    answer.require("nothing was revoked")
-    return True
+    if state["backup"] or state["awaits_takeover"]:
+        record_restoration(url, Restoration(credentials_revoked=True), "nothing was revoked")
 
 
 def record_takeover(url: str) -> RestorationState:

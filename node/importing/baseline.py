@@ -3,8 +3,7 @@ from an admin's.
 
 ``RepositoryRecord.imported`` holds a digest of each value, by the name of the setting or the
 pattern of the rule. A value that still has this digest follows the source. Any other value was
-chosen here, and stays. Below level 9 nothing is stored, so every value that differs from both the
-default and the source's counts as chosen here.
+chosen here, and stays.
 """
 
 import json
@@ -15,24 +14,21 @@ from node.answers.access import WhoAmI
 from node.answers.records import ShownRecord
 from node.client.records import Patch, records
 from node.client.rest import get
-from node.protocol.features import Feature
 from node.protocol.model.names import RepositoryName
 
 
 class Baseline:
     """Methods raise ``CommandError`` and ``NodeSilent``."""
 
-    def __init__(self, url: str, repository: RepositoryName, level: int) -> None:
+    def __init__(self, url: str, repository: RepositoryName) -> None:
         caller = get(url, "/whoami").body_as(WhoAmI)
         self.account = caller.get("account", "")
         """The importing account. It is empty for an operator."""
         self.has_settings = caller.get("access") == "tokens"
         self.record: ShownRecord = {}
         """The repository's settings, as last read. They are empty unless the caller is an admin."""
-        self.level = level
         self._url = url
         self._key = repository.key
-        self._is_stored = self.has_settings and Feature.IMPORTED_SETTINGS.allowed_at(level)
         self.read()
 
     def read(self) -> ShownRecord:
@@ -54,7 +50,7 @@ class Baseline:
     def patch(self, written: Mapping[str, object]) -> Patch:
         """Returns the patch of the record that remembers these values."""
         new = {name: _digest(each) for name, each in written.items() if not self.wrote(name, each)}
-        return {"imported": new} if new and self._is_stored else {}
+        return {"imported": new} if new and self.has_settings else {}
 
 
 def _digest(value: object) -> str:

@@ -64,7 +64,6 @@ from node.importing.selection import Selection, select
 from node.importing.settings import Copied, set_settings, unarchived
 from node.importing.source import Remote, Settings, branch_in, download, shown
 from node.importing.workspace import Workspace, workspace
-from node.protocol.levels import LOWEST
 from node.protocol.model.names import CONFLICTS_PREFIX, TEMPORARY_PREFIXES
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
@@ -382,8 +381,7 @@ class _Import:
 
     def _copiers(self, rules: Translation) -> tuple[Copied, RuleCopier]:
         """Reads the repository's settings, and decides which of the source's replace them."""
-        level = self._limits.get("level", LOWEST)
-        baseline = Baseline(self._url, self._repository, level)
+        baseline = Baseline(self._url, self._repository)
         settings = Copied(baseline, overwrites=self._job.prune)
         settings.add_about(self._job.about)
         settings.add("archived", self._job.archived, initial=False)

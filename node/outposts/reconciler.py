@@ -29,7 +29,6 @@ from node.outposts.ref_history import Move, Moves, last_pushes
 from node.outposts.salvage import Salvage, home_was_recovered
 from node.ports.errors import NodeError, PackRefused, ReadUnavailable, RepositoryAbsent
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.model.change import ChangeKind, Label, RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import CONFLICTS_PREFIX, INCOMPLETE_PREFIXES, RepositoryName
@@ -319,8 +318,7 @@ class Reconciler:
             refused = len(authors.refusals)
             push = ends.send(pushed_ms, home_ms, authors.refusals, self._verdicts.contains)
             actor = SYSTEM if refused == len(moves) else actors[0]
-            if self._storage.journal.levels.current.allows(Feature.OUTPOST_PUSHERS):
-                push = push._replace(note=notes.combining(actors))
+            push = push._replace(note=notes.combining(actors))
             try:
                 outcome = await self._write(push, ends.outpost, ends.home, actor, authors)
             except PackRefused as error:

@@ -889,8 +889,6 @@ class PushReport:
     advertised: int
     """The highest version that the node remembers having advertised to that client for a push, or
     0."""
-    forgotten_to: int = 0
-    """Release 0.9.0 requires this field, but does not use it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -1064,12 +1062,6 @@ class HookCursorPage(Struct, frozen=True):
     """Unset unless it was asked for, and the answering node knows what its mirrors lack."""
     sends_mail: bool | Unset = UNSET
     """Whether the answering node has a mail server. Unset unless the question is about mail."""
-
-    # Release 0.9.0 requires these four fields, but does not use them.
-    run: str = ""
-    reached: int = 0
-    more: bool = False
-    hooks: str = ""
 
 
 AnyDownload = Download | DownloadFile

@@ -201,12 +201,12 @@ class OpenPull:
     reviewers: tuple[str, ...]
     verdicts: tuple[StandingVerdict, ...]
     notice: PullNotice | Unset | None = UNSET
-    """Why it waits for the query's reviewer, from level 9 on."""
+    """Why it waits for the query's reviewer."""
     awaited: tuple[PullNotice, ...] | Unset = UNSET
-    """For whom the query's author is waiting, from level 9 on. It has one more than
+    """For whom the query's author is waiting. It has one more than
     ``AWAITED_MAX`` if there are more."""
     seen: str | Unset = UNSET
-    """What the query's reviewer would mark as done (``Unanswered.seen_by``), from level 9 on."""
+    """What the query's reviewer would mark as done (``Unanswered.seen_by``)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,6 @@ from node.protocol.queries import (
     PullQuery,
     StandingVerdict,
 )
-from node.protocol.unset import UNSET
 from node.pulls.attention import Notice, Reason
 from node.pulls.records import Pull
 from node.pulls.requirements import standing_verdicts
@@ -63,7 +62,7 @@ def names_in(access: AccessState, query: PullQuery) -> frozenset[str]:
 def reported(
     access: AccessState, query: PullQuery, pulls: Iterable[tuple[RepoId, Known]]
 ) -> Matches:
-    """Selects a voter's reply, from level 9 on."""
+    """Selects a voter's reply."""
     authors = Names.of(access, query.author).own
     reviewer = Names.of(access, query.reviewer)
     is_about_another = query.reader not in reviewer.own
@@ -109,14 +108,13 @@ def matches(
 ) -> Matches:
     """Selects among the pull requests of replies."""
     authors = Names.of(access, query.author).own
-    reviewer = Names.of(access, query.reviewer)
     authored = []
     waiting = []
     for repository, pull in pulls:
         if pull.author in authors:
             authored.append(Item(repository, pull))
-        if notice := _notice_in(pull, reviewer):
-            waiting.append(Item(repository, pull, notice))
+        if pull.notice:
+            waiting.append(Item(repository, pull, decoded(pull.notice)))
     return Matches(_newest(authored), _newest(waiting))
 
 
@@ -170,19 +168,6 @@ def decoded(notice: PullNotice) -> Notice:
 
 def _encoded(notice: Notice) -> PullNotice:
     return PullNotice(notice.name, notice.reason.value, notice.by, notice.id, notice.kind)
-
-
-def _notice_in(pull: OpenPull, reviewer: Names) -> Notice | None:
-    """Below level 9, a reply has only the requests and the verdicts."""
-    if pull.notice is not UNSET:
-        return decoded(pull.notice) if pull.notice else None
-    for name in reviewer.own.intersection(pull.reviewers):
-        return Notice(name, Reason.REQUESTED)
-    for verdict in pull.verdicts:
-        if verdict.author in reviewer.own and verdict.head != pull.head_oid:
-            reason = Reason.APPROVAL_OUTDATED if verdict.approves else Reason.PUSHED_AFTER_VETO
-            return Notice(verdict.author, reason)
-    return None
 
 
 def _newest(items: Iterable[Item]) -> list[Item]:

@@ -34,7 +34,7 @@ DEPARTURES_MAX = 20
 DONE_MAX = 200
 """How many people can have marked one pull request as done. The oldest mark gives way."""
 WHOLE_FILE = 0
-"""The line of a comment about a whole file, from level 9 on."""
+"""The line of a comment about a whole file."""
 
 State = Literal["open", "closed", "merged"]
 Verdict = Literal["approved", "changes_requested", "commented"]
@@ -137,7 +137,7 @@ class Resolution(_Record, frozen=True):
 
 
 class Done(_Record, frozen=True):
-    """What a person had seen when they took the pull request off their list, from level 9 on."""
+    """What a person had seen when they took the pull request off their list."""
 
     login: str
     last_id: int
@@ -209,7 +209,7 @@ class Evidence(_Record, frozen=True):
     exempt: bool = False
     """Whether the approvals fell short, and a rule's ``skip_review`` allowed that."""
     title: str = ""
-    """The title at the merge. It is copied here when the request gets another, from level 9 on."""
+    """The title at the merge. It is copied here when the request gets another."""
     owners: tuple[OwnedPaths, ...] = ()
     asked_by: str = ""
     """The account that had asked for an automatic merge. It is empty after a direct merge."""
@@ -246,7 +246,7 @@ class Origin(_Record, frozen=True):
 
 
 class Intent(_Record, frozen=True):
-    """A writer's wish that the pull request be merged when it is ready, from level 9 on."""
+    """A writer's wish that the pull request be merged when it is ready."""
 
     giver: str
     """The account, or else the repository's credential."""
@@ -321,7 +321,7 @@ class Pull(_Record, frozen=True):
     reviewers: tuple[str, ...] = ()
     """The accounts from which a review is requested."""
     reviewer_groups: tuple[str, ...] = ()
-    """The groups from which a review is requested, from level 9 on."""
+    """The groups from which a review is requested."""
     asked_owners: tuple[str, ...] = ()
     """The code owners who have been asked for a review. Each is asked only once."""
     reviews: tuple[Review, ...] = ()

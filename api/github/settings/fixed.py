@@ -15,7 +15,6 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from api.github.request import ApiRequest, from_terraform
 from api.problems import Problem, problem, shortened
 from node.access.visibility import Visibility
-from node.protocol.features import Feature
 from node.protocol.model.ids import RepoId
 
 REPOSITORY: Mapping[str, object] = {
@@ -89,18 +88,14 @@ def repository_settings(req: ApiRequest) -> Settings:
 def allows_auto_merge(req: ApiRequest, repository: RepoId) -> bool:
     """Automatic merges cannot be turned off, because they need no right that a merge does not need.
     Terraform sends false by default, and would plan a change unless it read its own value."""
-    access = req.access_state
     if from_terraform(req.request.headers):
-        return access.repository(repository).terraform_auto_merge
-    return Feature.AUTOMATIC_MERGES.allowed_at(access.level)
+        return req.access_state.repository(repository).terraform_auto_merge
+    return True
 
 
 def _check_auto_merge(req: ApiRequest, wanted: bool | None) -> None:
-    refusal = Feature.AUTOMATIC_MERGES.refusal("allow_auto_merge", req.access_state.level)
-    if wanted and refusal:
-        raise invalid(f"Validation Failed: {refusal}.")
     if not from_terraform(req.request.headers):
-        check({"allow_auto_merge": wanted}, {"allow_auto_merge": not refusal})
+        check({"allow_auto_merge": wanted}, {"allow_auto_merge": True})
     elif wanted:
         require_access_control(req)
 

@@ -6,12 +6,10 @@ from collections.abc import Iterable
 from fastapi import APIRouter, Depends, Request, Response
 
 from api.authorization import by
-from api.problems import problem
 from api.rest.answers import answer
 from api.rest.parameters import only
 from node.answers.lost_archives import LostArchive, LostArchives
 from node.facade import Service
-from node.membership.upgrade import UpgradeRefused
 from node.protocol.model.ids import Digest
 from node.service.archives.repair import Loss
 
@@ -28,10 +26,7 @@ class LostArchiveRoutes:
 
     async def accept(self, request: Request, sha256: str) -> Response:
         """Answers with the accepted loss, or with none if there was nothing to accept."""
-        try:
-            loss = await self._service.archive_repair.accept(Digest(sha256), by=by(request))
-        except UpgradeRefused as refusal:
-            raise problem("upgrade-blocked", str(refusal)) from refusal
+        loss = await self._service.archive_repair.accept(Digest(sha256), by=by(request))
         return _answer([loss] if loss else [])
 
 

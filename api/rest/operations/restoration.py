@@ -7,7 +7,6 @@ import msgspec
 from fastapi import APIRouter, Depends, Request, Response
 
 from api.authorization import by
-from api.problems import problem
 from api.rest.answers import answer, at
 from api.rest.bodies import read_json
 from api.rest.parameters import only
@@ -15,7 +14,6 @@ from node.answers.recovery import RestorationState
 from node.catalog.restoration import ORIGINS_MAX, Restoration, Run
 from node.config import Config
 from node.facade import Service
-from node.membership.upgrade import UpgradeRefused
 
 _Text = Annotated[str, msgspec.Meta(max_length=128)]
 
@@ -49,10 +47,7 @@ class RestorationRoutes:
     async def begin(self, request: Request) -> Response:
         body = await read_json(request, _Begin, self._config)
         restoration = msgspec.convert(msgspec.to_builtins(body), Restoration)
-        try:
-            await self._service.restorations.begin(restoration, by=by(request))
-        except UpgradeRefused as refusal:
-            raise problem("upgrade-blocked", str(refusal)) from refusal
+        await self._service.restorations.begin(restoration, by=by(request))
         return await self.show()
 
     async def take_over(self, request: Request) -> Response:

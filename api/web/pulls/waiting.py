@@ -13,7 +13,6 @@ from api.web.pulls.viewed import number_of
 from node.access.rules import Right, is_guest
 from node.access.state import AccessState
 from node.ports.errors import NodeError
-from node.protocol.features import Feature
 from node.protocol.queries import AWAITED_MAX
 from node.pulls import inbox, people
 from node.pulls.attention import Notice, Reason
@@ -106,8 +105,7 @@ def in_words(
 
 
 def may_mark_as_done(req: PageRequest) -> bool:
-    is_offered = Feature.ATTENTION.allowed_at(req.service.access.state.level)
-    return is_offered and req.signed_in and req.who.may >= Right.WRITE
+    return req.signed_in and req.who.may >= Right.WRITE
 
 
 async def mark_as_done(req: PageRequest, form: PullForm) -> Response:

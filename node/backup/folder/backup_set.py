@@ -19,9 +19,9 @@ Everything in ``files`` is named by its SHA-256, and gets that name only when it
 synced. The backup's manifest is written last, so an interrupted backup is never listed, and the
 next one reuses its files.
 
-Each backup has its own format version, which follows its cluster's level. An older program refuses
-a folder's newer backups, but can still restore the earlier ones. It ignores fields that it does not
-know, so an optional field needs no new format.
+Each backup has its own format version. An older program refuses a folder's newer backups, but can
+still restore the earlier ones. It ignores fields that it does not know, so an optional field needs
+no new format.
 """
 
 import re
@@ -49,8 +49,6 @@ from node.backup.stores.store import ENCRYPTED_MARKER, MARKER, MARKERS, Store
 from node.client.disk_map import DiskMap
 from node.client.errors import CommandError
 from node.ports.errors import BucketUnavailable
-from node.protocol.features import Feature
-from node.protocol.levels import LOWEST
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import ORIGIN, Digest, Position, RepoId
 from node.protocol.model.lfs import LargeFile
@@ -262,12 +260,6 @@ class _Sealed(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     format: int = 1
 
 
-def format_at(level: int) -> int:
-    """Returns the format of the backups of a cluster at this level.
-    The two have the same layout, but 7 stops a program that would misread pull requests."""
-    return FORMAT_MAX if Feature.KEPT_COMMITS.allowed_at(level) else 6
-
-
 def marker_of(destination: Destination) -> str:
     return ENCRYPTED_MARKER if destination.secret else MARKER
 
@@ -471,7 +463,7 @@ class BackupSet:
             self.stored.relied_on.clear()
             self.others.look()
 
-    def add(self, backup: Backup, level: int = LOWEST) -> int:
+    def add(self, backup: Backup) -> int:
         """Syncs the backup's files, and then publishes the backup. Returns the backup's number.
         Raises ``Overtaken``."""
         number = self._next_number or max(self.slots(), default=0) + 1
@@ -488,7 +480,7 @@ class BackupSet:
             )
         self.store.sync("files")
         content = msgspec.json.encode(backup)
-        sealed = _Sealed(sha256(content).hexdigest(), msgspec.Raw(content), format_at(level))
+        sealed = _Sealed(sha256(content).hexdigest(), msgspec.Raw(content), FORMAT_MAX)
         self._publish(number, msgspec.json.encode(sealed))
         self.store.sync("backups")
         return number

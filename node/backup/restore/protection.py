@@ -16,7 +16,6 @@ from node.backup.restore.remainder import Remainder
 from node.backup.source import Source
 from node.client.patches import as_stored, difference, rules_naming
 from node.client.records import Patch, change
-from node.protocol.features import Feature
 
 IN_PROGRESS = "Restore in progress"
 """The description that users see meanwhile."""
@@ -32,14 +31,6 @@ def unfinished_restore(
     if _is_interim(record, digest):
         return RemainingWork("restore", digest, "settings")
     return None
-
-
-def drop_unsupported_markers(source: Source, saved: Mapping[str, ShownRecord]) -> None:
-    """Removes the field ``imported`` from saved records if the cluster's level is too low."""
-    marked = [record for record in saved.values() if "imported" in record]
-    if marked and not Feature.IMPORTED_SETTINGS.allowed_at(source.level()):
-        for record in marked:
-            del record["imported"]
 
 
 def other_run(record: ShownRecord, digest: str) -> ShownRun | None:

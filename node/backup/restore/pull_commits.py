@@ -4,39 +4,26 @@ Records from before level 9 do not keep their commits. A restore sends those com
 cluster adds them to the records before its first garbage collection (``service/pulls/keeper.py``).
 """
 
-from collections.abc import Callable
-
 import msgspec
 
-from node.client.errors import CommandError
 from node.client.sending.local import LocalRepository
-from node.protocol.features import Feature
 from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.register import Register
 from node.pulls.kept import named_commits
 from node.pulls.records import Pull
 
 
-def unreached_commits(
-    objects: LocalRepository, saved: Register, level: Callable[[], int]
-) -> set[str]:
-    """Raises ``CommandError`` if the cluster's level is too low for the saved records."""
+def unreached_commits(objects: LocalRepository, saved: Register) -> set[str]:
     records = [f"{ref.oid}^@" for name, ref in saved.refs.items() if name.startswith(PULLS_PREFIX)]
     if not records:
         return set()
     unkept: set[str] = set()
-    keeps_any = False
     listing = "rev-list", "--no-walk", "--no-commit-header", "--format=%P%x09%s", "--stdin"
     for line in objects.lines(*listing, given=records):
         parents, _, message = line.partition("\t")
         pull = msgspec.json.decode(message, type=Pull)
         kept = parents.split()[len(pull.comments) :]
-        keeps_any = keeps_any or bool(kept)
         unkept.update(named_commits(pull).difference(kept))
-    if keeps_any:
-        refusal = Feature.KEPT_COMMITS.refusal("restoring these pull requests", level())
-        if refusal:
-            raise CommandError(refusal)
 
     found = objects.present(unkept)
     if not found:

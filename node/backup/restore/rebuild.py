@@ -516,7 +516,7 @@ class Rebuild:
             self._reporter.progress(f"{name}: checking and sending {decimal_size(size)}")
         metadata = {ref: oid for ref, oid in rest.refs.items() if is_metadata(ref)}
         with objects_of(self._folder, wanted) as objects:
-            unreached = unreached_commits(objects, wanted, self._source.level)
+            unreached = unreached_commits(objects, wanted)
             if created:
                 self._create(key, wanted)
             digest = self._saved_digest(key)

@@ -40,7 +40,7 @@ from node.backup.restore.identity import Identity, is_from
 from node.backup.restore.later_backups import Closed
 from node.backup.restore.missing_rights import MissingRights
 from node.backup.restore.omissions import omissions, surplus
-from node.backup.restore.protection import Protections, drop_unsupported_markers
+from node.backup.restore.protection import Protections
 from node.backup.restore.restored import RestoredRepositories
 from node.backup.restore.saved_rights import SavedRights, saved_records
 from node.backup.source import Source
@@ -89,7 +89,6 @@ class Rights:
         self._listed = bool(backup.names)
         self.closed = closed or Closed.nothing_of(saved_records(folder, backup))
         saved = deepcopy(self.closed.records)
-        drop_unsupported_markers(source, saved)
         self._caller = get(source.url, "/whoami").body_as(WhoAmI)
         has_accounts = self._caller.get("access") == "tokens"
         if saved and not has_accounts:

@@ -176,7 +176,7 @@ def _add(
                 keys_file=keys_file,
                 scheduled=scheduled,
             )
-            return folder.add(made, source.level()), made, run
+            return folder.add(made), made, run
         except Overtaken:
             pass
         except CommandError:

@@ -48,7 +48,7 @@ def revoke_all(url: str, holder: str, output: Output, consent: Consent) -> None:
         everything = records(url) if is_account else {}
         created = created_by(everything, holder)
     if is_account and who.get("cluster_admin"):
-        _revoke_in_trash(url, holder, output)
+        _revoke_in_trash(url, holder)
     # The holder may have created the caller's token.
     created.sort(key=lambda each: each.holder == who.get("account"))
     _revoke(url, _patch_of(created), everything)
@@ -73,14 +73,10 @@ def revoke_everybodys(url: str, output: Output, consent: Consent) -> None:
         "repositories, and of those in the trash? Everybody will need new ones."
     )
 
-    if not record_revocation(url):
-        output.warning(
-            "if the unfinished restore adds accounts or repositories, they bring their saved "
-            "credentials: run this command again then, or first run: gitquorum upgrade finalize"
-        )
+    record_revocation(url)
     caller = who.get("account", "")
     _revoke(url, {name: _revocation(name) for name in holders if name != caller}, before)
-    _revoke_in_trash(url, None, output)
+    _revoke_in_trash(url, None)
     _show_links(before, output)
     again = [name for name in _holders(records(url)) if name != caller]
     if again:
@@ -122,7 +118,7 @@ def _revoke(url: str, patch: Patch, existing: Mapping[str, ShownRecord]) -> None
         change(url, portion, failed, check_with="gitquorum access log")
 
 
-def _revoke_in_trash(url: str, maker: str | None, output: Output) -> None:
+def _revoke_in_trash(url: str, maker: str | None) -> None:
     body: dict[str, object] = {"created_by": maker}
     failed = "the credentials of repositories in the trash were not revoked"
     while True:
@@ -134,9 +130,6 @@ def _revoke_in_trash(url: str, maker: str | None, output: Output) -> None:
             check_with="gitquorum repo trash",
             timeout_s=TRASH_TIMEOUT_S,
         )
-        if answer.status in (404, 405):  # up to 0.9.0
-            output.warning(f"{failed}: upgrade the node, and run the command again")
-            return
         page = settled(answer, failed, TrashRevocations)
         if page["next"] is None:
             return

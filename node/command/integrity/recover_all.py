@@ -249,7 +249,7 @@ def _save(
         folder.check_writable()
         run = BackupRun(source, folder, {}, output)
         made = run.save_cluster()
-        folder.add(made, source.level())
+        folder.add(made)
     problems = [
         f"the backup lacks {_reference(best[key])}; save it with: {_mirror(best[key])}"
         for key in made.missed

@@ -11,7 +11,6 @@ log. After SIGKILL or a crash between them, the next run removes the exemption.
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 from typing import Any
 
 from node.access.protection.ref_patterns import lookup
@@ -26,7 +25,6 @@ from node.client.rest import NodeSilent, get
 from node.importing.baseline import Baseline
 from node.importing.protection.rule import UNRESTRICTED, Allowed, Rule, as_patch, spelled_out
 from node.importing.protection.source_rules import HEAD, Translation
-from node.protocol.features import Feature
 from node.protocol.model.names import RepositoryName
 
 Stored = dict[str, Any]
@@ -47,7 +45,6 @@ class RuleCopier:
         self._baseline = baseline
         self._check_with = f"gitquorum repo protect {repository}"
         self._refusal = "" if baseline.has_settings else "this cluster has no access control"
-        self._without_owners = Feature.CODE_OWNERS.refusal("requiring code owners", baseline.level)
 
     @contextmanager
     def exempting(self, refs: Collection[str] | None) -> Iterator[None]:
@@ -95,9 +92,7 @@ class RuleCopier:
                 continue
             if enforced.get(_resolved(pattern, head), UNRESTRICTED).covers(rule):
                 continue
-            if rule.code_owners and self._without_owners:
-                missing.append(f"the rule {pattern}: {self._without_owners}")
-            elif self._baseline.wrote(pattern, rule.stored()):
+            if self._baseline.wrote(pattern, rule.stored()):
                 weakened.append(f"the rule {pattern} was weakened or removed here, and stays so")
             elif self._refusal:
                 missing.append(f"the rule {pattern}: {self._refusal}")
@@ -113,7 +108,7 @@ class RuleCopier:
 
     def _lasting(self, present: Mapping[str, Stored]) -> dict[str, Stored]:
         """Returns the rules that are the import's, as they must be after it."""
-        wanted = {pattern: self._stored(rule) for pattern, rule in self._source.rules.items()}
+        wanted = {pattern: rule.stored() for pattern, rule in self._source.rules.items()}
         own = {
             pattern: rule
             for pattern, rule in present.items()
@@ -132,10 +127,6 @@ class RuleCopier:
                 lasting[pattern] = rule
                 room -= 1
         return lasting
-
-    def _stored(self, rule: Rule) -> Stored:
-        """The rest of a rule applies even if the cluster cannot require code owners yet."""
-        return (replace(rule, code_owners=False) if self._without_owners else rule).stored()
 
     def _with_exemption(self, rule: Stored) -> Stored:
         name = self._baseline.account or "admin"

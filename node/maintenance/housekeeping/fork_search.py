@@ -1,7 +1,7 @@
 """Finds the forks that an earlier release may have made, for ``fork_cleanup.py``.
 
 A node searches its journal after each start, one page at a time, while other maintenance goes on.
-From level 9 on, no such fork can be made, so the first search that is finished then is the last.
+No such fork can be made any more, so the first search that reads the whole journal is the last.
 The thorough scrub finds the forks that arrive later, and those that the search could not read.
 """
 
@@ -10,7 +10,6 @@ from contextlib import suppress
 from node.maintenance.housekeeping.fork_cleanup import parent_of
 from node.ports.errors import NodeError
 from node.ports.journal import Journal
-from node.protocol.features import Feature
 from node.protocol.model.ids import RepoId
 
 REPOSITORIES_PAGE = 256
@@ -24,7 +23,7 @@ class ForkSearch:
         self.is_exhausted = True
         self._journal = journal
         self._after = ""
-        self._is_last = False
+        self._is_last = True
 
     async def begin(self) -> None:
         self.is_running = not await self._journal.integrity.are_forks_checked()
@@ -32,8 +31,6 @@ class ForkSearch:
 
     async def next_page(self) -> list[RepoId]:
         """Returns the forks among the next repositories."""
-        if not self._after:
-            self._is_last = self._journal.levels.current.allows(Feature.KEPT_COMMITS)
         try:
             page = await self._journal.repositories(self._after, REPOSITORIES_PAGE)
         except NodeError:  # the scrub reports the damage

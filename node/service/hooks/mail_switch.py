@@ -17,7 +17,6 @@ from node.hooks.mail.hook import MAIL
 from node.hooks.sender import Sender
 from node.ports.errors import NodeError
 from node.ports.journal import LevelStore
-from node.protocol.features import Feature
 from node.protocol.messages import HookCursors
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
@@ -80,8 +79,6 @@ class MailSwitch:
         return None if mailer.obstacle() else await self._turn_on()
 
     async def _turn_on(self) -> float | None:
-        if not self._levels.current.allows(Feature.MAIL):
-            return RETRY_S
         clock = self._peers.clock
         if self._ready_at is None:
             self._ready_at = clock.now()

@@ -13,7 +13,6 @@ from node.access.protection.protect import required_by
 from node.access.rules import Credential, Right
 from node.common.lru_cache import LruCache
 from node.ports.errors import EditRefused, HistorySkipped
-from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, Oid, RepoId
 from node.protocol.model.register import Register
 from node.pulls import people
@@ -95,9 +94,6 @@ class Attention:
         """Takes a pull request off the caller's list until something new happens. ``seen`` is the
         ``Unanswered.seen_by`` of the caller's page. If it is not on the list, nothing is written.
         """
-        level = self._access.state.level
-        if refusal := Feature.ATTENTION.refusal("marking a pull request as done", level):
-            raise EditRefused(refusal)
 
         async def change(attempt: Attempt, stored: Stored, edited: Edited) -> None:
             pull = edited.pull

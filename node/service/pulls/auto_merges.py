@@ -9,8 +9,6 @@ from dataclasses import dataclass, replace
 from node.access.rules import Decision, Right, Ruling, Who
 from node.peers.clocks import ClusterClock
 from node.ports.errors import AccessRefused, EditRefused
-from node.ports.journal import LevelStore
-from node.protocol.features import Feature
 from node.protocol.model.register import Register
 from node.pulls import intents, queue
 from node.pulls.commits import Commits
@@ -61,22 +59,16 @@ class AutoMerges:
     def __init__(
         self,
         clock: ClusterClock,
-        levels: LevelStore,
         reader: PullReader,
         writer: PullWriter,
         checks: IntentChecks,
         candidates: Candidates,
     ) -> None:
         self._clock = clock
-        self._levels = levels
         self._reader = reader
         self._writer = writer
         self._checks = checks
         self._candidates = candidates
-
-    @property
-    def is_available(self) -> bool:
-        return self._levels.current.allows(Feature.AUTOMATIC_MERGES)
 
     async def ask(self, caller: Caller, number: int, options: MergeOptions) -> Written[Edited]:
         """Stores an intent. The same wish again changes nothing, and another replaces it.
@@ -117,9 +109,6 @@ class AutoMerges:
         return await self._writer.edit(caller, Right.WRITE, number, change)
 
     def _check_askable(self, register: Register, pull: Pull, who: Who) -> None:
-        level = self._levels.current.active
-        if refusal := Feature.AUTOMATIC_MERGES.refusal("an automatic merge", level):
-            raise EditRefused(refusal)
         check_open(pull, "it cannot be merged automatically")
         if pull.draft:
             raise EditRefused(f"#{pull.number} is still a draft: mark it as ready first")
@@ -156,7 +145,7 @@ class AutoMerges:
 
     def has_queue(self, register: Register, pull: Pull) -> bool:
         """Whether an automatic merge of this pull request goes through a queue."""
-        return self.is_available and must_be_up_to_date(self._reader.rules(register, pull))
+        return must_be_up_to_date(self._reader.rules(register, pull))
 
     def may_ask(self, register: Register, pull: Pull, who: Who) -> bool:
         """Whether ``ask`` would accept this client, which must have the right to write."""

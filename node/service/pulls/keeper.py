@@ -24,7 +24,6 @@ from msgspec.structs import replace
 from node.ports.errors import Busy, EditRefused
 from node.ports.object_reader import CommitList
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import Oid, RefName
@@ -156,12 +155,8 @@ class CommitKeeper:
         """``removed`` are the IDs of commits that no pull request may keep, perhaps abbreviated.
         Raises ``EditRefused`` if one is unknown, or if a ref still reaches it."""
         indexes = [ref for ref in _INDEXES if ref in register.refs]
-        level = self._storage.journal.levels.current.active
-        refusal = Feature.KEPT_COMMITS.refusal("keeping the commits of pull requests", level)
-        if indexes and refusal and not now:
-            raise EditRefused(refusal)
         # A restore keeps the commits with temporary refs, and must find the records unchanged.
-        if refusal or why_incomplete(register):
+        if why_incomplete(register):
             indexes = []
 
         named: set[Oid] = set()

@@ -17,7 +17,6 @@ from node.access.rules import Right, Who
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
 from node.ports.journal import Held
-from node.protocol.features import Feature
 from node.protocol.model.ids import Oid, Position, RepoId
 from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
@@ -179,10 +178,7 @@ class OpenPulls:
             for name in names
             for each in read.by_name.get(name, ())
         }.values()
-        if Feature.ATTENTION.allowed_at(state.level):
-            found = inbox.reported(state, query, candidates)
-        else:
-            found = inbox.matches(state, query, ((key, each.pull) for key, each in candidates))
+        found = inbox.reported(state, query, candidates)
         by_number = defaultdict[RepoId, dict[int, OpenPull]](dict)
         for item in (*found.authored, *found.waiting):
             by_number[item.repository][item.pull.number] = item.pull

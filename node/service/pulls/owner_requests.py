@@ -15,10 +15,8 @@ from node.access.rules import Credential, Right
 from node.common.backoff import Backoff
 from node.common.tasks import Tasks
 from node.ports.errors import Busy, EditRefused, NodeError, RepositoryAbsent
-from node.ports.journal import LevelStore
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.effects import Apply
-from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
@@ -61,7 +59,6 @@ class OwnerRequests:
     def __init__(
         self,
         me: NodeId,
-        levels: LevelStore,
         reads: Reads,
         reader: PullReader,
         writer: PullWriter,
@@ -71,7 +68,6 @@ class OwnerRequests:
     ) -> None:
         self._me = me
         self._by = Credential(operator=me)
-        self._levels = levels
         self._reads = reads
         self._reader = reader
         self._writer = writer
@@ -91,7 +87,7 @@ class OwnerRequests:
 
     @property
     def _is_on(self) -> bool:
-        return self._levels.current.allows(Feature.CODE_OWNERS) and not self._access.open
+        return not self._access.open
 
     def on_commit(self, effect: Apply) -> None:
         """Notes the branches that a change has moved. It is called for every change."""

@@ -10,8 +10,6 @@ from msgspec.structs import replace
 
 from node.access.rules import Decision, Right, Ruling
 from node.ports.errors import AccessRefused, EditRefused
-from node.ports.journal import LevelStore
-from node.protocol.features import Feature
 from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.register import Register
@@ -72,14 +70,12 @@ class Requests:
 
     def __init__(
         self,
-        levels: LevelStore,
         reader: PullReader,
         writer: PullWriter,
         pushers: Pushers,
         access: Access,
         owners: OwnerRequests,
     ) -> None:
-        self._levels = levels
         self._reader = reader
         self._writer = writer
         self._pushers = pushers
@@ -172,7 +168,7 @@ class Requests:
 
     def _keep_merged_title(self, edited: Edited, title: str) -> None:
         evidence = edited.pull.evidence
-        if evidence and not evidence.title and self._levels.current.allows(Feature.MERGED_TITLES):
+        if evidence and not evidence.title:
             edited.change(evidence=replace(evidence, title=title))
 
     async def _take_branches(self, attempt: Attempt, edited: Edited) -> tuple[Oid, ...]:
@@ -251,10 +247,6 @@ class Requests:
             check_open(edited.pull, "it needs no review")
             repository = attempt.register.repository
             edited.pull = with_asked(self._access.state, repository, edited.pull, logins)
-            level = self._levels.current.active
-            refusal = Feature.GROUP_REVIEWS.refusal("asking a group for a review", level)
-            if refusal and edited.pull.reviewer_groups:
-                raise EditRefused(refusal)
             self._confirm_base(attempt, edited)
             return edited
 

@@ -8,8 +8,6 @@ from msgspec.structs import replace
 
 from node.access.rules import Decision, Right, Ruling, right_of
 from node.ports.errors import AccessRefused, EditRefused
-from node.ports.journal import LevelStore
-from node.protocol.features import Feature
 from node.protocol.model.ids import Oid
 from node.pulls import people
 from node.pulls.commits import Diff, Place
@@ -77,13 +75,11 @@ class Reviews:
 
     def __init__(
         self,
-        levels: LevelStore,
         reader: PullReader,
         writer: PullWriter,
         former_bases: FormerBases,
         access: Access,
     ) -> None:
-        self._levels = levels
         self._reader = reader
         self._store = reader.store
         self._writer = writer
@@ -99,7 +95,6 @@ class Reviews:
             raise EditRefused(f"a review can have {LINE_COMMENTS_MAX} comments on lines")
         if not (is_verdict or new.body.strip() or new.comments):
             raise EditRefused("a review without a verdict needs a text", invalid("body"))
-        self._check_level(new.comments)
 
         async def change(attempt: Attempt, _: Stored, edited: Edited) -> Reviewed:
             pull = edited.pull
@@ -135,12 +130,6 @@ class Reviews:
 
         right = Right.WRITE if is_verdict else Right.READ
         return await self._writer.edit(caller, right, number, change)
-
-    def _check_level(self, comments: Sequence[LineComment]) -> None:
-        level = self._levels.current.active
-        refusal = Feature.FILE_COMMENTS.refusal("a comment about a whole file", level)
-        if refusal and any(each.place.is_whole_file for each in comments):
-            raise EditRefused(refusal, invalid("subject_type"))
 
     def _check_verdict(self, attempt: Attempt, pull: Pull) -> None:
         access = self._access.state
@@ -257,7 +246,6 @@ class Reviews:
     async def comment_on_line(
         self, caller: Caller, number: int, head: Oid | None, new: LineComment
     ) -> Written[Commented]:
-        self._check_level([new])
 
         async def change(attempt: Attempt, _: Stored, edited: Edited) -> Commented:
             diff = await _diff(attempt, edited.pull, head)

@@ -108,19 +108,16 @@ def pull_service(
     candidates = Candidates(store, writer, own_pushes, protector, statuses, access)
     checks = IntentChecks(history, access)
     steps = QueueSteps(env, reader, writer, merges, candidates, checks, access)
-    levels = storage.journal.levels
-    owners = OwnerRequests(env.config.me, levels, reads, reader, writer, access, tasks, commits_for)
+    owners = OwnerRequests(env.config.me, reads, reader, writer, access, tasks, commits_for)
     return PullService(
         reader=reader,
         events=PullEvents(history),
         advice=Advice(reader, access),
-        requests=Requests(levels, reader, writer, pushers, access, owners),
+        requests=Requests(reader, writer, pushers, access, owners),
         owners=owners,
-        reviews=Reviews(storage.journal.levels, reader, writer, FormerBases(history), access),
+        reviews=Reviews(reader, writer, FormerBases(history), access),
         merges=merges,
-        auto_merges=AutoMerges(
-            env.clock, storage.journal.levels, reader, writer, checks, candidates
-        ),
+        auto_merges=AutoMerges(env.clock, reader, writer, checks, candidates),
         queue=QueueRunner(env, storage, cluster, steps, access),
         report=ReviewReport(history, store, RuleHistory(history, old_records, reads, access)),
         attention=attention,

@@ -6,7 +6,7 @@
     pulls/open/intents  the requests that wait for an automatic merge, in the order of their queues
 
 Everything is a commit whose message holds JSON. An index has its requests as parents. A request has
-its comments, and from level 9 also the Git commits that it keeps (``keeper.py``). No commit has its
+its comments, and the Git commits that it keeps (``keeper.py``). No commit has its
 predecessor as a parent, so a replaced text is unreachable at once.
 
 Commits are read one by one and on demand, so an operation never reads requests that it does not
@@ -25,7 +25,6 @@ from msgspec.structs import replace
 from node.common.lru_cache import LruCache
 from node.ports.errors import EditRefused
 from node.ports.journal import LevelStore
-from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.metadata_refs import INTENTS_REF, OPEN_PULLS_PREFIX, PULLS_PREFIX
@@ -242,8 +241,6 @@ class PullStore:
     def kept(self, register: Register, before: Stored | None, pull: Pull) -> set[Oid]:
         """Returns the commits that a new version of a record keeps. A garbage collection may be
         running, so each must be reachable already, or be made by the same write (K3)."""
-        if not self._levels.current.allows(Feature.KEPT_COMMITS):
-            return set()
         safe = set(tips_of(register, pull))
         if before:
             made = latest_commits(pull) - latest_commits(before.pull)
@@ -254,7 +251,7 @@ class PullStore:
         """Notes who may read the head, as long as the branch has it."""
         tips = _tips(register, [pull.head_ref])
         is_on_branch = bool(tips) if pull.is_open else pull.head_oid in tips
-        if not (is_on_branch and self._levels.current.allows(Feature.KEPT_COMMITS)):
+        if not is_on_branch:
             return pull
         settings = self._access.state.repository(register.repository)
         return replace(pull, visibility=settings.visibility)

@@ -3,8 +3,6 @@
 
 from node.access.rules import Credential, Right
 from node.catalog.restoration import Restoration, begun, restoration_of, taken_over
-from node.membership.upgrade import UpgradeRefused
-from node.protocol.features import Feature
 from node.replica.parts import Environment, Storage
 from node.service.access.authorizer import Access
 from node.service.records.writer import RecordWriter
@@ -26,12 +24,7 @@ class Restorations:
         return restoration_of(self._access.state.lists)
 
     async def begin(self, restoration: Restoration, *, by: Credential) -> None:
-        """Raises ``UpgradeRefused`` while some nodes might ignore the record."""
         who = await self._access.require(by, Right.ADMIN)
-        level = self._levels.current.active
-        refusal = Feature.RESTORED_REVOCATIONS.refusal("recording a restore", level)
-        if refusal and restoration.credentials_revoked:
-            raise UpgradeRefused(refusal)
         await self._writer.update(who.name, lambda lists: begun(lists, restoration))
 
     async def take_over(self, *, by: Credential) -> None:

@@ -29,7 +29,6 @@ from node.command.backup.verify import verify
 from node.command.cluster.takeover import take_over
 from node.crypto.hook_keys import encrypt_secret, new_hook_key, write_hook_keys
 from node.crypto.invitations import Welcome
-from node.protocol.levels import HIGHEST
 from tests.integration.backup.successors import new_cluster
 from tests.support.backup_bucket import SECRET, backup_bucket, destination
 from tests.support.exits import refused
@@ -243,7 +242,7 @@ def test_a_superseded_backup_outlasts_a_backup_that_does_not_list_it(node, serve
         first = backup(new.url, destination(server, access_key=APPENDER), None, Recorder())
         with writing(where) as folder:  # as release 0.7.0 does
             folder.begin()
-            folder.add(replace(folder.backup(3), lineage=None, only_copies=()), HIGHEST)
+            folder.add(replace(folder.backup(3), lineage=None, only_copies=()))
             assert remove_old(folder, Keep(1)).kept == [2, 4]
         later = backup(new.url, where, 1, Recorder())
         assert later["only_copies"] == first["only_copies"]
@@ -409,7 +408,7 @@ def test_an_unreadable_object_holds_back_only_its_repository(node, server, tmp_p
         server.intercept = lambda *_: None
         with writing(where) as folder:  # the original has made a later backup meanwhile
             folder.begin()
-            folder.add(replace(folder.backup(1), at="2999-01-01T00:00:00Z"), HIGHEST)
+            folder.add(replace(folder.backup(1), at="2999-01-01T00:00:00Z"))
         restore(new.url, where, Recorder())
         assert records(new.url)[WEB]["grants"] == {"bob": "write"}
 

@@ -6,7 +6,6 @@ from unittest.mock import Mock
 import pytest
 
 from node.importing.protection.copier import RuleCopier
-from node.protocol.features import Feature
 from tests.support.fakes.source_host import migration
 
 pytestmark = pytest.mark.slow
@@ -38,11 +37,7 @@ def missing(move):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("level", [9, 1000])
-async def test_an_update_moves_the_branches_that_the_import_has_protected(
-    hosted, monkeypatch, level
-):
-    monkeypatch.setattr(Feature.IMPORTED_SETTINGS, "level", level)
+async def test_an_update_moves_the_branches_that_the_import_has_protected(hosted):
     async with hosted() as move:
         work = move.add("web")
         work.git("branch", "release/1")

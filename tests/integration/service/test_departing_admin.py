@@ -12,9 +12,7 @@ import pytest
 from node.catalog.backup_schedules import BUCKET_KEY, Plan
 from node.client.rest import acting_with
 from node.diagnose.doctor import leftovers
-from node.protocol.levels import HIGHEST, Levels
 from tests.support.in_process.credential_probes import Company
-from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
 
@@ -36,10 +34,6 @@ async def it(tmp_path, capsys, monkeypatch):
 def printed(text, start):
     """Returns the first command in a message that begins with these words."""
     return re.search(rf"gitquorum ({start}.*)", text)[1]
-
-
-def at_level_8(it):
-    it.web.cluster[A].journal.levels.current = Levels(HIGHEST, 8, 8, 8)
 
 
 @pytest.mark.long
@@ -64,38 +58,22 @@ async def test_revoking_the_tokens_of_other_accounts_needs_consent(it):
     assert LOCKED_OUT in words(await boss.post("/-/admin/accounts/ada", {"do": "disable"}))
 
 
-@pytest.mark.parametrize(("action", "patch"), [("disable", {"disabled": True}), ("remove", None)])
-async def test_an_upgrade_waits_for_the_choice_about_the_tokens_that_she_issued(it, action, patch):
-    at_level_8(it)
-    await it.shell.rest("PATCH", "/access?settle_later=true", {"ada": patch})
-    assert await it.works(it.carol)
-    refusal = (await it.run("upgrade finalize --yes", token=it.carol, code=1)).err
-    assert "would stop the token first of carol" in refusal
-    assert f"gitquorum user {action} ada --hand-over ACCOUNT" in refusal
-
-    await it.run(f"user {action} ada --hand-over carol --yes", token=it.carol)
-    await it.run("upgrade finalize --yes", token=it.carol)
-    assert it.web.service.access.state.level == HIGHEST
-    assert await it.works(it.dan)
-
-
 @pytest.mark.parametrize("patch", [{"disabled": True}, None])
 async def test_doctor_names_the_tokens_that_a_conversion_has_stopped(it, patch):
-    async def problems(level):
+    async def problems():
         node = namedtuple("Node", "url")(it.shell.url)
-        statuses = {node: {"ready": True, "health": {"level": level}}}
+        statuses = {node: {"ready": True}}
         with acting_with(SimpleNamespace(secret=lambda url: it.shell.token)):
             found = await asyncio.to_thread(leftovers.left_behind, statuses, every=False)
         return [each for each in found if each.state == "problem"]
 
     await it.shell.rest("PATCH", "/access?settle_later=true", {"ada": patch})
     assert not await it.works(it.dan)
-    assert await problems(8) == []
-    (problem,) = await problems(HIGHEST)
+    (problem,) = await problems()
     assert problem.detail.endswith("the token first of carol, the token first of dan")
     await it.run(printed(problem.fix, "user").partition(";")[0] + " --yes")
     assert await it.works(it.dan)
-    assert await problems(HIGHEST) == []
+    assert await problems() == []
 
 
 async def test_doctor_offers_no_command_that_locks_others_out(it):
@@ -136,9 +114,3 @@ async def test_the_schedule_of_another_admin_stays(it):
     await it.run("user disable carol --revoke --yes")
     await backups.refresh()
     assert backups.current[BUCKET_KEY].by == "ada"
-
-
-async def test_the_maker_of_a_schedule_is_not_written_at_level_8(it):
-    at_level_8(it)
-    await it.web.service.backups.set("ada/browser", Plan("s3://company/git"), "")
-    assert b'"by"' not in it.web.service.access.state.lists.cluster[BUCKET_KEY]

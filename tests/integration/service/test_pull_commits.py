@@ -8,10 +8,8 @@ from contextlib import contextmanager
 import pytest
 
 from node.maintenance.housekeeping import garbage_collection
-from node.ports.errors import EditRefused
-from node.protocol.features import Feature
-from node.protocol.levels import HIGHEST
 from node.protocol.model.names import RepositoryName
+from node.service.pulls.store import PullStore
 from tests.support.github import WEB
 from tests.support.in_process import insides
 from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
@@ -27,9 +25,12 @@ DAY_MS = 86_400_000
 
 
 @contextmanager
-def at_level_8(monkeypatch):
+def as_in_old_releases(monkeypatch, *, is_old=True):
+    """Writes records that keep no commits, as releases before 0.10.0 did."""
     with monkeypatch.context() as earlier:
-        earlier.setattr(Feature.KEPT_COMMITS, "level", HIGHEST + 1)
+        if is_old:
+            earlier.setattr(PullStore, "kept", lambda *_: set())
+            earlier.setattr(PullStore, "_stamped", lambda _store, _register, pull: pull)
         yield
 
 
@@ -81,9 +82,7 @@ async def check_readable(t, heads):
 @pytest.mark.parametrize("is_old", [False, True])
 async def test_pull_requests_keep_their_commits_in_a_sweep(tmp_path, capsys, monkeypatch, is_old):
     async with team(tmp_path, **SOON) as t, terminal(t.site, capsys) as shell:
-        with monkeypatch.context() as earlier:
-            if is_old:
-                earlier.setattr(Feature.KEPT_COMMITS, "level", HIGHEST + 1)
+        with as_in_old_releases(monkeypatch, is_old=is_old):
             heads = await abandon(t)
         unkept = await garbage(t)
         before = await times_of_update(t)
@@ -111,11 +110,9 @@ async def test_an_automatic_collection_waits_until_old_records_keep_their_commit
                 later.setattr(node.clock, "wall_ms", lambda: wall_ms() + 15 * DAY_MS)
                 await collector.consider(replica.register)
 
-        with at_level_8(monkeypatch):
+        with as_in_old_releases(monkeypatch):
             heads = await abandon(t)
             unkept = await garbage(t)
-            with pytest.raises(EditRefused, match="upgrade finalize"):
-                await consider()
         await consider()
         await consider()
         assert replica.register.marked
@@ -128,19 +125,11 @@ async def test_an_automatic_collection_waits_until_old_records_keep_their_commit
 async def test_a_restore_brings_the_commits_back(tmp_path, capsys, monkeypatch, is_old):
     saved = tmp_path / "saved"
     async with team(tmp_path / "old") as t, terminal(t.site, capsys) as shell:
-        with monkeypatch.context() as earlier:
-            if is_old:
-                earlier.setattr(Feature.KEPT_COMMITS, "level", HIGHEST + 1)
+        with as_in_old_releases(monkeypatch, is_old=is_old):
             heads = await abandon(t)
             await shell.run(f"backup {saved}")
 
     async with site(tmp_path / "new", **SOON) as here, terminal(here, capsys) as shell:
-        if not is_old:
-            with at_level_8(monkeypatch):
-                assert (
-                    "upgrade finalize"
-                    in (await shell.run(f"restore {saved} --only {WEB}", code=1)).err
-                )
         await shell.run(f"restore {saved} --trust-names")
         restored = type(t)(here, t.tokens)
         refs = (await shell.rest("GET", f"/repos/{WEB}/refs")).body["refs"]

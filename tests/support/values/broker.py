@@ -282,7 +282,7 @@ EVERY_KIND: tuple[Message, ...] = (
     TreePage((Subtree("", hashes=("1:ab",) * 16), Subtree("0a", (Leaf(REPO, CHANGE.position),)))),
     TransactionReport(TxnId("tx-1"), '{"a": 1}'),
     PushQuery(REPO, "push 7c1e", "9d4a"),
-    PushReport(True, 7, 3),
+    PushReport(True, 7),
     LockQuery(("ada",), (REPO, "a.psd")),
     LockPage(((REPO, Lock("tx-1", "b.psd", "ada", 5)),)),
     PullQuery("ada", "ada", "bob", 7, (REPO,)),

@@ -6,7 +6,7 @@ from node.access import mail_edits
 from node.access.addresses import is_address
 from node.access.edit import edited, needs_cluster_admin, storable
 from node.access.mail import account_with, address_for
-from node.access.records import MUTED_MAX, RecordRefused, User, as_json, check_level, for_logs
+from node.access.records import MUTED_MAX, RecordRefused, User, as_json, for_logs
 from node.access.state import AccessState
 from node.catalog import owner_edits
 from node.client.patches import difference
@@ -139,13 +139,3 @@ def test_one_more_muted_pull_request_unmutes_the_oldest():
     state = with_bob(muted=keys)
     state = after(state, {"bob": mail_edits.muting(state.user("bob"), KEY, mutes=True)})
     assert state.user("bob").muted == (*keys[1:], KEY)
-
-
-@pytest.mark.parametrize(
-    "fields", [{"email": ADDRESS}, {"mail_off": True}, {"muted": [KEY]}, ASKED]
-)
-def test_nothing_is_stored_below_level_9(fields):
-    user = with_bob(**fields).user("bob")
-    check_level(user, 9)
-    with pytest.raises(RecordRefused, match="upgrade finalize"):
-        check_level(user, 8)

@@ -149,20 +149,13 @@ def test_the_parent_of_the_folder_need_not_be_readable(
         assert folder.numbers() == [1]
 
 
-def test_the_backup_format_follows_the_cluster_level(tmp_path, monkeypatch):
+def test_a_backup_in_a_newer_format_is_refused_and_earlier_ones_are_read(tmp_path, monkeypatch):
     backup = Backup("now", SIGNERS, {}, {}, ())
     with writing(tmp_path) as folder:
-        for level in (8, 9):
-            folder.add(backup, level)
-        with monkeypatch.context() as newer:
-            newer.setattr("node.backup.folder.backup_set.FORMAT_MAX", 99)
-            folder.add(backup, 99)
-        files = sorted(tmp_path.glob("backups/*"))
-        assert [msgspec.json.decode(file.read_bytes()).get("format") for file in files] == [
-            6,
-            7,
-            99,
-        ]
+        for number in (6, 7, 99):
+            with monkeypatch.context() as other:
+                other.setattr("node.backup.folder.backup_set.FORMAT_MAX", number)
+                folder.add(backup)
         assert folder.backup(1) == folder.backup(2) == backup
         with pytest.raises(Damaged, match=r"format 99.*newer"):
             folder.backup(3)

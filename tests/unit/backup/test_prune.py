@@ -28,7 +28,7 @@ def without_syncs(monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda _: None)
 
 
-def fill(path, *changes, level=8):
+def fill(path, *changes):
     """Adds a backup for each mapping of fields.
     Their times run backwards, as after a wrong clock."""
     with writing(path) as folder:
@@ -42,7 +42,6 @@ def fill(path, *changes, level=8):
                     Backup(f"{2099 - number}-01-01T00:00:00Z", SIGNERS, {NAME: saved}, {}, ()),
                     **fields,
                 ),
-                level,
             )
 
 
@@ -162,7 +161,7 @@ def test_a_damaged_last_backup_must_be_given_up_first(tmp_path):
 def test_a_backup_in_a_newer_format_is_not_removed_as_if_it_were_damaged(tmp_path, monkeypatch):
     with monkeypatch.context() as newer:
         newer.setattr("node.backup.folder.backup_set.FORMAT_MAX", 99)
-        fill(tmp_path, {}, level=99)
+        fill(tmp_path, {})
     fill(tmp_path, {}, {})
     with pytest.raises(CommandError, match="needs a newer version"):
         prune(tmp_path, 1, Recorder())

@@ -5,8 +5,6 @@ import re
 import pytest
 
 from node.access.autolinks import AUTOLINKS_MAX, Autolink, check_autolinks
-from node.access.records import Group, RecordRefused, RepositoryRecord, User, check_level
-from node.protocol.features import Feature
 from node.workers.html.markup.markdown import comment_to_html
 from node.workers.html.markup.sanitize import sanitized
 from node.workers.html.markup.targets import UncheckedTargets
@@ -110,11 +108,3 @@ def test_a_text_has_a_limited_number_of_references():
 def test_invalid_autolinks_are_refused(autolinks):
     with pytest.raises(ValueError, match="autolink"):
         check_autolinks(autolinks)
-
-
-@pytest.mark.parametrize("kind", [User, Group, RepositoryRecord])
-def test_autolinks_are_stored_only_from_their_level_on(kind):
-    record = kind(autolinks={"JIRA-": JIRA})
-    check_level(record, Feature.AUTOLINKS.level)
-    with pytest.raises(RecordRefused, match="autolink"):
-        check_level(record, Feature.AUTOLINKS.level - 1)

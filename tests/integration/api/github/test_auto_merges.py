@@ -2,8 +2,6 @@
 
 import pytest
 
-from node.protocol.features import Feature
-from node.protocol.levels import HIGHEST
 from tests.support.github import WEB, validate
 from tests.support.graphql_calls import ON_WEB, data, error, pull
 from tests.support.merge_queue import STRICT, Queue
@@ -114,9 +112,7 @@ async def check_that_gh_waits(t, queue):
 
 
 @pytest.mark.long
-async def test_automatic_merges_stay_allowed_and_terraform_reads_its_own_value(
-    tmp_path, monkeypatch
-):
+async def test_automatic_merges_stay_allowed_and_terraform_reads_its_own_value(tmp_path):
     async def allowed(method, body=None, **headers):
         return (await t.ada(method, REPOSITORY, body, 200, **headers)).json["allow_auto_merge"]
 
@@ -128,11 +124,3 @@ async def test_automatic_merges_stay_allowed_and_terraform_reads_its_own_value(
         assert await allowed("PATCH", {"allow_auto_merge": True}) is True
         refused = await t.ada("PATCH", REPOSITORY, {"allow_auto_merge": False}, 422)
         assert "set allow_auto_merge to true" in refused.json["message"]
-
-        await t.protect(**STRICT)
-        monkeypatch.setattr(Feature.AUTOMATIC_MERGES, "level", HIGHEST + 1)
-        assert await allowed("PATCH", {"allow_auto_merge": False}) is False
-        refused = await t.ada("PATCH", REPOSITORY, {"allow_auto_merge": True}, 422)
-        assert "upgrade finalize" in refused.json["message"]
-        repository = await data(t.bob, ON_WEB % "autoMergeAllowed mergeQueue{id}")
-        assert repository == {"autoMergeAllowed": False, "mergeQueue": None}

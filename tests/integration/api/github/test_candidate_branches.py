@@ -8,7 +8,6 @@ import pytest
 from githubkit.webhooks import parse
 
 from node.access.hooks.hooks import Hook
-from node.access.records import RecordRefused, check_level
 from node.hooks.mirrors.history import selection_of
 from node.protocol.model.candidate_refs import CANDIDATE_PREFIX
 from tests.support.github import WEB, file
@@ -205,10 +204,3 @@ def test_a_mirror_sends_an_older_branch_and_no_candidate():
     )
     assert is_sent(f"refs/heads/{OLDER}")
     assert not is_sent(f"refs/heads/{FROM_GITHUB}")
-
-
-def test_a_hook_that_an_earlier_release_cannot_read_waits_for_the_level():
-    fields = {"url": "https://example.org", "repos": ("*",), "by": "ada", "since": 0}
-    check_level(Hook(**fields, unused_events=("merge_group",)), 8)
-    with pytest.raises(RecordRefused, match="level 9"):
-        check_level(Hook(**fields, unused_events=("merge_group",), pushes=False), 8)

@@ -6,7 +6,6 @@ from functools import partial
 import msgspec
 import pytest
 
-from node.protocol.features import Feature
 from node.pulls import notes
 from node.pulls.edits import Edited
 from node.pulls.records import Pull
@@ -65,21 +64,6 @@ async def test_the_command_the_api_and_the_page_set_the_same_rule(tmp_path, caps
         await t.bob("POST", "git/refs", {"ref": "refs/heads/v2", "sha": await t.tip()}, 422)
 
 
-async def test_below_level_9_nothing_new_is_stored(tmp_path, monkeypatch):
-    async with team(tmp_path) as t:
-        base = await furnish(t)
-        await t.protect(code_owners=None)
-        monkeypatch.setattr(Feature.CODE_OWNERS, "level", 1000)
-        monkeypatch.setattr(Feature.GROUP_REVIEWS, "level", 1000)
-        await t.site.commit(WEB, {"prod/deploy": "2"}, branch="topic", onto=base)
-        number = await t.open("topic")
-        await t.bob("POST", f"pulls/{number}/requested_reviewers", {"team_reviewers": ["ops"]}, 422)
-        assert await asked(t, number) == []
-        path = "branches/main/protection/required_pull_request_reviews"
-        refused = await t.ada("PATCH", path, {"require_code_owner_reviews": True}, 422)
-        assert "level" in refused.json["message"]
-
-
 def test_the_note_of_an_opening_announces_the_owners():
     asking = {"reviewers": ("dave",), "reviewer_groups": ("ops",)}
     pull = Pull(1, "bob", "Title", "topic", "main", "1" * 40, "2" * 40, 0, 0, **asking)
@@ -114,11 +98,7 @@ async def test_an_entry_needs_the_owner_whom_the_entry_before_it_has_named(tmp_p
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", [9, 1000])
-async def test_an_import_brings_the_setting_or_the_rest_of_its_rule(
-    tmp_path, capsys, monkeypatch, level
-):
-    monkeypatch.setattr(Feature.CODE_OWNERS, "level", level)
+async def test_an_import_brings_the_setting(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch, "github") as move:
         move.add("web")
         move.answer("web", "/branches", [])
@@ -132,9 +112,10 @@ async def test_an_import_brings_the_setting_or_the_rest_of_its_rule(
         }
         move.answer("web", "/rulesets", [ruleset])
         move.answer("web", "/rulesets/1", ruleset)
-        await move.run(code=0 if level == 9 else 1)
+        await move.run()
         rule = (await move.records())[WEB]["protect"]["HEAD"]
-        assert (rule["approvals"], "code_owners" in rule) == (1, level == 9)
+        assert rule["approvals"] == 1
+        assert rule["code_owners"]
 
 
 @pytest.mark.long

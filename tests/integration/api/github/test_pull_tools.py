@@ -4,8 +4,6 @@ import json
 
 import pytest
 
-from node.protocol.features import Feature
-from node.protocol.levels import HIGHEST
 from node.workers.git import OUTPUT_BYTES_MAX
 from node.workers.pulls.credits import with_co_authors
 from node.workers.pulls.descendants import NEAREST_MAX
@@ -180,16 +178,6 @@ async def test_a_comment_about_a_file_lasts_while_the_diff_has_that_file(tmp_pat
 
 def hook_for(*events):
     return {"config": {"url": TARGET, "content_type": "json"}, "events": events}
-
-
-async def test_a_comment_about_a_file_waits_until_every_node_can_show_it(tmp_path, monkeypatch):
-    monkeypatch.setattr(Feature.FILE_COMMENTS, "level", HIGHEST + 1)
-    async with team(tmp_path) as t:
-        await t.propose("topic", "text", text(l5="ours"))
-        alone = (await t.rita("POST", "pulls/1/comments", ON_FILE, 422)).json
-        in_review = await t.review(1, comments=[ON_FILE], status=422)
-        assert all("upgrade finalize" in each["message"] for each in (alone, in_review))
-        assert await t.rita.get("pulls/1/comments") == await t.rita.get("pulls/1/reviews") == []
 
 
 async def test_the_access_log_lists_the_events_of_a_hook(tmp_path):

@@ -5,12 +5,10 @@ import re
 
 import pytest
 
-from node.protocol.levels import Levels
 from node.protocol.model.names import RepositoryName
 from node.service.metadata.statuses import of_commits
 from node.workers.pool import Workers
 from tests.support.github import WEB
-from tests.support.in_process.runtime import A
 from tests.support.page_forms import visit
 from tests.support.pulls import team, text
 
@@ -170,13 +168,3 @@ async def test_no_page_waits_for_the_count_and_no_list_for_git(t, monkeypatch):
     again = await page.open(visitor, f"/{WEB}/pulls")
     assert "Waiting for carol ! Approval does not count" in again.words
     assert "Check them" not in again.labels
-
-
-async def test_below_level_9_the_list_has_requests_and_nothing_is_marked(t):
-    await t.bob("POST", "pulls/1/requested_reviewers", {"reviewers": ["carol"]})
-    page = await visit(t, "carol", "/-/pulls")
-    t.site.cluster[A].journal.levels.current = Levels(9, 8, 8, 8)
-    assert "needs cluster level 9" in (await page.press("Mark as done")).words
-    page = await visit(t, "carol", "/-/pulls")
-    assert "Your review is requested" in page.words
-    assert "Mark as done" not in page.labels
