@@ -6,6 +6,12 @@ from tests.proofs.proof import Proof
 _SCHEDULES = (r"^(\d+) schedules from seed",)
 _WRITES = r"^acknowledged +(\d+)"
 _READS = r"^reads +(\d+)"
+_NEMESIS_RESULT = (
+    "No violation in {} acknowledged writes and {} reads. "
+    "{} pushes were undone while a copy was bound for an isolated node. "
+    "All {} requests that no fault excused succeeded"
+)
+_NEMESIS_FIGURES = (_WRITES, _READS, r"^repeats undone +(\d+)", r"^had to succeed +(\d+)")
 _PASSED = r"\b(\d+) passed(?:, \d+ deselected)? in "
 _ALONE = "longruns.nemesis.standalone"
 _FARM = "GITQUORUM_TEST_FARM=1.2"
@@ -72,12 +78,19 @@ PROTOCOL = [
 FAULTS = [
     Proof(
         "nemesis",
-        "Real clusters lose nothing, and slow disks cause no refusals",
-        "longruns.nemesis --pace 5 --minutes 7",
-        11,
-        "No violation in {} acknowledged writes and {} reads. "
-        "All {} requests that no fault excused succeeded",
-        (_WRITES, _READS, r"^had to succeed +(\d+)"),
+        "Real clusters lose nothing, write no push twice, and refuse nothing for slow disks",
+        "longruns.nemesis --pace 5 --minutes 15",
+        18,
+        _NEMESIS_RESULT,
+        _NEMESIS_FIGURES,
+    ),
+    Proof(
+        "no-broker",
+        "That holds without a broker",
+        "longruns.nemesis --no-broker --pace 5 --minutes 15",
+        18,
+        _NEMESIS_RESULT,
+        _NEMESIS_FIGURES,
     ),
     Proof(
         "placement",

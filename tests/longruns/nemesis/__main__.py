@@ -17,10 +17,11 @@ from pathlib import Path
 from tests.longruns.nemesis.balancer import Drop
 from tests.longruns.nemesis.checks.linearizability import Verdict, check
 from tests.longruns.nemesis.checks.repository_model import RepositoryModel, calls_of
-from tests.longruns.nemesis.faults import KINDS
+from tests.longruns.nemesis.faults import BROKER_KINDS, KINDS
 from tests.longruns.nemesis.faulty_cluster import is_renamed, missing
 from tests.longruns.nemesis.history import History, read
 from tests.longruns.nemesis.lag import LAG
+from tests.longruns.nemesis.repeats import REPEAT_FAULTS
 from tests.longruns.nemesis.run import RunOptions, Summary, explained, new_folder, run, write
 from tests.longruns.nemesis.slow_disks import SLOW_KINDS
 
@@ -39,8 +40,15 @@ def main() -> int:
         default=None,
         help="which faults strike, and what clients want (from the clock)",
     )
-    faults = [*(kind.name for kind in (*KINDS, *SLOW_KINDS)), *(drop.value for drop in Drop), LAG]
+    faults = [kind.name for kind in (*KINDS, *BROKER_KINDS, *SLOW_KINDS)]
+    faults += [*(drop.value for drop in Drop), LAG, *REPEAT_FAULTS]
     parser.add_argument("--faults", default="all", help=f"all, or some of: {', '.join(faults)}")
+    parser.add_argument(
+        "--no-broker",
+        action="store_false",
+        dest="broker",
+        help="the nodes vote over HTTP, as they do by default, and the broker's faults are omitted",
+    )
     parser.add_argument(
         "--placement",
         action="store_true",
@@ -114,7 +122,7 @@ def main() -> int:
         )
     if options.judge is not None:
         return judge(options.judge)
-    why = missing()
+    why = missing() if options.broker else ""
     if why:
         sys.stderr.write(f"{why}\n")
         return 2
@@ -129,6 +137,7 @@ def main() -> int:
         options.git_users,
         ssh_users=options.ssh_users,
         teammates=options.teammates,
+        broker=options.broker,
         placement=options.placement,
         long_list=options.placement and options.long_list is not False,
         regions=options.regions or options.outposts,

@@ -96,6 +96,21 @@ class Balancer:
             return sum(posts[-1].node != posts[0].node for posts in struck)
         return len(struck)
 
+    def choose_node(self) -> int:
+        """Chooses the node for a connection that git opens after its first one."""
+        return self.rng.choice(tuple(self.urls))
+
+    def note_post(self) -> None:
+        """Is called just before the first POST of a push is passed on."""
+
+    async def withhold(self) -> None:
+        """Waits between a node's answer and its loss."""
+        await asyncio.sleep(self.rng.choice(WITHHELD_S))
+
+    def abandons_node(self) -> bool:
+        """Some balancers close both connections, and others let the node finish."""
+        return self.rng.random() < 0.5
+
     def note_drop(self, posts: list[Post], drop: Drop) -> None:
         posts[0] = replace(posts[0], dropped=drop.value)
         self._struck.append(posts)
@@ -123,7 +138,7 @@ class Frontend(Link):
 
     def _choose(self) -> int:
         urls = self.balancer.urls
-        self._node = self._next if self._next in urls else self.balancer.rng.choice(tuple(urls))
+        self._node = self._next if self._next in urls else self.balancer.choose_node()
         self._next = None
         return port_of(urls[self._node])
 
@@ -139,8 +154,11 @@ class Frontend(Link):
         with suppress(asyncio.IncompleteReadError):
             while not writer.is_closing():
                 request = await _message(reader)
+                is_push = _PUSH.match(request)
+                if is_push and not posts:
+                    self.balancer.note_post()
                 other.write(request)
-                if _PUSH.match(request):
+                if is_push:
                     await self._answer_push(posts, node, back, writer)
                 else:
                     writer.write(await _message(back))
@@ -156,8 +174,7 @@ class Frontend(Link):
             await asyncio.sleep(rng.choice(IN_FLIGHT_S))
             self.balancer.note_drop(posts, drop)
             client.close()
-            # Some balancers close both connections, and others let the node finish.
-            if rng.random() < 0.5:
+            if self.balancer.abandons_node():
                 return
         answer = await _message(back)
         posts[at] = replace(
@@ -166,7 +183,7 @@ class Frontend(Link):
         if drop is None:
             client.write(answer)
         elif drop is not Drop.IN_FLIGHT:
-            await asyncio.sleep(rng.choice(WITHHELD_S))
+            await self.balancer.withhold()
             self.balancer.note_drop(posts, drop)
             if drop is Drop.PART:
                 client.write(answer[: rng.randrange(1, len(answer))])

@@ -702,18 +702,19 @@ KINDS = (
     Kind("wipe", "nodes", wipe),
     Kind("restore", "nodes", restore),
     Kind("vanish", "nodes", vanish),
+    Kind("isolate", "wires", isolate),
+    Kind("cut-pair", "wires", cut_pair),
+    Kind("one-way", "wires", one_way),
+    Kind("delay", "wires", delay),
+    Kind("reset", "wires", reset),
+)
+BROKER_KINDS = (
     Kind("broker-kill", "wires", broker_kill, times=1),
     Kind("broker-stop", "wires", broker_stop, times=1),
     Kind("broker-pause", "wires", broker_pause),
     Kind("broker-alarm", "wires", broker_alarm, times=1),
     Kind("queue-delete", "wires", queue_delete),
     Kind("queue-purge", "wires", queue_purge),
-    Kind("isolate", "wires", isolate),
-    Kind("cut-pair", "wires", cut_pair),
     Kind("cut-broker", "wires", cut_broker),
-    Kind("one-way", "wires", one_way),
-    Kind("delay", "wires", delay),
     Kind("delay-broker", "wires", delay_broker),
-    Kind("reset", "wires", reset),
 )
-BY_NAME = {kind.name: kind for kind in KINDS}

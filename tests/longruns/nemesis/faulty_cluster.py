@@ -1,5 +1,5 @@
-"""The cluster under test: node processes, a private RabbitMQ, and a network between them that can
-be cut.
+"""The cluster under test: node processes, usually a private RabbitMQ, and a network between them
+that can be cut.
 
 Where permitted, each node has its own file system (ext4 on a loop device), so that one disk can be
 filled. If there is a C compiler, each node also has its own wall clock, and its syncs can be
@@ -80,7 +80,7 @@ FREE_BYTES_MIN = 256 * 1024**2
 
 
 def missing() -> str:
-    """Returns why the cluster cannot run on this machine, or "" if it can."""
+    """Returns why a cluster with a broker cannot run on this machine, or "" if it can."""
     return "" if server_script() else "rabbitmq-server is not installed"
 
 
@@ -151,6 +151,8 @@ class FaultyCluster:
     regions: bool = False
     """Whether there are more nodes in a second region.
     Clients and faults treat them like any other member."""
+    broker: bool = True
+    """Whether the nodes vote through RabbitMQ. Otherwise they use the direct transport."""
     settings: Mapping[str, str] = field(default_factory=dict)
     """Environment variables for every node, in addition to ``MAINTENANCE``."""
 
@@ -198,7 +200,8 @@ class FaultyCluster:
             self.nodes[number] = Node(
                 number, self._cluster.node(str(number)), member["public_keys"][0]
             )
-        await self.broker_start()
+        if self.broker:
+            await self.broker_start()
         await self.network.open(self._port_of)
         for node in self.nodes.values():
             await self._prepare(node)
@@ -291,13 +294,8 @@ class FaultyCluster:
         # Every node stores everything, and deletions are permanent, until a run changes that.
         settings.pop("replicas", None)
         settings["trash_days"] = 0
-        port = self.network.link(node.name, BROKER).port
-        password = self.passwords[node.name]
+        settings |= self._transport(node)
         settings |= {
-            "transport": "amqp",
-            "amqp_url": (
-                f"amqp://{quote(node.name)}:{password}@127.0.0.1:{port}/{quote(VHOST, safe='')}"
-            ),
             "existing_cluster": len(self.nodes) > self._founders,
             "members": [
                 member(self.nodes[number]) for number in sorted({*self.members, node.number})
@@ -306,6 +304,14 @@ class FaultyCluster:
         if node.number in self.far:
             settings["access_max_age_s"] = regions.ACCESS_MAX_AGE_S
         write_private_text(node.place.config, settings_toml(settings, "the nemesis"))
+
+    def _transport(self, node: Node) -> dict[str, str]:
+        if not self.broker:
+            return {"transport": "direct"}
+        port = self.network.link(node.name, BROKER).port
+        login = f"{quote(node.name)}:{self.passwords[node.name]}"
+        url = f"amqp://{login}@127.0.0.1:{port}/{quote(VHOST, safe='')}"
+        return {"transport": "amqp", "amqp_url": url}
 
     async def new_machine(self) -> Node:
         """Starts a node that is not in the cluster's node list yet."""
@@ -371,7 +377,8 @@ class FaultyCluster:
         for node in self.nodes.values():
             await asyncio.to_thread(self._end, node)
         await self.network.close()
-        await asyncio.to_thread(self._broker_end)
+        if self.broker:
+            await asyncio.to_thread(self._broker_end)
         for node in self.nodes.values():
             await self._unmount(node)
 

@@ -15,7 +15,7 @@ from math import inf
 from random import Random
 
 from tests.longruns.nemesis.checks.refusals import Outage
-from tests.longruns.nemesis.faults import KINDS, Kind, Scene
+from tests.longruns.nemesis.faults import BROKER_KINDS, KINDS, Kind, Scene
 from tests.longruns.nemesis.faulty_cluster import FaultyCluster
 from tests.longruns.nemesis.members import MEMBER_KINDS
 from tests.longruns.nemesis.regions import REGION_KINDS
@@ -61,6 +61,7 @@ def chosen(
     each of the others."""
     known = (
         *KINDS,
+        *BROKER_KINDS * cluster.broker,
         *SLOW_KINDS,
         *MEMBER_KINDS * cluster.placed,
         *REGION_KINDS * cluster.regions,

@@ -41,6 +41,7 @@ from tests.longruns.nemesis.members import unfinished_moves
 from tests.longruns.nemesis.plan import STALLED, Tally, chosen, record_stalls, strike
 from tests.longruns.nemesis.pull_workloads import WORKLOADS, PullWorkload
 from tests.longruns.nemesis.renames import Family, Renames
+from tests.longruns.nemesis.repeats import REPEAT_FAULTS, Repeats
 from tests.longruns.nemesis.team import REPOSITORY as TEAM_REPOSITORY
 from tests.longruns.nemesis.team import Team
 from tests.longruns.nemesis.workload import (
@@ -146,6 +147,8 @@ class Summary:
     posts_repeated_to_another_node: int = 0
     repeats: dict[str, int] = field(default_factory=dict)
     """The number of repeated pushes by the outcome that git reported."""
+    repeats_undone: int = 0
+    """The number of pushes that another user undid while a copy was bound for an isolated node."""
     team_reports: dict[str, int] = field(default_factory=dict)
     """The number of git's reports to the users who share a token, by what they said about a ref."""
     team_violations: int = 0
@@ -210,6 +213,7 @@ class RunOptions:
     With them, or with faults of the load balancer, the cluster requires tokens."""
     teammates: int = 2
     """The number of users of stock git who share a token and return to earlier values."""
+    broker: bool = True
     placement: bool = False
     long_list: bool = False
     regions: bool = False
@@ -229,17 +233,22 @@ async def run(options: RunOptions, say: Say) -> Summary:
         GRANT_SETTINGS if options.grants else {}
     )
     cluster = FaultyCluster(
-        options.folder, placed=options.placement, regions=options.regions, settings=settings
+        options.folder,
+        placed=options.placement,
+        regions=options.regions,
+        broker=options.broker,
+        settings=settings,
     )
     recorder = Recorder(History(options.folder / "history.jsonl"))
     renames = Renames(cluster, recorder, options.seed)
     balancer = Balancer(cluster.urls, options.seed)
     team = Team(balancer, recorder, options.folder, options.seed, options.teammates)
+    repeats = Repeats(team, cluster.urls, options.seed)
     more = [renames.kind] if options.placement else []
     if options.git_users or team.users:
         more += balancer.kinds
     if team.users:
-        more.append(lag_kind(team))
+        more += [lag_kind(team), *repeats.kinds]
     kinds, impossible = chosen(options.faults, cluster, more)
     grants = Grants(cluster, recorder, options.seed) if options.grants else None
     pulls = [make(cluster, recorder, options.seed) for make in WORKLOADS] if options.pulls else []
@@ -247,7 +256,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
         options.grants
         or options.pulls
         or bool(options.ssh_users)
-        or any(kind.group == "clients" for kind in kinds)
+        or any(kind.group == "clients" or kind.name in REPEAT_FAULTS for kind in kinds)
     )
     summary = Summary(options.seed, _git_commit(), faults_not_possible=impossible)
     for each in impossible:
@@ -262,7 +271,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
         )
         await cluster.open()
         recorder.authorization = cluster.authorization
-        say(f"{len(cluster.members)} nodes and a broker run")
+        say(f"{len(cluster.members)} nodes run {'with' if cluster.broker else 'without'} a broker")
         if options.long_list:
             await lengthen_list(cluster)
             say("the list of repositories is on disk")
@@ -276,6 +285,8 @@ async def run(options: RunOptions, say: Say) -> Summary:
         if team.users:
             await cluster.insist("POST", "/repos", {"repo_id": TEAM_REPOSITORY}, (201, 409))
             await team.open(cluster.token)
+            if cluster.closed:
+                repeats.user.token = await cluster.new_token(repeats.user.name)
         # The farm blocks, and the links between the nodes run on this event loop.
         client = FarmClient(lambda: list(cluster.urls.values()), cluster.token)
         await asyncio.to_thread(farm.enter_context, optional_farm(client, seed=options.seed))
@@ -313,8 +324,9 @@ async def run(options: RunOptions, say: Say) -> Summary:
             names.append(workload.repository)
             await workload.settle()
         unsettled += await replicas.settled(cluster, names)
-        for number in await cluster.without_broker():
-            summary.bad.append(f"node-{number} has not returned to the broker")
+        if cluster.broker:
+            for number in await cluster.without_broker():
+                summary.bad.append(f"node-{number} has not returned to the broker")
         seen = await replicas.look(cluster, names)
         await asyncio.to_thread(_write_chains, seen, options.folder / "changes.jsonl")
         for number in cluster.members:
@@ -341,6 +353,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
     finally:
         await asyncio.to_thread(farm.__exit__, *sys.exc_info())
         await team.close()
+        await repeats.user.close()
         if cluster.session is not None:
             await cluster.session.close()
         await cluster.close()
@@ -501,7 +514,7 @@ async def _mend(cluster: FaultyCluster) -> None:
     """Repairs anything that is still broken.
     This is only a safeguard, because each fault cleans up after itself."""
     cluster.network.mend()
-    if cluster.rabbit.endpoints() is None:
+    if cluster.broker and cluster.rabbit.endpoints() is None:
         await cluster.broker_start()
     for number in cluster.members:
         node = cluster.nodes[number]
@@ -600,6 +613,7 @@ def _count(summary: Summary, recorder: Recorder, tally: Tally, kinds: Sequence[A
         }
         for kind in kinds
     }
+    summary.repeats_undone = sum(tally.effect[name] for name in REPEAT_FAULTS)
     summary.bad += tally.broken
     summary.bad += [f"fault {name} never fired" for name in tally.silent(kinds)]
     summary.odd_answers = len(recorder.odd)

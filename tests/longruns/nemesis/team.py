@@ -49,23 +49,32 @@ class Team:
         self._rng = Random(f"{seed}/team")
         self._values = [ZERO]
         self._rollbacks = 0
-        clone = folder / "team.git"
-        self.users = [GitClient(f"teammate-{n}", balancer, recorder, clone) for n in range(size)]
-        self._maintainer = GitClient("maintainer", Balancer(balancer.urls, seed), recorder, clone)
+        self._recorder = recorder
+        self._clone = folder / "team.git"
+        self.users = [self.new_user(f"teammate-{n}", balancer) for n in range(size)]
+        self.maintainer = self.new_user("maintainer", Balancer(balancer.urls, seed))
         """This user loses no answers, because a repeat could wait for the node that it has
         paused."""
 
+    @property
+    def commits(self) -> list[str]:
+        return self._values[1:]
+
+    def new_user(self, name: str, balancer: Balancer) -> GitClient:
+        """Returns a client that has the team's commits."""
+        return GitClient(name, balancer, self._recorder, self._clone)
+
     async def open(self, token: str) -> None:
         """Makes the commits, and the default branch of ``REPOSITORY``, which must exist."""
-        for user in (*self.users, self._maintainer):
+        for user in (*self.users, self.maintainer):
             user.token = token
-        await asyncio.to_thread(self._maintainer.open)
+        await asyncio.to_thread(self.maintainer.open)
         for _ in range(COMMITS):
-            self._values.append(await self._maintainer.commit(REPOSITORY, self._values[-1]))
-        await self._push(self._maintainer, self._any_node(), {"refs/heads/main": self._values[1]})
+            self._values.append(await self.maintainer.commit(REPOSITORY, self._values[-1]))
+        await self.push(self.maintainer, self._any_node(), {"refs/heads/main": self._values[1]})
 
     async def close(self) -> None:
-        for user in (*self.users, self._maintainer):
+        for user in (*self.users, self.maintainer):
             await user.close()
 
     async def live(self, user: GitClient, until: asyncio.Event, pace: float) -> None:
@@ -79,14 +88,14 @@ class Team:
         generation = len(self.reports) // REPORTS_PER_BRANCH
         refs = [f"refs/heads/topic-{generation}"]
         if rng.random() < 0.15:
-            await self._list(user, self._any_node(), refs[0])
+            await self.list_ref(user, self._any_node(), refs[0])
             return
         if rng.random() < 0.25:
             refs.append(f"refs/heads/other-{generation}")
         wanted = {ref: rng.choice(self._values) for ref in refs}
         options = rng.choice(([], ["--force"], ["--force"], ["--force", "--atomic"]))
         for _ in range(rng.choice((1, 1, 1, 2))):
-            await self._push(user, self._any_node(), wanted, options)
+            await self.push(user, self._any_node(), wanted, options)
 
     async def roll_back(
         self, node: int, lagging: Callable[[], AbstractAsyncContextManager[None]]
@@ -99,16 +108,16 @@ class Team:
         """
         self._rollbacks += 1
         ref = f"refs/heads/release-{self._rollbacks}"
-        user = self._maintainer
+        user = self.maintainer
         other = self._rng.choice([each for each in self._urls if each != node])
-        first = self._rng.choice(self._values[1:])
+        first = self._rng.choice(self.commits)
         second, third = self._rng.sample([each for each in self._values if each != first], 2)
-        await self._push(user, other, {ref: first})
-        await self._list(user, node, ref)
+        await self.push(user, other, {ref: first})
+        await self.list_ref(user, node, ref)
         async with lagging():
-            moved = [await self._push(user, other, {ref: value}) for value in (second, third)]
-        await self._push(user, node, {ref: second if self._rollbacks % 2 else first})
-        await self._list(user, other, ref)
+            moved = [await self.push(user, other, {ref: value}) for value in (second, third)]
+        await self.push(user, node, {ref: second if self._rollbacks % 2 else first})
+        await self.list_ref(user, other, ref)
         return all(moved)
 
     @property
@@ -123,13 +132,14 @@ class Team:
             violations.append("the team has written nothing: this run shows nothing about it")
         return violations
 
-    async def _push(
+    async def push(
         self,
         user: GitClient,
         node: int,
         wanted: Mapping[str, str],
         options: Sequence[str] = ("--force",),
     ) -> bool:
+        """Runs ``git push``, records its reports, and returns whether it succeeded."""
         refspecs = [
             f":{ref}" if value == ZERO else f"{value}:{ref}" for ref, value in wanted.items()
         ]
@@ -142,13 +152,15 @@ class Team:
             self._record(Report(ref, value, told, start, end, code, node, out + err, user.posts))
         return code == 0
 
-    async def _list(self, user: GitClient, node: int, ref: str) -> None:
+    async def list_ref(self, user: GitClient, node: int, ref: str) -> bool:
+        """Runs ``git ls-remote``, records the ref's value, and returns whether git succeeded."""
         url = await user.url(node, REPOSITORY)
         start = self._now()
         code, out, _ = await user.git(REPOSITORY, "ls-remote", url, ref)
         if code == 0:
             value = refs_of(out).get(ref, ZERO)
             self._record(Report(ref, value, Told.LISTED, start, self._now(), node=node))
+        return code == 0
 
     def _record(self, report: Report) -> None:
         self.reports.append(report)

@@ -15,7 +15,7 @@ from tests.longruns.nemesis.clients import (
     told_committed,
     told_refused,
 )
-from tests.longruns.nemesis.faults import KINDS
+from tests.longruns.nemesis.faults import BROKER_KINDS, KINDS
 from tests.longruns.nemesis.faulty_cluster import FaultyCluster
 from tests.longruns.nemesis.history import History, Outcome
 from tests.longruns.nemesis.plan import Tally, chosen
@@ -52,6 +52,14 @@ def test_unsupported_faults_are_skipped_and_reported(tmp_path: Path) -> None:
     }
     with pytest.raises(ValueError, match="no such fault: earthquake"):
         chosen(["earthquake"], FaultyCluster(tmp_path))
+
+
+def test_a_run_without_a_broker_omits_only_the_faults_of_the_broker(tmp_path: Path) -> None:
+    with_broker, _ = chosen(["all"], FaultyCluster(tmp_path, disks=True, compiler=True))
+    direct = FaultyCluster(tmp_path, disks=True, compiler=True, broker=False)
+    kinds, impossible = chosen(["all"], direct)
+    assert set(with_broker) - set(kinds) == set(BROKER_KINDS)
+    assert not impossible
 
 
 def test_a_fault_kind_is_reported_if_it_never_fired() -> None:

@@ -7,18 +7,14 @@ any other report, the command may write the ref at any later time, or never.
 Users return to earlier values, so a value does not identify its writer. The search for a
 linearization therefore follows the values that each ref has in the repository's final history.
 It must find a different command for each write, so it also detects a command that wrote twice.
+Nothing excuses a second write.
 
-A second write is allowed in three cases, in which a copy of a POST looks exactly like a new push:
-
-- The copy reaches its node only after git has ended.
-- Between the two copies, one push overwrites the ref, and another with the same token reads the
-  refs.
-- Between the two copies, one push overwrites the ref, and the second copy reaches a node that has
-  missed the first because of a fault (D3).
+One write may come late: a command that was refused may still write the ref once, if its first POST
+was in transit when git ended.
 """
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -103,7 +99,7 @@ def check_reports(
     violations = []
     for ref, own in by_ref.items():
         model = RefModel(written.get(ref, ()))
-        finding = check(model, list(_calls(own, reports, outages)))
+        finding = check(model, list(_calls(own)))
         if finding.verdict is not Verdict.LINEARIZABLE:
             violations.append(f"{ref}: {_explained(finding, model, own)}")
         violations += [f"{ref}: {each}" for each in _wrong_failures(own, outages)]
@@ -140,37 +136,17 @@ def _wrong_failures(reports: Sequence[Report], outages: Sequence[Outage]) -> Ite
             yield f"unknown without a cause: {report}\n{report.output}"
 
 
-def _calls(
-    reports: Sequence[Report], of_all_refs: Sequence[Report], outages: Sequence[Outage]
-) -> Iterator[Call[Report | None]]:
+def _calls(reports: Sequence[Report]) -> Iterator[Call[Report | None]]:
+    """Yields at most one call for each report."""
     for report in reports:
+        has_copy_in_transit = any(not post.answer for post in report.posts[:-1])
         if report.told is not Told.REFUSED:
             end = inf if report.told is Told.UNKNOWN else report.end
-            call = Call(report.start, end, report, effect=report.value)
-            yield call
-            if _repeat_may_look_new(report, of_all_refs, outages):
-                yield call
-        has_copy_in_transit = any(not post.answer for post in report.posts[:-1])
-        if has_copy_in_transit:
+            yield Call(report.start, end, report, effect=report.value)
+        elif has_copy_in_transit:
             yield Call(report.end, inf, replace(report, told=Told.UNKNOWN), effect=report.value)
     afterwards = max(report.end for report in reports) + 1
     yield Call(afterwards, afterwards, None)
-
-
-def _repeat_may_look_new(
-    report: Report, reports: Sequence[Report], outages: Sequence[Outage]
-) -> bool:
-    if len(report.posts) < 2:
-        return False
-    pushes = (each for each in reports if each.told is not Told.LISTED)
-    # The reports of one command have the same start.
-    concurrent = {each.start for each in pushes if report.overlaps(each.start, each.end)}
-    may_lag = any(
-        post.node in outage.nodes and report.overlaps(outage.start, outage.end)
-        for post in report.posts[1:]
-        for outage in outages
-    )
-    return len(concurrent - {report.start}) >= (1 if may_lag else 2)
 
 
 def _may_be_unknown(report: Report, reports: Sequence[Report], outages: Sequence[Outage]) -> bool:
@@ -185,10 +161,20 @@ def _may_be_unknown(report: Report, reports: Sequence[Report], outages: Sequence
     return any(each is not report and report.overlaps(each.start, each.end) for each in rivals)
 
 
+def _written_twice(model: RefModel, reports: Sequence[Report]) -> Report | None:
+    """Finds the only push of a value that the ref has been given more than once."""
+    pushes = [report for report in reports if not model.reads(report)]
+    pushed = Counter(push.value for push in pushes)
+    written = Counter(model.values[1:])
+    return next((each for each in pushes if pushed[each.value] == 1 < written[each.value]), None)
+
+
 def _explained(finding: Finding[Report | None], model: RefModel, reports: Sequence[Report]) -> str:
     assert finding.stuck is not None
     stuck = finding.stuck.action
-    if stuck is None:
+    if repeated := _written_twice(model, reports):
+        problem = f"one git push was written twice: {repeated}"
+    elif stuck is None:
         problem = "no command accounts for a write"
     else:
         problem = f"no order of the commands explains {stuck}\n{stuck.output}"

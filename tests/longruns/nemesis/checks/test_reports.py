@@ -30,17 +30,9 @@ TRUE = {
         [report(value, 3, Told.UNKNOWN, posts=REPEATED) for value in "cd" * 30],
         "ab" + "cd" * 10,
     ),
-    "a copy that arrives after git has ended": (
-        [report("c", 3, posts=OVERTAKEN), report("b", 4)],
-        "abcbc",
-    ),
-    "a repeat that looks like a new push": (
-        [
-            report("c", 3, seconds=5, posts=REPEATED),
-            report("b", 4),
-            report("b", 5, Told.UP_TO_DATE),
-        ],
-        "abcbc",
+    "a refusal whose first copy arrives after git has ended": (
+        [report("c", 3, Told.REFUSED, posts=OVERTAKEN)],
+        "abc",
     ),
 }
 FALSE = {
@@ -55,10 +47,19 @@ FALSE = {
         [report("c", 3, posts=REPEATED[-1:]), report("b", 4)],
         "abcbc",
     ),
-    "a push that wrote twice": (
-        [report("c", 3, seconds=5, posts=REPEATED), report("b", 4)],
-        "abcbc",
-    ),
+}
+WRITTEN_TWICE = {
+    "a repeat after a rollback": [report("c", 3, seconds=5, posts=REPEATED), report("b", 4)],
+    "a repeat with an unknown outcome": [
+        report("c", 3, Told.UNKNOWN, posts=OVERTAKEN),
+        report("b", 4),
+    ],
+    "a copy that arrives after git has ended": [report("c", 3, posts=OVERTAKEN), report("b", 4)],
+    "a repeat after the same token has read the refs": [
+        report("c", 3, seconds=5, posts=REPEATED),
+        report("b", 4),
+        report("b", 5, Told.UP_TO_DATE),
+    ],
 }
 
 
@@ -73,18 +74,11 @@ def test_false_reports_are_found(reports, values):
     assert "not linearizable" in violation
 
 
-@pytest.mark.parametrize(
-    ("outage", "is_allowed"),
-    [
-        (Outage("isolate", 2.9, 5, (2,)), True),
-        (Outage("isolate", 2.9, 5, (1,)), False),
-        (Outage("isolate", 1, 2, (2,)), False),
-    ],
-)
-def test_a_node_that_has_missed_the_first_copy_may_write_the_second(outage, is_allowed):
-    reports, values = FALSE["a push that wrote twice"]
-    violations = check_reports(A_THEN_B + reports, {REF: values}, [outage])
-    assert (violations == []) == is_allowed
+@pytest.mark.parametrize("reports", WRITTEN_TWICE.values(), ids=WRITTEN_TWICE)
+@pytest.mark.parametrize("outages", [[], [Outage("isolate", 2.9, 9, (1, 2))]])
+def test_nothing_excuses_a_push_that_is_written_twice(reports, outages):
+    (violation,) = check_reports(A_THEN_B + reports, {REF: "abcbc"}, outages)
+    assert "one git push was written twice" in violation
 
 
 def test_an_unknown_outcome_needs_a_cause():
