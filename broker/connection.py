@@ -14,6 +14,7 @@ the connection (so every callback is ``guarded``). No deadline covers the whole 
 consumes on a new channel.
 """
 
+import ast
 import asyncio
 import logging
 import random
@@ -23,7 +24,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import parse_qs, urlsplit
 
 import pika
 from pika.adapters.asyncio_connection import AsyncioConnection, _AsyncioIOServicesAdapter
@@ -32,7 +33,7 @@ from pika.exceptions import AMQPError, ConnectionOpenAborted, ConnectionWrongSta
 from node.common.backoff import Backoff
 from node.common.text.hosts import url_host
 from node.net.resolver import addresses_of, family_of
-from node.net.tls import with_usual_checks
+from node.net.tls import add_machine_cas, shared_context, with_usual_checks
 
 CONNECT_TIMEOUT_S = 4.0
 HANDSHAKE_TIMEOUT_S = 3.5
@@ -397,10 +398,13 @@ def address_of(url: str) -> str:
 def parameters_of(url: str, name: str, tls: ssl.SSLContext | None = None) -> pika.URLParameters:
     parameters = pika.URLParameters(url)
     if parameters.ssl_options is not None:
-        if tls is None:
-            with_usual_checks(parameters.ssl_options.context)
+        own_options = parse_qs(urlsplit(url).query).get("ssl_options")
+        if tls or not own_options:
+            parameters.ssl_options = pika.SSLOptions(tls or shared_context(), parameters.host)
         else:
-            parameters.ssl_options = pika.SSLOptions(tls, parameters.host)
+            context = with_usual_checks(parameters.ssl_options.context)
+            if not any(name.startswith("ca") for name in ast.literal_eval(own_options[0])):
+                add_machine_cas(context)
     parameters.heartbeat = HEARTBEAT_S
     # Do not reconnect when blocked: an alarm blocks every broker, and a new connection would look
     # healthy until it publishes.

@@ -16,7 +16,7 @@ from node.client import store
 from node.client.errors import CommandError, Exit
 from node.common.text.files import decode, read_limited
 from node.common.text.shell import quoted
-from node.net.tls import shared_context
+from node.net.tls import machine_folder, shared_context
 
 _CERTIFICATE = re.compile(
     r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", re.ASCII
@@ -88,7 +88,7 @@ def git_settings(url: str) -> list[tuple[str, str]]:
     folder = os.environ.get("SSL_CERT_DIR")
     # Any member may have a certificate from another CA instead.
     if any(file == own for own, _ in _local):
-        folder = folder or ssl.get_default_verify_paths().capath
+        folder = folder or machine_folder()
         named = named_file() if file else None
         if file and named:
             file = _joined(file, named)

@@ -12,10 +12,15 @@ from typing import Any
 from botocore import credentials  # type: ignore[import-untyped]
 from botocore.config import Config  # type: ignore[import-untyped]
 from botocore.exceptions import BotoCoreError, ClientError  # type: ignore[import-untyped]
+from botocore.httpsession import URLLib3Session  # type: ignore[import-untyped]
 from botocore.session import Session  # type: ignore[import-untyped]
-from botocore.utils import InstanceMetadataFetcher  # type: ignore[import-untyped]
+from botocore.utils import (  # type: ignore[import-untyped]
+    ContainerMetadataFetcher,
+    InstanceMetadataFetcher,
+)
 
 from node.common.text.printable import printable
+from node.net.tls import machine_bundle
 from node.ports.errors import BucketFailed, BucketUnavailable
 
 TIMEOUT_S = 2
@@ -60,9 +65,10 @@ class Role:
             for name in ("ec2_metadata_service_endpoint", "ec2_metadata_service_endpoint_mode")
         }
         machine = InstanceMetadataFetcher(TIMEOUT_S, ATTEMPTS, config=settings)
+        session = URLLib3Session(verify=_ca_file(is_private=True) or True, timeout=TIMEOUT_S)
         providers = [
             credentials.AssumeRoleWithWebIdentityProvider(dict, self._client, None),
-            credentials.ContainerProvider(),
+            credentials.ContainerProvider(fetcher=ContainerMetadataFetcher(session)),
             credentials.InstanceMetadataProvider(machine),
         ]
         found = credentials.CredentialResolver(providers).load_credentials()
@@ -82,9 +88,20 @@ class Role:
             # AWS_ENDPOINT_URL names the S3 server, which must not receive the pod's token.
             ignore_configured_endpoint_urls=True,
         )
+        endpoint = os.environ.get("AWS_ENDPOINT_URL_STS") or None
         return Session(_WITHOUT_FILES).create_client(
             service,
             self._region,
-            endpoint_url=os.environ.get("AWS_ENDPOINT_URL_STS") or None,
+            endpoint_url=endpoint,
+            verify=_ca_file(is_private=endpoint is not None),
             config=config.merge(own),
         )
+
+
+def _ca_file(*, is_private: bool) -> str | None:
+    """Returns the CAs to trust instead of botocore's own bundle. botocore takes only one file, so
+    ``SSL_CERT_FILE``, which may lack the public CAs, is not used for Amazon's own service."""
+    names = ["AWS_CA_BUNDLE", "REQUESTS_CA_BUNDLE"]
+    if is_private:
+        names.append("SSL_CERT_FILE")
+    return next(filter(None, map(os.environ.get, names)), None) or machine_bundle()

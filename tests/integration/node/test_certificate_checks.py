@@ -8,19 +8,24 @@ import threading
 from contextlib import asynccontextmanager, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from urllib.parse import quote
+from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 import pytest
 
+from broker.connection import parameters_of
 from node.client.rest import request
 from node.hooks.mirrors.targets import HttpTargets
 from node.hooks.receivers import HttpReceivers
 from node.importing.hosts.api import opened
+from node.net import tls
 from node.ports.mirrors import Remote
 from node.service.access import issuer_http
 from node.storage.s3.client import Retries, S3Client
 from node.storage.s3.credential_source import CredentialSource
 from node.storage.s3.credentials import BucketCredentials
 from node.storage.s3.operations import BucketAddress
+from node.storage.s3.role import Role
 
 ROOT = Path(__file__).parents[3]
 KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
@@ -61,6 +66,21 @@ def _defaults_of_python_3_13(monkeypatch):
         return context
 
     monkeypatch.setattr(ssl, "create_default_context", strict)
+
+
+@pytest.fixture
+def machine(issued, monkeypatch, tmp_path):
+    """A machine whose store has the company's CA, which Python's own default CAs lack."""
+    for name in ("SSL_CERT_FILE", "SSL_CERT_DIR", "GIT_SSL_CAINFO"):
+        monkeypatch.delenv(name, raising=False)
+    for name in ("AWS_CA_BUNDLE", "REQUESTS_CA_BUNDLE"):
+        monkeypatch.delenv(name, raising=False)
+    bundles = (str(tmp_path / "another-distribution.pem"), str(issued / "company.pem"))
+    monkeypatch.setattr(tls, "MACHINE_BUNDLES", bundles)
+    monkeypatch.setattr(tls, "MACHINE_FOLDER", str(tmp_path))
+    tls._shared.cache_clear()
+    yield
+    tls._shared.cache_clear()
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -122,6 +142,34 @@ async def bucket(url):
         await client.call("HeadObject", Key="file")
 
 
+async def token_service(url):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+        patch.setenv("AWS_ENDPOINT_URL_STS", url)
+        patch.setenv("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/gitquorum")
+        patch.setenv("AWS_WEB_IDENTITY_TOKEN_FILE", __file__)
+        await asyncio.to_thread(Role("us-east-1").keys)
+
+
+async def broker(url, options=None):
+    query = f"?ssl_options={quote(repr(options))}" if options else ""
+    parameters = parameters_of(f"amqps://127.0.0.1/gitquorum{query}", "test")
+    await handshake(url, parameters.ssl_options.context)
+
+
+async def broker_with_options(url):
+    await broker(url, {"ciphers": "HIGH"})
+
+
+async def peer(url):
+    await handshake(url, tls.peer_context())
+
+
+async def handshake(url, context):
+    opener = build_opener(ProxyHandler({}), HTTPSHandler(context=context))
+    (await asyncio.to_thread(opener.open, url, timeout=10)).close()
+
+
 @asynccontextmanager
 async def closed_after(client):
     try:
@@ -130,13 +178,50 @@ async def closed_after(client):
         await client.close()
 
 
-@pytest.mark.parametrize(
-    "client", [login, webhook, mirror, repository_import, company_login, bucket]
-)
+CLIENTS = [
+    login,
+    webhook,
+    mirror,
+    repository_import,
+    company_login,
+    bucket,
+    token_service,
+    broker,
+    broker_with_options,
+]
+
+
+@pytest.mark.usefixtures("machine")
+@pytest.mark.parametrize("client", CLIENTS)
+async def test_a_ca_in_the_machines_store_is_accepted(client, issued):
+    assert await accepted_by(client, issued) == ["valid"]
+
+
+@pytest.mark.usefixtures("machine")
+async def test_a_brokers_own_ca_excludes_the_machines_store(issued):
+    options = {"cafile": str(issued / "stranger.pem")}
+    assert await accepted_by(lambda url: broker(url, options), issued) == ["other-ca"]
+
+
+@pytest.mark.usefixtures("machine")
+async def test_the_machines_store_adds_no_ca_for_peers(issued, monkeypatch):
+    assert await accepted_by(peer, issued) == []
+    monkeypatch.setenv("SSL_CERT_FILE", str(issued / "company.pem"))
+    assert await accepted_by(peer, issued) == ["valid", "expired"]
+
+
+@pytest.mark.parametrize("client", CLIENTS)
 async def test_a_plain_company_ca_is_accepted_and_bad_certificates_are_refused(
     client, issued, monkeypatch
 ):
+    for name in ("AWS_CA_BUNDLE", "REQUESTS_CA_BUNDLE"):
+        monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("SSL_CERT_FILE", str(issued / "company.pem"))
+    assert await accepted_by(client, issued) == ["valid"]
+
+
+async def accepted_by(client, issued):
+    """Returns the names of the certificates with which the client has sent a request."""
     reached = []
     for name in ("valid", "wrong-name", "expired", "other-ca"):
         # The empty answer means nothing to most clients. Only the handshake is under test.
@@ -144,7 +229,7 @@ async def test_a_plain_company_ca_is_accepted_and_bad_certificates_are_refused(
             await client(f"https://127.0.0.1:{server.server_port}")
         if server.was_reached:
             reached.append(name)
-    assert reached == ["valid"]
+    return reached
 
 
 def test_only_one_module_builds_tls_contexts():
