@@ -11,7 +11,7 @@ per ref. git orders refs by the bytes of their names; for UTF-8, ``sorted`` prod
 
 import asyncio
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from types import MappingProxyType
 
 from api.git.fetch_request import LsRefs
@@ -92,16 +92,22 @@ def upload_pack_v2(register: Register, *, bundles: bool = False) -> bytes:
 
 
 def receive_pack(
-    register: Register, before: bytes = b"", user_agent: bytes = b""
+    register: Register,
+    withheld: Collection[RefName] = (),
+    before: bytes = b"",
+    user_agent: bytes = b"",
 ) -> Iterator[bytes]:
     """Advertises refs for a push, without HEAD or peeled values. An empty repository sends one
     placeholder line.
 
     Kept refs (``unadvertised_refs.py``) appear as ``.have`` lines, so a mirror push neither deletes
-    them nor resends their objects. It leaves candidates alone too, because they are omitted."""
+    them nor resends their objects. So do the ``withheld`` refs, which a mirror clone lacks.
+    A mirror push leaves candidates alone too, because they are omitted."""
     refs = without_candidates(register).refs
+    first = [f"{refs[name].oid} .have" for name in withheld]
+    if withheld:
+        refs = refs.changed(dict.fromkeys(withheld))
     names = visible(refs)
-    first = []
     for prefix in KEPT_PREFIXES:
         part = below(names, prefix)
         kept = dict.fromkeys(name for name in names[part] if is_kept_ref(name, refs[name].oid))

@@ -20,10 +20,16 @@ from api.git.pull_hints import hints
 from api.git.push_parser import BadPushRequest, CommandList, PushRequestParser
 from api.git.report_status import LimitExceeded, remark, report, unknown_notice
 from api.git.side_band import RESULT, SideBand
-from api.git.unadvertised_refs import Translated, needs_translation, translate
+from api.git.unadvertised_refs import (
+    Translated,
+    may_name_withheld_ref,
+    needs_translation,
+    translate,
+)
 from api.outpost_routing import region_of
 from api.problems import Problem
 from api.request_log import RequestLogEntry, RequestResult
+from node.access.protection.shown_refs import ShownRefs
 from node.access.rules import Credential, Ruling
 from node.config import Config
 from node.facade import Service
@@ -256,7 +262,7 @@ async def _push(
         if request.refusal:
             return LimitExceeded(request.refusal), {}
 
-        if any(map(needs_translation, commands)):
+        if any(map(needs_translation, commands)) or await _is_withheld(service, name, commands):
             try:
                 async with repeats.receiving(arrival):
                     commands, written_as = await _translated(exchange, service, name, commands)
@@ -302,11 +308,24 @@ async def _push(
     return outcome, written_as
 
 
+async def _is_withheld(service: Service, name: RepositoryName, commands: Sequence[Command]) -> bool:
+    """Whether a command names a withheld ref. The read is local, so that a new tag costs no round
+    trip. A node that lags, or cannot read, leaves the decision to the push itself."""
+    refs = [command.ref for command in commands if may_name_withheld_ref(command)]
+    if not refs:
+        return False
+    try:
+        register = await service.reads.read(name, Consistency.LOCAL)
+    except NodeError:
+        return False
+    return any(map(ShownRefs(service.access.state, register).withholds, refs))
+
+
 async def _translated(
     exchange: GitExchange, service: Service, name: RepositoryName, commands: Sequence[Command]
 ) -> Translated:
     register = await service.reads.read(name, Consistency.LINEARIZABLE, client=exchange.client)
-    return await asyncio.to_thread(translate, commands, register.refs)
+    return await asyncio.to_thread(translate, commands, ShownRefs(service.access.state, register))
 
 
 def _arrival(

@@ -34,12 +34,13 @@ from api.rate_limiter import RateLimiter
 from api.request_log import ReadKind
 from api.site import base_url
 from node.access.credentials.expiry import warning
+from node.access.protection.shown_refs import ShownRefs
 from node.access.rules import Credential, Right, Ruling
 from node.config import Config
 from node.facade import Service
 from node.ports.errors import AccessRefused, ReadRefused
 from node.protocol.model.ids import RepoId
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import PUSH_MIRROR_HEADER, RepositoryName
 from node.protocol.model.register import Register
 from node.service.routing import Elsewhere, allow_stand_in, require_local, require_node
 
@@ -192,7 +193,10 @@ class SmartHttp:
             register = await reads.to_push(self._service, exchange, name, fresh)
             self._service.writes.repeats.advertised(register, by)
             user_agent = exchange.headers.get(b"user-agent", b"")
-            pieces = advertise.receive_pack(register, head, user_agent)
+            shown = ShownRefs(self._service.access.state, register)
+            is_mirror = PUSH_MIRROR_HEADER.lower().encode() in exchange.headers
+            withheld = [] if is_mirror else shown.withheld()
+            pieces = advertise.receive_pack(register, withheld, head, user_agent)
         elif _protocol_version(exchange) == 2:
             register = await reads.for_capabilities(self._service, exchange, name, fresh)
             offered = bundles.offered(self._config, name, register)

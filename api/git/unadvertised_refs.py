@@ -1,5 +1,5 @@
 """Translates push commands for refs that were not advertised: missing refs that the client deletes,
-and kept refs.
+kept refs, and withheld refs.
 
 Deleting a missing ref succeeds with a warning and writes nothing, as in git.
 
@@ -8,16 +8,19 @@ A kept ref is a conflict ref, or a copy of one below ``refs/recovered/``.
 ref may be the only ref to an acknowledged push. So kept refs are not advertised to pushes
 (``advertise.py``). git then sends zero as the old value when it deletes or pushes a kept ref. The
 old value is not needed, because a kept ref's name ends in the object id that it points to.
+
+A withheld ref (``shown_refs.py``) is not advertised to pushes either, because no fresh clone has
+it. Its old value is not needed, because no push can move it.
 """
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from node.access.protection.shown_refs import ShownRefs
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.names import NameRefused, check_deletable_ref
 from node.protocol.model.outpost_refs import KEPT_PREFIXES, is_kept_ref, recovered_ref
-from node.protocol.model.refs import Ref
 from node.service.write.command import Command
 
 
@@ -34,12 +37,17 @@ def needs_translation(command: Command) -> bool:
     return command.old == ZERO_OID and (command.deletes or command.ref.startswith(KEPT_PREFIXES))
 
 
-def translate(commands: Sequence[Command], refs: Mapping[RefName, Ref]) -> Translated:
-    """Translates push commands. ``refs`` must come from a linearizable read, because some commands
-    succeed by them alone.
+def may_name_withheld_ref(command: Command) -> bool:
+    return command.old == ZERO_OID and not command.ref.startswith("refs/heads/")
+
+
+def translate(commands: Sequence[Command], shown: ShownRefs) -> Translated:
+    """Translates push commands. ``shown`` must come from a linearizable read, because some commands
+    succeed by it alone.
 
     Only nodes may create conflict refs. So if a client pushes a new conflict ref, the ref is
     written under ``refs/recovered/`` instead. The same happens when a backup is restored."""
+    refs = shown.register.refs
     times = Counter(command.ref for command in commands)
     translated: list[Command] = []
     written_as: dict[str, str | None] = {}
@@ -47,11 +55,13 @@ def translate(commands: Sequence[Command], refs: Mapping[RefName, Ref]) -> Trans
     for command in commands:
         ref = RefName(command.ref)
         found = refs.get(ref)
-        if not needs_translation(command) or times[ref] > 1:
+        is_withheld = may_name_withheld_ref(command) and shown.withholds(ref)
+        is_stored = is_withheld and refs[ref].oid == command.new
+        if not (is_withheld or needs_translation(command)) or times[ref] > 1:
             translated.append(command)
-        elif command.deletes and not found and _is_deletable(ref):
+        elif is_stored or (command.deletes and not found and _is_deletable(ref)):
             written_as[ref] = None
-        elif command.deletes and found and is_kept_ref(ref, found.oid):
+        elif command.deletes and found and (is_withheld or is_kept_ref(ref, found.oid)):
             translated.append(Command(ref, found.oid, ZERO_OID))
         elif not command.deletes and is_kept_ref(ref, command.new):
             copy = recovered_ref(ref)

@@ -6,6 +6,7 @@ from api.git import advertise, reads
 from api.git.budget import Share
 from api.git.receive_pack import USE_IMPORT, answer_push, read_commands
 from api.ssh.call import Call
+from node.access.protection.shown_refs import ShownRefs
 
 SILENT_S = 6 * 3600.0
 """How long to wait for the ref updates.
@@ -32,7 +33,8 @@ async def push(call: Call) -> str:
     channel = call.channel
     async with call.request("refs") as exchange:
         register = await reads.to_push(service, exchange, call.name, call.fresh)
-        await channel.write(advertise.receive_pack(register))
+        withheld = ShownRefs(service.access.state, register).withheld()
+        await channel.write(advertise.receive_pack(register, withheld))
     hint = OLD_GIT_HINT if register.takes_any_format else ""
     del register  # an idle client must not keep this version of the refs in memory
     if not await channel.more(SILENT_S):

@@ -2,8 +2,9 @@
 
 A push cannot add a ref that would hide such a branch (``protect.py``). But the ref may be older
 than the rule, come with an import or a restore, or win a race with the branch's creation. While it
-points to another commit than the branch, it is *withheld*: fetches do not list it, and a short name
-does not resolve to it. It remains stored, so the APIs and a push still reach it by its full name.
+points to another commit than the branch, it is *withheld*: it is advertised to neither fetches nor
+pushes, and a short name does not resolve to it. It remains stored, so the APIs and a push still
+reach it by its full name.
 """
 
 import re
@@ -30,6 +31,9 @@ class ShownRefs:
 
     def __contains__(self, ref: object) -> bool:
         return ref in self.register.refs and not self._is_withheld(RefName(str(ref)))
+
+    def withholds(self, ref: str) -> bool:
+        return ref in self.register.refs and ref not in self
 
     def withheld(self) -> list[RefName]:
         return list(filter(self._is_withheld, self.namesakes()))

@@ -27,6 +27,7 @@ from node.ports.errors import NodeError
 from node.ports.mirrors import Cause, MirrorFailed, ReadFile, Remote
 from node.protocol.model.ids import Oid
 from node.protocol.model.lfs import LargeFile
+from node.protocol.model.names import PUSH_MIRROR_HEADER
 from node.protocol.model.object_format import ObjectFormat
 
 SILENCE_S = 30.0
@@ -104,7 +105,8 @@ class HttpTargets:
 
     async def _advertisement(self, remote: Remote) -> bytes:
         url = f"{remote.url.removesuffix('/')}/info/refs?service="
-        async with self._request(remote, "GET", f"{url}git-receive-pack", {}) as (answer, wait):
+        marked = {PUSH_MIRROR_HEADER: "1"}
+        async with self._request(remote, "GET", f"{url}git-receive-pack", marked) as (answer, wait):
             if answer.status == HTTPStatus.OK:
                 return await _body(answer, wait, REFS_BYTES_MAX)
         if answer.status == HTTPStatus.FORBIDDEN:

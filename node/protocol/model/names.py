@@ -54,6 +54,9 @@ RESTORED_PUSH_KEY_PREFIX = "restored "
 RESTORE_HEADER = "X-Gitquorum-Restore"
 """Marks the uploads of ``gitquorum restore``, which may exceed the limits on size. Only a cluster
 admin gains anything by it."""
+PUSH_MIRROR_HEADER = "X-Gitquorum-Push-Mirror"
+"""Marks the requests of a push mirror. It is told of withheld refs, because it compares every ref,
+and deletes only those that it names."""
 
 REPOSITORY_LENGTH_MAX = 100
 """The longest name of a repository, without its owner. This is GitHub's limit."""

@@ -19,6 +19,7 @@ from node.ports.errors import PackRefused
 from node.ports.mirrors import Cause, MirrorFailed, RefWrite, Remote
 from node.protocol.model.ids import ZERO_OID, Digest, Oid
 from node.protocol.model.lfs import SIZES
+from node.protocol.model.names import PUSH_MIRROR_HEADER
 from node.protocol.model.register import Register
 from node.storage.git.packs.pieces import sampled
 from node.storage.git.packs.scratch_repository import ScratchRepository, in_scratch
@@ -41,6 +42,8 @@ _SETTINGS = {
     "http.followRedirects": "false",
     "http.lowSpeedLimit": "1",
     "http.lowSpeedTime": str(SILENCE_S),
+    # git ignores the case of a key, so the token's ``http.extraHeader`` adds a second value.
+    "http.extraheader": f"{PUSH_MIRROR_HEADER}: 1",
     "pack.threads": "1",
 }
 _CERTIFICATES = {"SSL_CERT_FILE": "GIT_SSL_CAINFO", "SSL_CERT_DIR": "GIT_SSL_CAPATH"}

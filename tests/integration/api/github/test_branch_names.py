@@ -7,7 +7,8 @@ import tarfile
 import pytest
 
 from node.access.protection.short_names import HIDING_PREFIXES
-from node.protocol.model.names import INCOMPLETE_PREFIXES
+from node.protocol.model.names import INCOMPLETE_PREFIXES, RepositoryName
+from node.service.read.reads import Consistency
 from tests.support.github import WEB, Api
 from tests.support.in_process import outposts
 from tests.support.in_process.site import site
@@ -161,6 +162,35 @@ async def test_a_withheld_tag_is_neither_listed_nor_archived_over_ssh(tmp_path):
             await here.git("archive", f"--remote={here.url}", "--output=out.tar", revision)
             with tarfile.open(here.folder / "out.tar") as archive:
                 assert archive.getnames() == files
+
+
+@pytest.mark.parametrize("over", ["http", "ssh"])
+async def test_a_push_changes_a_withheld_ref_only_if_it_names_it(tmp_path, capsys, over):
+    async with ssh_site(tmp_path) as here, terminal(here.site, capsys) as shell:
+        url = here.url if over == "ssh" else shell.remote("ada/web", shell.token)
+        await here.site.commit("ada/web", {"mine": "1"}, branch="topic", onto=here.tip)
+        hiding = {"refs/tags/main", "refs/tags/origin/main"}
+        await here.site.edit({"ada/web": {"protect": {"HEAD": {"force": ["write"]}}}})
+        refspecs = (f"topic:{ref}" for ref in hiding)
+        await here.git("push", url, *refspecs, cwd=here.site.client("ada/web"))
+        await here.git("clone", "--mirror", url, "earlier.git")
+        for_ada = {"push": ["ada"], "force": ["ada"]}
+        rules = dict.fromkeys((MAIN, "refs/tags/*"), for_ada)
+        await here.site.edit({"ada/web": {"protect": rules}})
+        await here.site.service.access.refresh()
+        await here.git("clone", "--mirror", url, "later.git")
+
+        async def push(clone, *words):
+            pushed = await here.git("push", *words, cwd=here.folder / clone)
+            assert pushed.code == 0, pushed.err
+            name = RepositoryName.parse("ada/web")
+            register = await here.site.service.reads.read(name, Consistency.LINEARIZABLE)
+            return hiding.intersection(register.refs)
+
+        assert await push("later.git", "--mirror") == hiding
+        assert await push("later.git", "--prune", url, "refs/*:refs/*") == hiding
+        assert await push("earlier.git", url, "refs/tags/main") == hiding
+        assert await push("later.git", url, ":refs/tags/main") == hiding - {"refs/tags/main"}
 
 
 async def test_an_unfinished_import_may_bring_both(tmp_path, capsys):
