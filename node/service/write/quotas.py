@@ -3,7 +3,8 @@
 Usage is the size of one copy of the packs, their indexes and the large files that the journal
 lists. The node that receives a write checks the quota, and counts its own writes in progress. Other
 nodes' writes are counted only after they are committed and this node recounts, so concurrent writes
-through several nodes can exceed a quota. A node always recounts before it refuses.
+through several nodes can exceed a quota. A node always recounts before it refuses. If it cannot
+count some repository, it refuses the write, unless that goes to an outpost.
 
 Methods take a repository's ID or an owner's name. Quotas apply to current names, and the trash
 counts toward its owner's quota.
@@ -123,8 +124,7 @@ class QuotaService:
 
     async def count(self, name: str, *, exact: bool = False) -> int:
         """Returns the bytes used by the named owner or repository. Unless ``exact`` is true, a
-        repository counts as empty if none of its voters is reachable. Otherwise that repository
-        would block writes to other repositories."""
+        repository counts as empty if none of its voters is reachable."""
         self._storage.fence.check()
         catalog = self._cluster.catalog
         if "/" in name:
@@ -161,7 +161,8 @@ class QuotaService:
         found = await self._cluster.locator.find_all([*ids, *outposts], sizes=True)
         if exact and not found.keys() >= set(ids):
             raise ReadUnavailable(
-                "storage usage is unknown: all voters of one repository are unreachable"
+                "storage usage is unknown: all voters of one repository are unreachable; "
+                "try again later"
             )
         sizes = defaultdict[RepoId, int](int)
         for key, each in found.items():
@@ -171,8 +172,10 @@ class QuotaService:
 
     async def _refusal(self, repository: str, size_bytes: int, *, fresh: bool) -> str:
         limits = self.limits(repository)
+        # An outpost must take pushes while the voters at home are unreachable.
+        is_outpost = self._access.state.lists.home_id(RepoId(repository)) != repository
         for name in limits:
-            await self._recount(name, fresh=fresh)
+            await self._recount(name, fresh=fresh, exact=not is_outpost)
         # There must be no await between this check and the reservation.
         for name, limit in limits.items():
             used = self._tallies[name].used_bytes
@@ -184,7 +187,7 @@ class QuotaService:
                 )
         return ""
 
-    async def _recount(self, name: str, *, fresh: bool) -> None:
+    async def _recount(self, name: str, *, fresh: bool, exact: bool) -> None:
         tally = self._tallies[name]
         clock = self._clock
         age_s_max = 0 if fresh else max(COUNT_AGE_S_MAX, REST_TIMES * tally.took_s)
@@ -193,7 +196,7 @@ class QuotaService:
             if tally.counted_at <= unless_after:
                 began_at = clock.now()
                 written_bytes = tally.written_bytes
-                tally.counted_bytes = await self.count(name)
+                tally.counted_bytes = await self.count(name, exact=exact)
                 tally.counted_at = began_at
                 tally.written_bytes -= written_bytes
                 tally.took_s = clock.now() - began_at

@@ -265,6 +265,18 @@ async def test_an_outpost_serves_reads_from_its_local_copy(tmp_path):
 
 
 @pytest.mark.long
+async def test_an_outpost_that_is_cut_off_takes_pushes_under_a_quota(tmp_path):
+    async with world(tmp_path) as w:
+        await w.site.edit({"acme": {"quota_bytes": 10_000_000}})
+        await w.add_outpost()
+        bob = await w.clone("bob", w.leader())
+        await w.cut()
+        tip = await bob.commit("eu")
+        await bob.push()
+        assert w.refs("eu")[MAIN] == tip
+
+
+@pytest.mark.long
 async def test_a_push_to_a_trashed_repository_moves_no_branch(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()

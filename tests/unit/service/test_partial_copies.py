@@ -105,6 +105,26 @@ async def test_a_quota_counts_all_repositories_of_an_owner_even_those_in_the_tra
         assert "ada/r2 uses" in (await cluster.branch("ada/r2", "most", 10_000)).reason
 
 
+@pytest.mark.slow
+@simulated
+async def test_a_push_is_refused_while_the_usage_under_its_quota_is_unknown():
+    async with Placed() as cluster:
+        await cluster.make("bob/large")
+        await cluster[A].service.edits.edit(ADA, {"bob": {"quota_bytes": 15_000}})
+        await cluster.branch("bob/large", "main", 10_000)
+        voters = set((await cluster.voters("bob/large")).nodes)
+        node = await cluster.outsider("bob/large")
+        quotas = cluster[node].service.quotas
+        await cluster.settle(2)
+        await quotas.check("bob/small", 1000)
+
+        cluster.network.cut |= {frozenset((node, voter)) for voter in voters}
+        await cluster.settle(3)
+        with pytest.raises(ReadUnavailable, match="storage usage is unknown"):
+            await quotas.check("bob/small", 10_000)
+        await quotas.check("ada/web", 10_000)
+
+
 @pytest.mark.long
 @simulated
 async def test_the_backup_list_is_complete_despite_concurrent_creations(monkeypatch):
