@@ -10,7 +10,7 @@ from contextlib import aclosing, suppress
 from dataclasses import replace
 from itertools import islice
 
-from node.access.rules import Credential, Right
+from node.access.rules import Credential, Right, Ruling
 from node.peers.catalog import Catalog
 from node.ports.errors import NodeError
 from node.ports.journal import Journal
@@ -106,4 +106,7 @@ class Relatives:
                 )
             except NodeError:
                 continue
-            yield relative
+            # The read may have waited, and the records may have changed or become too old.
+            decision = await self._access.decide(by, Right.FETCH, repository)
+            if decision.answer is Ruling.ALLOWED:
+                yield relative

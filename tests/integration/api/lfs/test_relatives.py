@@ -122,6 +122,23 @@ async def test_files_of_an_unreadable_fork_or_parent_are_not_found(family: Famil
     assert len((await family.register(FORK)).files) == 1
 
 
+async def test_a_relative_is_skipped_if_its_grant_is_removed_while_it_is_read(
+    family: Family, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await family.web.edit({PARENT: {"grants": {"bob": "read"}}})
+    assert (await family.download("bob", FORK, PARENT)).status == 200
+    reads = family.web.service.reads
+    read = reads.read
+
+    async def slow_read(name, *arguments, **options):
+        if name.key == PARENT:
+            await family.web.edit({PARENT: {"grants": {"bob": None}}})
+        return await read(name, *arguments, **options)
+
+    monkeypatch.setattr(reads, "read", slow_read)
+    assert (await family.download("bob", FORK, PARENT)).status == 404
+
+
 async def test_a_file_copied_from_the_parent_survives_the_deletion_of_the_parent(
     family: Family,
 ) -> None:
