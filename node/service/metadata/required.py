@@ -103,12 +103,16 @@ class RequiredStatuses:
 async def rights_of_report(
     access: Access, by: Credential, repository: RepoId
 ) -> ReportedRights | None:
-    """Returns the rights to store with a new status. Raises ``AccessRefused``."""
+    """Returns the rights to store with a new status.
+    Raises ``AccessRefused`` and ``ReadUnavailable``."""
     if access.open:
         return None
-    if depends_on_rights(access.state, repository):
-        # The status would otherwise keep the outdated rights of a node that lags.
-        await access.try_refresh()
+    # The status would otherwise keep the outdated rights of a node that lags.
+    if depends_on_rights(access.state, repository) and not await access.try_refresh(needed=True):
+        raise ReadUnavailable(
+            "this node cannot confirm the reporter's rights with its peers: "
+            "nothing was written, try again"
+        )
     who = await access.require(by, Right.WRITE, repository)
     return rights_now(access.state, who, repository)
 
