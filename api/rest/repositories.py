@@ -270,8 +270,8 @@ class RepositoryRoutes:
     ) -> Response:
         """Committed changes with their certificates, oldest first.
         This needs a role, even in a public repository."""
-        await self._service.access.require_role(by(request), name.key)
         register = await self._read(request, name, fresh)
+        await self._service.access.require_role(by(request), name.key)
         earlier = is_admin(self._service.access, request)
         local = fresh.consistency is Consistency.LOCAL
         found = await self._service.inspector.history(

@@ -123,10 +123,10 @@ class UndoRoutes:
     ) -> Response:
         """List ref updates, newest first. This needs a role, even in a public repository.
         A version is never split across pages, so a page may exceed the limit."""
-        await self._service.access.require_role(by(request), name.key)
         register = await self._service.reads.read(
             name, fresh.consistency, fresh.at_least, client=self._client(request)
         )
+        await self._service.access.require_role(by(request), name.key)
         entries, following = await reflog(self._service.inspector, register, ref, until, limit)
         headers = read_headers(register, fresh.consistency)
         if following is not None:
