@@ -205,6 +205,12 @@ KINDS = _catalogue(
         "Nothing was changed. Correct the reported problem.",
     ),
     ProblemType(
+        "name-used",
+        422,
+        "Name was used before",
+        "Choose another name, or add reuse_name=true to the query to take this one.",
+    ),
+    ProblemType(
         "push-refused",
         422,
         "Push refused",

@@ -856,6 +856,7 @@ class Administration:
         levels = storage.journal.levels
         self.edits = AccessEdits(
             access=access,
+            catalog=cluster.catalog,
             reads=reads,
             writer=writer,
             issuers=issuers,

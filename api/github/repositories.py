@@ -169,7 +169,9 @@ async def create(req: ApiRequest) -> Response:
         await req.service.names.admit_creation(req.by, name)
         await req.service.quotas.check(name.owner_id, README_BYTES)
 
-    outcome = await req.service.names.create(name, by=req.by, head=None, key=None)
+    outcome = await req.service.names.create(
+        name, by=req.by, head=None, key=None, reuse_name=req.reuses_name
+    )
     new = _created(req, name, outcome)
     try:
         await _initialize(new, name, asked)
@@ -220,7 +222,9 @@ async def fork(req: ApiRequest) -> Response:
     name = RepositoryName.new(f"{owner or _own_name(req)}/{asked.name or req.parts['repo']}")
 
     parent = await req.target()
-    forked = await req.service.forks.fork(parent, name, by=req.by, key=None)
+    forked = await req.service.forks.fork(
+        parent, name, by=req.by, key=None, reuse_name=req.reuses_name
+    )
     new = _created(req, name, forked.outcome)
     await new.read_repository()
     return await show(new, 202)

@@ -285,6 +285,11 @@ class ApiRequest(PageRequest):
         if self.is_empty:
             raise problem("conflict", "Git Repository is empty.")
 
+    @property
+    def reuses_name(self) -> bool:
+        """Whether the caller agrees to take a used name. GitHub has no such parameter."""
+        return self.query("reuse_name") == "true"
+
     def choice(self, name: str, *allowed: str) -> str:
         """Returns a query parameter that must have one of these values.
         The first value is the default."""

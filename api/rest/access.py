@@ -32,6 +32,7 @@ from api.rest.parameters import (
     HistoryLimit,
     Limit,
     Name,
+    ReuseName,
     Since,
     read_cursor,
     write_cursor,
@@ -216,7 +217,8 @@ class AccessRoutes:
         page = documented({200: AccessPage}, ("bad-name", *READ_PROBLEMS), headers=link)
         log_page = documented({200: AccessLog}, ("bad-name", *FRESHNESS_PROBLEMS), headers=link)
         changed = documented(
-            {200: AccessChanged, 202: Unsettled}, (*refusals, "precondition-failed", *writing)
+            {200: AccessChanged, 202: Unsettled},
+            (*refusals, "name-used", "precondition-failed", *writing),
         )
         token = documented(
             {201: TokenMade, 202: Unsettled},
@@ -249,7 +251,7 @@ class AccessRoutes:
             self.change,
             "changeAccess",
             changed,
-            query=["dry_run", "wikis", "settle_later"],
+            query=["dry_run", "wikis", "settle_later", "reuse_name"],
             body=PATCH_BODY,
         )
         add("POST", "/tokens", self.create_token, "createToken", token, body=TOKEN_BODY)
@@ -402,6 +404,7 @@ class AccessRoutes:
         dry_run: DryRun = False,
         wikis: Wikis = True,
         settle_later: SettleLater = False,
+        reuse_name: ReuseName = False,
         if_match: IfMatch = "",
     ) -> Response:
         """Change accounts, groups, tokens and rights.
@@ -416,6 +419,7 @@ class AccessRoutes:
             wikis=wikis,
             restores=restores,
             settles_later=settle_later,
+            reuse_name=reuse_name,
         )
         note(request, done.outcome)
         return changed_answer(done.outcome, done.changes, done.basis)

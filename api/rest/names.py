@@ -19,6 +19,7 @@ from api.rest.parameters import (
     Limit,
     Name,
     Owner,
+    ReuseName,
     read_cursor,
     write_cursor,
 )
@@ -81,6 +82,7 @@ class NameRoutes:
         naming = (
             "bad-name",
             "bad-record",
+            "name-used",
             "repository-absent",
             "repository-exists",
             "quota-exceeded",
@@ -96,6 +98,7 @@ class NameRoutes:
             self.rename,
             "renameRepository",
             named,
+            query=["reuse_name"],
             body=RENAME_BODY,
         )
         add("GET", TRASH, self.trash, "listTrash", page, query=["cursor", "limit", "owner"])
@@ -113,17 +116,18 @@ class NameRoutes:
             self.undelete,
             "undeleteRepository",
             named,
+            query=["reuse_name"],
             body=UNDELETE_BODY,
         )
         add("DELETE", TRASH + "/{owner}/{repo}", self.purge, "purgeRepository", named)
 
-    async def rename(self, request: Request, name: Name) -> Response:
+    async def rename(self, request: Request, name: Name, reuse_name: ReuseName = False) -> Response:
         """Rename a repository, or transfer it to another owner.
         The old name keeps working until it is reused."""
         asked = await read_json(request, _Rename, self._config)
         new = RepositoryName.new(asked.to)
         outcome = await self._service.names.rename(
-            name, new, by=by(request), keep_access=asked.keep_access
+            name, new, by=by(request), keep_access=asked.keep_access, reuse_name=reuse_name
         )
         return self._answer(request, name, outcome)
 
@@ -160,12 +164,16 @@ class NameRoutes:
         await self._service.names.set_trash_days(days, by=by(request))
         return answer(TrashSettings(days=days))
 
-    async def undelete(self, request: Request, name: Name) -> Response:
+    async def undelete(
+        self, request: Request, name: Name, reuse_name: ReuseName = False
+    ) -> Response:
         """Bring a repository back from the trash, with its settings.
         The path takes its id, not its name."""
         to = (await read_json(request, _Undelete, self._config)).to
         new = None if to is msgspec.UNSET else RepositoryName.new(to)
-        outcome = await self._service.names.undelete(name.key, new, by=by(request))
+        outcome = await self._service.names.undelete(
+            name.key, new, by=by(request), reuse_name=reuse_name
+        )
         return self._answer(request, name, outcome)
 
     async def purge(self, request: Request, name: Name) -> Response:

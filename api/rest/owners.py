@@ -9,7 +9,7 @@ from api.authorization import by
 from api.rest.answers import TaggedRoute, answer, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
-from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
+from api.rest.parameters import Cursor, Limit, ReuseName, read_cursor, write_cursor
 from api.rest.router import RestRouter
 from node.answers.names import OwnerRenamed, RenamePage, UnfinishedRename
 from node.config import Config
@@ -41,7 +41,14 @@ class OwnerRoutes:
         self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
         renamed = documented(
             {200: OwnerRenamed},
-            ("bad-name", "bad-record", *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS),
+            (
+                "bad-name",
+                "bad-record",
+                "name-used",
+                *BODY_PROBLEMS,
+                *READ_PROBLEMS,
+                *WRITE_PROBLEMS,
+            ),
         )
         page = documented({200: RenamePage}, READ_PROBLEMS, headers={200: ("Link",)})
         self.router.add(
@@ -50,6 +57,7 @@ class OwnerRoutes:
             self.rename,
             "renameOwner",
             renamed,
+            query=["reuse_name"],
             body=RENAME_BODY,
         )
         self.router.add(
@@ -61,12 +69,14 @@ class OwnerRoutes:
             query=["cursor", "limit"],
         )
 
-    async def rename(self, request: Request, owner: Owner) -> Response:
+    async def rename(
+        self, request: Request, owner: Owner, reuse_name: ReuseName = False
+    ) -> Response:
         """Rename an account or a group.
         A request works for a few seconds, so repeat it until `finished` is true."""
         old = check_owner(owner)
         new = check_owner((await read_json(request, _Rename, self._config)).to)
-        done = await self._service.owners.rename(old, new, by=by(request))
+        done = await self._service.owners.rename(old, new, by=by(request), reuse_name=reuse_name)
         shown = OwnerRenamed(
             name=new,
             changed=bool(done.renamed or done.steps),

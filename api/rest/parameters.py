@@ -102,6 +102,15 @@ async def freshness(
 
 Fresh = Annotated[Freshness, Depends(freshness)]
 
+ReuseName = Annotated[
+    bool,
+    Query(
+        description=(
+            "Agree to take a name that old clones of another repository still use, "
+            "or an owner's name that already has repositories."
+        )
+    ),
+]
 Cursor = Annotated[
     str | None,
     Query(

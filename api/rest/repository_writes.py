@@ -17,11 +17,12 @@ from api.rest.bodies import read_json
 from api.rest.idempotency import Content, KeyMemory, check_outcome
 from api.rest.openapi import BODY_PROBLEMS, WRITE_PROBLEMS, Responses, documented
 from api.rest.outcomes import committed, note, noted, unconfirmed
-from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, KeyHeader, Name, key_of
+from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, KeyHeader, Name, ReuseName, key_of
 from api.rest.router import RestRouter
 from node.access.records import RecordRefused
 from node.answers.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
 from node.catalog.repositories import requested_name
+from node.catalog.used_names import NameUsed
 from node.config import Config
 from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -187,6 +188,7 @@ class RepositoryWriteRoutes:
 
         refusals = (
             "bad-name",
+            "name-used",
             "repository-exists",
             "repository-absent",
             "repository-incomplete",
@@ -197,12 +199,22 @@ class RepositoryWriteRoutes:
         edited = write(Edited, *absent, "read-unavailable", *BODY_PROBLEMS)
         marked = write(Marked, *absent, "read-unavailable", *BODY_PROBLEMS)
 
-        add("POST", "/repos", self.create, "createRepository", created, body=CREATE_BODY)
+        add(
+            "POST",
+            "/repos",
+            self.create,
+            "createRepository",
+            created,
+            query=["reuse_name"],
+            body=CREATE_BODY,
+        )
         add("DELETE", one, self.delete, "deleteRepository", deleted, query=["permanent"])
         add("PATCH", one, self.edit, "editRepository", edited, body=EDIT_BODY)
         add("POST", f"{one}/sweep", self.sweep, "sweepRepository", marked, body=SWEEP_BODY)
 
-    async def create(self, request: Request, idempotency_key: KeyHeader = None) -> Response:
+    async def create(
+        self, request: Request, idempotency_key: KeyHeader = None, reuse_name: ReuseName = False
+    ) -> Response:
         """Create a repository, or a fork if ``from`` is given.
         Responds once a quorum of nodes has it on disk."""
         key = key_of(request)
@@ -227,13 +239,18 @@ class RepositoryWriteRoutes:
                     key=key,
                     home=asked.home or "",
                     object_format=object_format,
+                    reuse_name=reuse_name,
                 )
+            except NameUsed:
+                raise
             except RecordRefused as error:
                 raise problem("invalid-request", str(error)) from error
         else:
             _refuse_inherited_fields(asked)
             parent_name = RepositoryName.parse(asked.parent)
-            forked = await self._service.forks.fork(parent_name, name, by=by(request), key=key)
+            forked = await self._service.forks.fork(
+                parent_name, name, by=by(request), key=key, reuse_name=reuse_name
+            )
             outcome = forked.outcome
 
         note(request, outcome)

@@ -22,13 +22,14 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from api.authorization import PROBES, refusal
 from api.freshness import position_headers
 from api.hosts import check_host
-from api.problems import Problem, code_field, problem, request_id_of
+from api.problems import KINDS, Problem, code_field, problem, request_id_of
 from api.request_log import RequestLog, RequestLogEntry, log_entry_of
 from node.access.basis import BasisChanged
 from node.access.edit import HookAbsent, HookExists, LabelTaken, TokenExists
 from node.access.records import RecordRefused
 from node.answers.expiries import WARNING_HEADER
 from node.catalog.repository_edits import NameTaken
+from node.catalog.used_names import NameUsed
 from node.config import Config
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import (
@@ -163,6 +164,9 @@ def as_problem(error: Exception) -> Problem:
             return refusal(error.decision)
         case NameTaken():
             return problem("repository-exists", _sentence(error))
+        case NameUsed():
+            detail = f"{_sentence(error)} {KINDS['name-used'].advice}"
+            return problem("name-used", detail, reason=str(error))
         case UpgradeRefused():
             return problem("upgrade-blocked", _sentence(error))
         case BasisChanged():

@@ -239,6 +239,7 @@ def confirm(
     *,
     opens: bool = False,
     warning: str = "",
+    used: str = "",
     effects: Sequence[object] = (),
     why: NotDone | None = None,
     template: str = "question.html",
@@ -248,9 +249,14 @@ def confirm(
     adds the field ``sure``. ``template`` may extend the usual one, and gets ``details``.
 
     The user is asked again if the question or the ``effects`` that it lists have changed since,
-    unless no effect is left. The same happens with a refusal, ``why``."""
+    unless no effect is left. The same happens with a refusal, ``why``. ``used`` says why reusing a
+    name needs consent, which even an open cluster asks for."""
     if req.service.access.open:
-        return
+        if not used:
+            return
+        opens = False
+    if used:
+        warning = f"{warning} {used[0].upper()}{used[1:]}.".lstrip()
     words = digest([title, message, warning])
     seen = words + digest(effects)
     is_same = fields.get("seen", seen).startswith(seen if effects else words)

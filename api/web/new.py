@@ -99,11 +99,13 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
             f"{fields.get('owner', '').strip()}/{fields.get('name', '').strip()}"
         )
         await req.service.access.try_refresh()
-        if warning := forms.unknown_owner(req, name):
-            message = "Whoever gets that name later will own the repository."
-            forms.confirm(req, fields, f"Create {name}", message, warning=warning)
+        warning = forms.unknown_owner(req, name)
+        used = await req.service.names.why_used(name, by=req.by)
+        if warning or used:
+            message = "Whoever gets that name later will own the repository." if warning else ""
+            forms.confirm(req, fields, f"Create {name}", message, warning=warning, used=used)
         outcome = await req.service.names.create(
-            name, by=req.by, head=head, key=key, object_format=object_format
+            name, by=req.by, head=head, key=key, object_format=object_format, reuse_name=bool(used)
         )
         made = outcome.change
         differs = made and (

@@ -40,9 +40,13 @@ async def _undelete(req: PageRequest, fields: Fields) -> Response:
         "deploy keys and CI jobs are restored only for the same owner."
     )
     warning = forms.unknown_owner(req, name)
-    forms.confirm(req, fields, f"Undelete {name}", message, opens=True, warning=warning)
+    used = await req.service.names.why_used(name, by=req.by, taker=repository)
+    forms.confirm(req, fields, f"Undelete {name}", message, opens=True, warning=warning, used=used)
     try:
-        forms.check(req, await req.service.names.undelete(repository, name, by=req.by))
+        outcome = await req.service.names.undelete(
+            repository, name, by=req.by, reuse_name=bool(used)
+        )
+        forms.check(req, outcome)
     except RepositoryAbsent:
         raise NotDone("Not done: the repository is no longer in the trash.", 404) from None
     return forms.redirect(f"{req.root}/{name}")

@@ -40,6 +40,7 @@ Tags = dict[RefName, bytes | None]
 SEGMENT_MAX = 64
 """The longest second half of an ID that is derived from another."""
 DAY_MS = 86_400_000
+DELETED = ("trash", "erasing", "erased")
 
 
 class NameTaken(RecordRefused):
@@ -107,8 +108,7 @@ def is_free_for(access: AccessState, name: RepositoryName, account: str) -> bool
     def has_deleted(before: Listing | None) -> bool:
         if before is None or before.last is None or before.key not in names:
             return False
-        is_deleted = before.state in ("trash", "erasing", "erased")
-        return is_deleted and client_of(before.last.by) in access.names_of(account)
+        return before.state in DELETED and client_of(before.last.by) in access.names_of(account)
 
     return all(has_deleted(lists.get(lists.id_of(each))) for each in names if each in lists.entries)
 

@@ -15,7 +15,7 @@ from node.client.errors import CommandError, Exit
 from node.client.progress import request_reporter
 from node.client.repositories import each_listed, parsed_name, repository_name
 from node.client.rest import NodeSilent, get, get_pages, linearizable_reads
-from node.client.writes import Outdated, redone, settled, write
+from node.client.writes import Ask, Outdated, redone, settled, write
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import check_owner
 
@@ -257,11 +257,21 @@ def change(
     wikis: bool = True,
     basis: str = "",
     key: str = "",
+    consent: Ask | None = None,
 ) -> bool:
     """Applies a patch and returns whether anything changed. ``failed`` and ``check_with`` are texts
     for error messages. Without ``wikis``, the wikis of the patched repositories do not follow. A
     patch that was computed from a record needs a ``basis``: see ``change_record``."""
-    answer = applied(url, patch, failed, check_with=check_with, wikis=wikis, basis=basis, key=key)
+    answer = applied(
+        url,
+        patch,
+        failed,
+        check_with=check_with,
+        wikis=wikis,
+        basis=basis,
+        key=key,
+        consent=consent,
+    )
     return bool(answer.get("changed"))
 
 
@@ -299,6 +309,7 @@ def applied(
     basis: str = "",
     key: str = "",
     settles_later: bool = False,
+    consent: Ask | None = None,
 ) -> AccessChanged:
     """Like ``change``, but returns the answer. With ``settles_later``, an account is disabled or
     removed although others may depend on what it has created.
@@ -317,6 +328,7 @@ def applied(
             if_committed={"changed": True},
             basis=basis,
             key=key,
+            consent=consent,
         )
     except Outdated as error:
         raise Outdated(f"{failed}: {error}") from error

@@ -1,23 +1,27 @@
 """Renames accounts and groups, and translates the former names in exports and backups."""
 
 from collections.abc import Iterator, Mapping
+from functools import cache
 from typing import cast
 
 from node.access.former_names import with_names
 from node.answers.names import OwnerRenamed
 from node.answers.records import ShownRecord
 from node.client.records import renames_in
-from node.client.writes import settled, write
+from node.client.writes import Ask, settled, write
 
 REQUEST_S = 120.0
 """A request outlasts the node's own limit if a repository's voters do not answer."""
 
 
-def steps(url: str, kind: str, old: str, new: str) -> Iterator[OwnerRenamed]:
+def steps(
+    url: str, kind: str, old: str, new: str, consent: Ask | None = None
+) -> Iterator[OwnerRenamed]:
     """Repeats the request until the rename is finished, and yields each answer."""
     command = f"gitquorum {kind} rename {old} {new}"
     finished = False
     began = False
+    ask_once = consent and cache(consent)
     while not finished:
         answer = write(
             url,
@@ -26,6 +30,7 @@ def steps(url: str, kind: str, old: str, new: str) -> Iterator[OwnerRenamed]:
             {"to": new},
             check_with=command,
             timeout_s=REQUEST_S,
+            consent=ask_once,
         )
         is_refusal = not began and answer.status < 500
         failed = f"cannot rename {old}" if is_refusal else f"not finished (to resume: {command})"

@@ -6,6 +6,7 @@
 """
 
 import secrets
+import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -35,6 +36,11 @@ It is short, because the node has already waited for slow voters."""
 POLL_S = 1.0
 REDONE_MAX = 20
 
+Ask = Callable[[str], None]
+"""Asks the user a question, and raises ``CommandError`` unless they agree."""
+_ASKING = threading.Lock()
+"""An import of several repositories asks one question at a time."""
+
 
 class Outdated(CommandError):
     """A write was refused, because what it was based on has changed."""
@@ -51,6 +57,7 @@ def write(
     key: str = "",
     if_committed: dict[str, Any] | None = None,
     basis: str = "",
+    consent: Ask | None = None,
 ) -> NodeAnswer:
     """Sends a write. If the node does not answer, the error tells the user to run ``check_with`` to
     learn the outcome.
@@ -59,6 +66,8 @@ def write(
     committed, ``if_committed`` stands in for the body of the answer. Without that, the answer stays
     202, unless the write is the creation of an empty repository. There the idempotency key yields
     the original answer, so that request is also repeated if its answer was lost.
+
+    If the node refuses to reuse a name, ``consent`` is asked, and the write is repeated.
 
     Raises ``Outdated`` if the write has a ``basis`` (``node/access/basis.py``) that no longer
     holds.
@@ -84,6 +93,13 @@ def write(
             raise doubt from error
         if is_keyed and answer.is_gateway_error and repeats.again(answer.reason):
             doubt = CommandError(f"outcome unknown: {answer.reason}", Exit.UNKNOWN)
+            continue
+        if consent and answer.problem.get("type") == "/problems/name-used":
+            reason = answer.problem.get("reason", "")
+            with _ASKING:
+                consent(f"{reason[:1].upper()}{reason[1:]}. Use the name anyway?")
+            consent = None
+            path += f"{'&' if '?' in path else '?'}reuse_name=true"
             continue
         if basis and answer.status == 412:
             raise Outdated(answer.reason)

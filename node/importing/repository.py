@@ -110,7 +110,8 @@ class Job:
     client_url: str = ""
     """The cluster's URL in advice, if clients use another one than this command."""
     confirm: Callable[[str], None] = lambda question: None
-    """Asks whether webhooks may get many events. It raises ``CommandError`` to decline."""
+    """Asks whether webhooks may get many events, and whether a used name may be taken.
+    It raises ``CommandError`` to decline."""
     has_reviewed_events: bool = False
     """Whether the caller has done that already, for several repositories at once."""
 
@@ -235,6 +236,7 @@ class _Import:
             body,
             check_with=self._check_with,
             key=creation_key(self._source.url),
+            consent=self._job.confirm,
         )
         if answer.status != 409:
             created = settled(answer, f"{self._name} was not created", Created)

@@ -25,6 +25,7 @@ from tests.stateful.disks import DiskSimulation
 from tests.stateful.interleaving import interleaved
 from tests.stateful.limits import SETTINGS, small_limits
 from tests.support.backup_bucket import SECRET, backup_bucket
+from tests.support.consent import reusing
 
 NODES = ("node-1", "node-2", "node-3")
 SETTLE_S = 3.0
@@ -103,7 +104,8 @@ class Cluster(Deployment):
             **(headers or {}),
         }
         sent = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-        status, fields, received = self.request(self._nodes[node], method, path, sent, headers)
+        target = reusing(method, path)
+        status, fields, received = self.request(self._nodes[node], method, target, sent, headers)
         answer = Answer(status, received, fields)
         if method != "GET" and not path.endswith("git-upload-pack"):
             shown = "" if isinstance(body, bytes) else (sent or b"")[:120].decode()

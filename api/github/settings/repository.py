@@ -83,7 +83,7 @@ async def _renamed(req: ApiRequest, name: RepositoryName) -> ApiRequest:
     confirmed = not req.is_open
     try:
         outcome = await req.service.names.rename(
-            await req.target(), name, by=req.by, confirmed=confirmed
+            await req.target(), name, by=req.by, confirmed=confirmed, reuse_name=req.reuses_name
         )
     except NameTaken as taken:
         raise fixed.invalid(f"Cannot rename the repository: {taken}.") from taken

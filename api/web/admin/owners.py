@@ -182,10 +182,10 @@ async def _add(req: PageRequest, fields: Fields) -> Response:
     name = check_owner(fields.get("name", "").strip())
     kind = req.parts["kind"]
     message = f"The {kind} will own every repository whose name begins with {name}/."
-    forms.confirm(req, fields, f"Add the {kind} {name}", message, opens=True)
-    outcome = await req.service.edits.edit(
-        req.by, {name: {"kind": "user" if kind == "account" else kind}}
-    )
+    used = await req.service.owners.why_used(name, by=req.by)
+    forms.confirm(req, fields, f"Add the {kind} {name}", message, opens=True, used=used)
+    patch: dict[str, object] = {name: {"kind": "user" if kind == "account" else kind}}
+    outcome = (await req.service.edits.apply(req.by, patch, reuse_name=bool(used))).outcome
     if outcome is None:
         raise NotDone(f"Not done: the {kind} {name} already exists.", 409, "name")
     forms.check(req, outcome)
@@ -202,8 +202,9 @@ async def _rename(req: PageRequest, fields: Fields) -> Response:
         f"Its repositories move to {new}/. Rights, credentials and old URLs keep working, "
         f"and nobody else can take {old}."
     )
-    forms.confirm(req, fields, f"Rename {old} to {new}", message, opens=True)
-    if not (await req.service.owners.rename(old, new, by=req.by)).finished:
+    used = await req.service.owners.why_used(new, by=req.by)
+    forms.confirm(req, fields, f"Rename {old} to {new}", message, opens=True, used=used)
+    if not (await req.service.owners.rename(old, new, by=req.by, reuse_name=bool(used))).finished:
         command = f"gitquorum {'user' if kind == 'account' else kind} rename {old} {new}"
         raise problem(
             "busy",

@@ -174,8 +174,10 @@ async def _rename(req: PageRequest, fields: Fields) -> None:
     wiki = _following_wiki(req)
     if wiki:
         message += f" The same happens to the wiki {wiki}."
-    forms.confirm(req, fields, f"Rename {old} to {new}", message, opens=True, warning=warning)
-    forms.check(req, await req.service.names.rename(old, new, by=req.by))
+    used = await req.service.names.why_used(new, by=req.by, taker=old.key)
+    title = f"Rename {old} to {new}"
+    forms.confirm(req, fields, title, message, opens=True, warning=warning, used=used)
+    forms.check(req, await req.service.names.rename(old, new, by=req.by, reuse_name=bool(used)))
 
 
 async def _delete(req: PageRequest, fields: Fields) -> Response:

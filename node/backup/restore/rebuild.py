@@ -46,7 +46,7 @@ from node.client.repositories import format_field
 from node.client.rest import NodeAnswer, NodeSilent, has_quorum
 from node.client.sending.pieces import Sender
 from node.client.uploads import absent_from, upload_all
-from node.client.writes import settled, write
+from node.client.writes import Ask, settled, write
 from node.common.text.sizes import decimal_size
 from node.common.text.wording import counted
 from node.ports.errors import BucketFailed, BucketUnavailable
@@ -112,6 +112,7 @@ class Rebuild:
         report: Report,
         reporter: Reporter,
         finish: Callable[[Order], object] | None,
+        consent: Ask,
     ) -> None:
         named = (
             (rights.saved.name_of(each), each)
@@ -136,6 +137,7 @@ class Rebuild:
         self._report = report
         self._reporter = reporter
         self._finish = finish
+        self._consent = consent
 
     def all(self, names: Sequence[RepoId]) -> None:
         """Restores the repositories with these saved names. One that fails does not stop the rest.
@@ -572,7 +574,13 @@ class Rebuild:
             creation_key = f"{RESTORE_KEY_PREFIX}{self._saved_digest(key)}-{secrets.token_hex(8)}"
             check_with = f"gitquorum repo show {wanted.name}"
             return write(
-                self._source.url, "POST", "/repos", body, check_with=check_with, key=creation_key
+                self._source.url,
+                "POST",
+                "/repos",
+                body,
+                check_with=check_with,
+                key=creation_key,
+                consent=self._consent,
             )
 
         listing = self._lists.get(key)

@@ -40,6 +40,7 @@ from node.client.repositories import SELFCHECK_REPOSITORY, repository_name
 from node.client.rest import linearizable_reads
 from node.client.restoration import restoration_at
 from node.client.times import GivenTime
+from node.client.writes import Ask
 from node.ports.errors import BucketFailed
 from node.protocol.model.ids import RepoId
 
@@ -58,6 +59,7 @@ def restoring(
     accounts: bool = False,
     reopen: bool = False,
     review: Review = lambda _: None,
+    consent: Ask = lambda _: None,
 ) -> Iterator[Report]:
     """Restores a backup, and yields the report. Everything is restored only if its ``check``
     passes.
@@ -87,7 +89,7 @@ def restoring(
                 f"{path} has no backup {number}; see: gitquorum backup list {folder.quoted}",
                 Exit.NOT_FOUND,
             )
-        run = RestoreRun(source, folder, order, reporter, any_backup=number is None)
+        run = RestoreRun(source, folder, order, reporter, consent, any_backup=number is None)
         with run.unreported:
             if accounts:
                 run.write_back(order, review)
@@ -109,6 +111,7 @@ class RestoreRun:
         folder: BackupSet,
         order: Order,
         reporter: Reporter,
+        consent: Ask,
         *,
         any_backup: bool,
     ) -> None:
@@ -119,6 +122,7 @@ class RestoreRun:
         self._source = source
         self._folder = folder
         self._reporter = reporter
+        self._consent = consent
         self._any_backup = any_backup
         self._identity = Identity(source, folder)
         continues = not (order.only or order.accounts) and progress.is_unfinished(
@@ -392,6 +396,7 @@ class RestoreRun:
             report=self.report,
             reporter=self._reporter,
             finish=finish,
+            consent=self._consent,
         )
 
     def _restore(self, order: Order, backup: Backup, rights: Rights, skip: Collection[str]) -> None:

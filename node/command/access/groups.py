@@ -14,7 +14,7 @@ from node.answers.records import ShownRecord
 from node.client.errors import CommandError, Exit
 from node.client.records import applied, change, check_kind, followed, owned_by, owner_name, records
 from node.client.writes import show_notes
-from node.command.options import NodeUrl
+from node.command.options import Consent, NodeUrl, never_ask
 from node.command.output import Output, table
 from node.command.previews import show_replaced
 
@@ -34,11 +34,15 @@ Role = Annotated[
 ]
 
 
-def add(url: NodeUrl, name: Name, output: Output) -> None:
-    """Add a group."""
+def add(url: NodeUrl, name: Name, output: Output, consent: Consent = never_ask) -> None:
+    """Add a group. Asks for confirmation if the name already owns repositories."""
     group = owner_name(name)
     if not change(
-        url, {group: {"kind": "group"}}, f"{group} was not added", check_with=LIST_COMMAND
+        url,
+        {group: {"kind": "group"}},
+        f"{group} was not added",
+        check_with=LIST_COMMAND,
+        consent=consent,
     ):
         raise CommandError(f"{group} exists already; see: {LIST_COMMAND}")
     older = owned_by(url, group)

@@ -7,7 +7,7 @@ import typer
 from node.client.errors import CommandError, Exit
 from node.client.records import check_kind, owner_name
 from node.client.renames import steps
-from node.command.options import NodeUrl
+from node.command.options import Consent, NodeUrl, never_ask
 from node.command.output import Output
 from node.common.text.wording import counted
 
@@ -15,19 +15,25 @@ Old = Annotated[str, typer.Argument(description="The present name.", metavar="NA
 New = Annotated[str, typer.Argument(description="The new name.", metavar="NEW_NAME")]
 
 
-def user(url: NodeUrl, name: Old, new_name: New, output: Output) -> None:
+def user(
+    url: NodeUrl, name: Old, new_name: New, output: Output, consent: Consent = never_ask
+) -> None:
     """Rename an account. Its rights, credentials and old URLs keep working.
     If interrupted, run it again."""
-    _rename(url, "user", name, new_name, output)
+    _rename(url, "user", name, new_name, output, consent)
 
 
-def group(url: NodeUrl, name: Old, new_name: New, output: Output) -> None:
+def group(
+    url: NodeUrl, name: Old, new_name: New, output: Output, consent: Consent = never_ask
+) -> None:
     """Rename a group. Its members, rights and old URLs keep working.
     If interrupted, run it again."""
-    _rename(url, "group", name, new_name, output)
+    _rename(url, "group", name, new_name, output, consent)
 
 
-def _rename(url: str, kind: str, name: str, new_name: str, output: Output) -> None:
+def _rename(
+    url: str, kind: str, name: str, new_name: str, output: Output, consent: Consent
+) -> None:
     old = owner_name(name)
     new = owner_name(new_name)
     if old == new:
@@ -35,7 +41,7 @@ def _rename(url: str, kind: str, name: str, new_name: str, output: Output) -> No
     check_kind(url, old, kind)
     moved = 0
     changed = False
-    for step in steps(url, kind, old, new):
+    for step in steps(url, kind, old, new, consent):
         moved = moved + step["repositories"]
         changed = changed or step["changed"]
         said = f"{old} is now {new}; {counted(moved, 'repository', 'repositories')} moved"

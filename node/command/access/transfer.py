@@ -75,7 +75,8 @@ def import_(
     before = records(url)
     _check_same_names(file, wanted, before)
     wanted = in_present_names(wanted, before)
-    there = {name for repo in each_listed(url) if (name := repo["repo_id"].lower()) in wanted}
+    listed = [repo["repo_id"].lower() for repo in each_listed(url)]
+    there = wanted.keys() & listed
     _check_not_renamed(url, file, wanted, there)
     possible, left_out = possible_of(_living(wanted), there, before.keys() - _living(before).keys())
     if left_out:
@@ -96,6 +97,10 @@ def import_(
         for setting, value in _leaves(name, each)
     ]
     review(removed_by_all(before, patch), output, never_ask)
+    for name in listed:
+        owner = name.partition("/")[0]
+        if owner in patch and owner not in before:
+            output.progress(f"the repository {name} will belong to the new owner {owner}")
     if not yes:
         said = table(("record", "setting", "would be"), rows)
         output.result({"patch": patch, "changed": False, "changes": changes}, said)
@@ -112,6 +117,7 @@ def import_(
                 wikis=False,
                 basis=basis,
                 settles_later=True,  # the file says which credentials and hooks remain
+                consent=never_ask,  # this point is reached only with --yes
             ),
             output,
         )

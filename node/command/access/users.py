@@ -16,7 +16,7 @@ from node.client.rest import NodeSilent, get
 from node.client.tokens import ACCOUNT_DAYS, FIRST, issue
 from node.client.writes import show_notes
 from node.command.access import tokens
-from node.command.options import NodeUrl
+from node.command.options import Consent, NodeUrl, never_ask
 from node.command.output import Output, table
 from node.common.text.shell import quoted
 
@@ -48,12 +48,16 @@ def add(
         bool, typer.Option("--admin", description="Make the account a cluster admin.")
     ] = False,
     email: Email = None,
+    consent: Consent = never_ask,
 ) -> dict[str, object]:
-    """Add an account, and print its first token once."""
+    """Add an account, and print its first token once.
+    Asks for confirmation if the name already owns repositories."""
     account = owner_name(name)
     _check_email(email)
     failed = f"{account} was not added"
-    added = change(url, {account: {"kind": "user"}}, failed, check_with=LIST_COMMAND)
+    added = change(
+        url, {account: {"kind": "user"}}, failed, check_with=LIST_COMMAND, consent=consent
+    )
     # If an earlier run stopped before it created the token, this run finishes the job.
     if not added and not _is_blank(url, account, admin):
         advice = (

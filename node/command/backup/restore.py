@@ -88,6 +88,7 @@ def restore(
         accounts=accounts,
         reopen=reopen,
         review=lambda removals: review(removals, output, consent),
+        consent=consent,
     ) as report:
         result = report.as_json()
         output.result(result, report.text())

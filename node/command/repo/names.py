@@ -95,6 +95,7 @@ def rename(
         asked,
         check_with=f"gitquorum repo show {new}",
         timeout_s=WRITE_S,
+        consent=consent,
     )
     body = settled(answer, f"{name} was not renamed", Named)
     lines = [
@@ -181,6 +182,7 @@ def undelete(
         str | None, typer.Option("--as", metavar="OWNER/NEW", description="Give it another name.")
     ] = None,
     by_id: ById = False,
+    consent: Consent = never_ask,
 ) -> None:
     """Bring a repository back from the trash, with its settings."""
     asked = {} if new is None else {"to": str(repository_name(new))}
@@ -191,6 +193,7 @@ def undelete(
         asked,
         check_with=LIST_COMMAND,
         timeout_s=WRITE_S,
+        consent=consent,
     )
     if answer.status == 409 and new is None:
         raise CommandError(

@@ -23,7 +23,7 @@ from node.client.repositories import (
 )
 from node.client.rest import get
 from node.client.writes import settled, show_notes, write
-from node.command.options import ClientUrl, NodeUrl, RepoName
+from node.command.options import ClientUrl, Consent, NodeUrl, RepoName, never_ask
 from node.command.output import Output, facts, table
 from node.common.text.printable import printable
 from node.common.text.sizes import decimal_size
@@ -56,14 +56,18 @@ def create(
     ] = None,
     *,
     client_url: ClientUrl = "",
+    consent: Consent = never_ask,
 ) -> Created:
-    """Create an empty repository on a quorum of nodes."""
+    """Create an empty repository on a quorum of nodes.
+    Asks for confirmation if a renamed or deleted repository has had the name."""
     repository = repository_name(name)
     asked = {"repo_id": str(repository)}
     if home is not None:
         asked["home"] = home
     asked |= format_field(object_format)
-    answer = write(url, "POST", "/repos", asked, check_with=f"gitquorum repo show {name}")
+    answer = write(
+        url, "POST", "/repos", asked, check_with=f"gitquorum repo show {name}", consent=consent
+    )
     if answer.status == 409:
         raise CommandError(f"{name} exists already")
     body = settled(answer, f"{name} was not created", Created)
@@ -86,6 +90,7 @@ def fork(
     ],
     name: RepoName,
     output: Output,
+    consent: Consent = never_ask,
 ) -> None:
     """Copy a repository's refs within the cluster, with their history and large files.
 
@@ -99,6 +104,7 @@ def fork(
         asked,
         check_with=f"gitquorum repo fork {parent} {name}",
         timeout_s=FORK_S,
+        consent=consent,
     )
     if answer.status == 409:
         raise CommandError(

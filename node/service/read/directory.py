@@ -14,6 +14,7 @@ from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, Right, Who, right_to_record
 from node.access.state import AccessState
 from node.catalog.index import Kind
+from node.catalog.used_names import why_owner_is_used
 from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent, TransportError
 from node.ports.journal import Changed
 from node.protocol.model.ids import NodeId, RepoId
@@ -130,12 +131,9 @@ class Directory:
         ]
 
     async def owns_any(self, owner: str) -> bool:
-        """Whether this owner has a repository, which may be in the trash."""
+        """Whether this owner has a repository, which may be in the trash or transferred."""
         self._replicas.check()
-        prefix = f"{owner}/"
-        if self._below(prefix, after=prefix):
-            return True
-        return bool(self._catalog.index.having(Kind.TRASH_OWNER, owner, "", 1))
+        return bool(why_owner_is_used(self._catalog.lists, self._catalog.index, owner))
 
     async def located(self, ids: Sequence[RepoId]) -> list[Register]:
         """Returns these repositories without refs, in the given order.

@@ -47,10 +47,11 @@ from node.access.records import (
 )
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Target, Who, client_of, right_of
 from node.access.state import AccessState
-from node.catalog import restoration, wiki_edits
+from node.catalog import restoration, used_names, wiki_edits
 from node.catalog.repository_edits import DAY_MS, Tags, touched
 from node.common.combiner import Combiner
 from node.common.tasks import Tasks
+from node.peers.catalog import Catalog
 from node.ports.errors import AccessRefused, Busy, RepositoryAbsent
 from node.ports.journal import LevelStore
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -120,6 +121,7 @@ class AccessEdits:
     def __init__(
         self,
         access: Access,
+        catalog: Catalog,
         reads: Reads,
         writer: RecordWriter,
         issuers: Sequence[str],
@@ -128,6 +130,7 @@ class AccessEdits:
     ) -> None:
         self._levels = levels
         self._access = access
+        self._catalog = catalog
         self._reads = reads
         self._writer = writer
         self._issuers = issuers
@@ -172,18 +175,28 @@ class AccessEdits:
         wikis: bool = True,
         restores: bool = False,
         settles_later: bool = False,
+        reuse_name: bool = False,
     ) -> Edited:
         """Like ``edit``, but also lists the changes. A ``dry_run`` takes every step except the
         write. Without ``wikis``, the wikis of the patched repositories do not follow
         (``catalog/wiki_edits.py``). If the client gives the ``basis`` of its patch, this may raise
         ``BasisChanged``. If a cluster admin ``restores`` a backup, the write is marked as such
         (``catalog/restoration.py``). Unless it does, or ``settles_later``, disabling or removing an
-        account may raise ``ChoiceNeeded``."""
+        account may raise ``ChoiceNeeded``. Adding an owner without ``reuse_name`` may raise
+        ``NameUsed``, except in a restore, which creates the repositories before their owners."""
 
         def attempt(names: Sequence[str]) -> Awaitable[Edited]:
             renamed = dict(zip(names, patch.values(), strict=True))
             return self._apply(
-                by, renamed, expect, basis, dry_run, wikis, restores, settles_later or restores
+                by,
+                renamed,
+                expect,
+                basis,
+                dry_run,
+                wikis,
+                restores,
+                settles_later or restores,
+                reuse_name or restores,
             )
 
         return await self._under_present_names(by, list(patch), attempt)
@@ -217,6 +230,7 @@ class AccessEdits:
         wikis: bool,
         restores: bool,
         settles_later: bool,
+        reuse_name: bool,
     ) -> Edited:
         result = Edited()
         notes = list[str]()
@@ -250,6 +264,10 @@ class AccessEdits:
                 self._judge(by, CLUSTER)
                 needed[CLUSTER] = Right.ADMIN
             check_issuers(access, changed, self._issuers)
+            if not reuse_name:
+                used_names.require_unused(
+                    used_names.why_owners_are_used(access, self._catalog.index, changed)
+                )
             if not settles_later:
                 require_settled(access, changed, self._access.now)
             result.changes = changes_of(access, changed)

@@ -132,10 +132,16 @@ class Forks:
         )
 
     async def fork(
-        self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None
+        self,
+        source: RepositoryName,
+        name: RepositoryName,
+        *,
+        by: Credential,
+        key: str | None,
+        reuse_name: bool = False,
     ) -> Forked:
         """Forks ``source`` as ``name``, or resumes an unfinished fork. The outcome is REJECTED if
-        another repository has that name. Also raises ``ReadRefused``."""
+        another repository has that name. Also raises ``ReadRefused`` and ``NameUsed``."""
 
         async def admit() -> Who:
             # No client has WRITE on an archived repository.
@@ -175,7 +181,7 @@ class Forks:
                 lacking_bytes = max(0, stored_bytes(inherited) - counted_bytes)
                 stack.enter_context(await self._quotas.reserve(name.owner_id, lacking_bytes))
             created = await self._names.create(
-                name, by=by, head=parent.head, key=key, parent=parent
+                name, by=by, head=parent.head, key=key, parent=parent, reuse_name=reuse_name
             )
             if created.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
                 return Forked(created, inherited)

@@ -12,6 +12,8 @@ from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 
+from msgspec import structs
+
 from node.access.changes import SettingChange
 from node.access.protection.protect import of_owner
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
@@ -28,12 +30,12 @@ from node.access.rules import (
 )
 from node.access.state import AccessState
 from node.catalog import repository_edits as naming
-from node.catalog import wiki_edits
+from node.catalog import used_names, wiki_edits
 from node.catalog.index import Kind
 from node.catalog.owner_edits import present_name
 from node.catalog.repositories import TRASH_DAYS, Listing, Lists, requested_name, trash_record
 from node.catalog.repository_edits import Tags
-from node.catalog.wiki_edits import Followed
+from node.catalog.wiki_edits import WIKI_SUFFIX, Followed
 from node.common.tasks import Tasks, side_by_side
 from node.peers.catalog import live_listing
 from node.ports.errors import (
@@ -114,10 +116,12 @@ class NameService:
         parent: Register | None = None,
         home: str = "",
         object_format: ObjectFormat | None = None,
+        reuse_name: bool = False,
     ) -> Outcome:
         """Creates a repository, or returns REJECTED if it exists. If it was created with the same
         ``key``, returns the original outcome again. Raises ``RecordRefused`` if ``home`` names no
-        region. A repository without an ``object_format`` takes the format of its first push."""
+        region. A repository without an ``object_format`` takes the format of its first push.
+        Without ``reuse_name``, this may raise ``NameUsed``, as may ``rename`` and ``undelete``."""
         who = await self._access.require(by, Right.ADMIN, Creation(name.owner_id))
         source = parent.repository if parent else ""
         writer = (
@@ -133,7 +137,9 @@ class NameService:
         try:
             actor = (await admit()).name
             restores = (key or "").startswith(RESTORE_KEY_PREFIX) and self._is_cluster_admin(who)
-            reservation = partial(self._reservation, name, parent, home, writer, restores)
+            reservation = partial(
+                self._reservation, name, parent, home, writer, actor, restores, reuse_name
+            )
             done = await self._reserve_once(name, key, reservation, actor, admit)
             if done:
                 return done
@@ -193,7 +199,9 @@ class NameService:
         parent: Register | None,
         home: str,
         writer: Who | None,
+        actor: str,
         restores: bool,
+        reuse_name: bool,
     ) -> _Edit:
         """Returns the edit that reserves the name. A fork is placed on its parent's nodes. If the
         name was used before, the new repository is placed on the old repository's nodes, because
@@ -209,7 +217,7 @@ class NameService:
         if parent and former and former.state not in ("live", "abandoned"):
             location = await self._cluster.locator.find(catalog.id_of(name.key))
             reuse = location.voters.nodes == parent.voters.nodes
-        unused = await self._unused(name) if writer else None
+        unused = await self._unused(name) if writer or not reuse_name else None
 
         def is_free_for(access: AccessState, account: str) -> bool:
             """Creating a repository again would let a writer replace the refs that the owner's
@@ -238,6 +246,13 @@ class NameService:
             if writer and pairing:
                 reason = f"{pairing}: choose another name, or ask an admin of {name.owner_id}"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, writer, reason))
+            if not reuse_name:
+                # Bringing back deleted repositories is the purpose of a restore.
+                is_harmless = restores or _is_last_holder(access.lists, name, unused)
+                counts_deleted = not (is_harmless or self._access.open)
+                used_names.require_unused(
+                    used_names.why_used(access, str(name), actor, counts_deleted=counts_deleted)
+                )
             placed_by = catalog.placement_id(
                 parent.repository if parent else catalog.id_of(name.key)
             )
@@ -252,6 +267,31 @@ class NameService:
             return naming.created(access, name, listing, suffix, reuse=reuse, creator=creator)
 
         return reserve
+
+    async def why_used(self, name: RepositoryName, *, by: Credential, taker: str = "") -> str:
+        """Returns why the caller must agree to reuse this name, so that a page can ask first.
+        ``taker`` is the ID of the repository that would get the name, unless that is a new one."""
+        decision = await self._access.decide(by, Right.ADMIN, Creation(name.owner_id))
+        if decision.answer is not Ruling.ALLOWED:
+            return ""
+        await self._access.refresh()
+        unused = None if taker else await self._unused(name)
+        access = self._access.state
+        why = partial(
+            used_names.why_used,
+            access,
+            actor=decision.who.name,
+            counts_deleted=not (unused or self._access.open),
+        )
+        reason = why(str(name), taker=taker)
+        if reason or not taker:
+            return reason
+        if access.lists.is_live(taker):
+            found = wiki_edits.wiki_of(access, access.lists.name_of(taker))
+            wiki = found and access.lists.id_of(found)
+        else:
+            wiki = wiki_edits.trashed_with(access.lists, RepoId(taker))
+        return why(f"{name}{WIKI_SUFFIX}", taker=wiki) if wiki else ""
 
     async def _unused(self, name: RepositoryName) -> Listing | None:
         """Returns the listing of the last repository of this name, if it was moved to the trash
@@ -333,6 +373,7 @@ class NameService:
         by: Credential,
         keep_access: bool = False,
         confirmed: bool = False,
+        reuse_name: bool = False,
     ) -> Outcome | None:
         """Renames a repository, which requires ``ADMIN`` on both owners.
         Returns ``None`` if it already has that name. ``confirmed`` means that this request has just
@@ -358,7 +399,8 @@ class NameService:
         with await self._quotas.reserve_transfer(
             name.key, new.owner_id, wiki and self._catalog.id_of(wiki)
         ):
-            return await self._transition(name.key, who, edit, admit, refreshed=True)
+            checked = edit if reuse_name else partial(self._if_unused, name.key, who, edit)
+            return await self._transition(name.key, who, checked, admit, refreshed=True)
 
     # ------------------------------------------------------------ the trash
 
@@ -389,7 +431,12 @@ class NameService:
         return list(found.items())
 
     async def undelete(
-        self, repository: RepoId, new: RepositoryName | None, *, by: Credential
+        self,
+        repository: RepoId,
+        new: RepositoryName | None,
+        *,
+        by: Credential,
+        reuse_name: bool = False,
     ) -> Outcome:
         """Restores a repository from the trash, under the name ``new`` if given and otherwise under
         its last name."""
@@ -413,7 +460,8 @@ class NameService:
             if new
             else nullcontext()
         ):
-            return await self._decided(repository, who, edit, admit)
+            checked = edit if reuse_name else partial(self._if_unused, repository, who, edit)
+            return await self._decided(repository, who, checked, admit)
 
     async def purge(self, repository: RepoId, *, by: Credential) -> Outcome:
         """Erases a repository in the trash."""
@@ -451,6 +499,24 @@ class NameService:
         """Like ``admit_name``, but also admits the writers of a group that lets them create
         repositories."""
         return await self._access.require(by, Right.ADMIN, Creation(name.owner_id))
+
+    def _if_unused(
+        self,
+        repository: RepoId,
+        who: Who,
+        edit: Callable[[AccessState], Followed],
+        access: AccessState,
+    ) -> Followed:
+        """Raises ``NameUsed`` if the edit gives the repository or its wiki a used name.
+        An open cluster has no private history that a deleted repository's clones could publish."""
+        made = edit(access)
+        moved = filter(None, (repository, made.wiki))
+        used_names.require_unused(
+            used_names.why_moves_are_used(
+                access, made.tags, moved, who.name, counts_deleted=not self._access.open
+            )
+        )
+        return made
 
     def _is_cluster_admin(self, who: Who) -> bool:
         return right_to_record(self._access.state, who, CLUSTER) >= Right.ADMIN
@@ -583,8 +649,14 @@ def _already_deleted(name: RepositoryName) -> RepositoryAbsent:
 
 
 def _last_holder(lists: Lists, name: RepositoryName) -> _Holder:
+    """Omits ``pending``, which the reservation itself may clear."""
     repository = lists.id_of(name.key)
-    return repository, lists.get(repository)
+    listing = lists.get(repository)
+    return repository, listing and structs.replace(listing, pending=False)
+
+
+def _is_last_holder(lists: Lists, name: RepositoryName, listing: Listing | None) -> bool:
+    return listing is not None and lists.get(lists.id_of(name.key)) == listing
 
 
 def _trashed(lists: Lists, repository: RepoId) -> Listing:

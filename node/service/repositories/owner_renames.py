@@ -15,7 +15,7 @@ from node.access.records import Group, RecordRefused, User
 from node.access.rules import Credential, Right
 from node.access.state import AccessState
 from node.access.terms import Term
-from node.catalog import owner_edits, repository_edits
+from node.catalog import owner_edits, repository_edits, used_names
 from node.catalog.index import Kind
 from node.catalog.repository_edits import Tags
 from node.peers.catalog import Catalog
@@ -66,9 +66,11 @@ class OwnerRenames:
         self._writer = writer
         self._transitions = transitions
 
-    async def rename(self, old: OwnerId, new: OwnerId, *, by: Credential) -> RenameProgress:
+    async def rename(
+        self, old: OwnerId, new: OwnerId, *, by: Credential, reuse_name: bool = False
+    ) -> RenameProgress:
         """Renames an owner or continues its rename, for about ``WORK_S``. Repeat the call until the
-        result is ``finished``.
+        result is ``finished``. Without ``reuse_name``, no repository moves to a used name.
 
         Raises:
             AccessRefused, RecordRefused, NodeError: the steps that were committed stay in effect.
@@ -80,12 +82,11 @@ class OwnerRenames:
             raise RecordRefused(
                 "an open cluster has no accounts or groups: rename each repository instead"
             )
-        progress = RenameProgress(
-            await self._writer.change(actor, partial(self._renamed, old, new), admit) is not None
-        )
+        edit = partial(self._renamed, old, new, reuse_name)
+        progress = RenameProgress(await self._writer.change(actor, edit, admit) is not None)
         actor = (await admit()).name  # the caller may have renamed its own account
         for former in self._access.state.names_of(new)[1:]:
-            await self._replace(former, progress, actor, admit, ends_at)
+            await self._replace(former, progress, actor, admit, ends_at, reuse_name)
         await self._access.refresh()
         progress.finished = not any(map(self._remains, self._access.state.names_of(new)[1:]))
         if not (progress.finished or progress.renamed or progress.steps):
@@ -94,6 +95,16 @@ class OwnerRenames:
                 Busy(f"other requests keep using the former names of {new}; try again"),
             )
         return progress
+
+    async def why_used(self, name: OwnerId, *, by: Credential) -> str:
+        """Returns why the caller must agree to give an account or a group this name, so that a page
+        can ask first."""
+        await self._access.require(by, Right.ADMIN)
+        await self._access.refresh()
+        access = self._access.state
+        if access.record(name) is not None:
+            return ""
+        return used_names.why_owner_is_used(access.lists, self._catalog.index, name)
 
     async def unfinished(self, after: str, limit: int) -> tuple[list[tuple[str, str]], str | None]:
         """Checks the next ``limit`` former names. Returns those that remain in use, each with the
@@ -113,7 +124,7 @@ class OwnerRenames:
         """Returns the issuers whose group mapping in this node's configuration has this name."""
         return [issuer.name for issuer in self._env.config.issuers if group in issuer.filled_groups]
 
-    def _renamed(self, old: str, new: str, access: AccessState) -> Tags:
+    def _renamed(self, old: str, new: str, reuse_name: bool, access: AccessState) -> Tags:
         """Refuses a name that would bring rights: over its repositories, or for the people whom an
         issuer maps to it."""
         tags = owner_edits.renamed(access, old, new)
@@ -129,10 +140,20 @@ class OwnerRenames:
                 raise RecordRefused(
                     f"in node.toml, the issuer {issuers[0]} maps a group to {new}: {advice}"
                 )
+            if not reuse_name:
+                used_names.require_unused(
+                    used_names.why_owner_is_used(access.lists, self._catalog.index, new)
+                )
         return tags
 
     async def _replace(
-        self, former: str, progress: RenameProgress, actor: str, admit: Admit, ends_at: float
+        self,
+        former: str,
+        progress: RenameProgress,
+        actor: str,
+        admit: Admit,
+        ends_at: float,
+        reuse_name: bool,
     ) -> None:
         """Replaces a former name wherever it remains.
         Repositories come first, because their new URLs work only afterwards."""
@@ -146,7 +167,9 @@ class OwnerRenames:
             page = self._live(former, after)
             if not page:
                 break
-            moves = (self._move(repository, progress, actor, admit) for _, repository in page)
+            moves = (
+                self._move(repository, progress, actor, admit, reuse_name) for _, repository in page
+            )
             await asyncio.gather(*moves)
             after = page[-1][0]
 
@@ -169,7 +192,12 @@ class OwnerRenames:
             progress.repositories += len(trashed)
 
     async def _move(
-        self, repository: RepoId, progress: RenameProgress, actor: str, admit: Admit
+        self,
+        repository: RepoId,
+        progress: RenameProgress,
+        actor: str,
+        admit: Admit,
+        reuse_name: bool,
     ) -> None:
         """Moves one repository.
         A failure is recorded in ``progress``, so that it does not hold up the others."""
@@ -179,6 +207,10 @@ class OwnerRenames:
             if listing is None or listing.state != "live":
                 return {}
             name = RepositoryName.parse(owner_edits.present_name(access, listing.name))
+            if not reuse_name and name.key in access.lists.entries:
+                used_names.require_unused(
+                    used_names.why_used(access, str(name), actor, taker=repository)
+                )
             step = self._transitions.step("renamed", listing, actor)
             try:
                 return repository_edits.renamed(access, repository, name, step, keep_access=True)

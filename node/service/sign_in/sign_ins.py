@@ -138,10 +138,14 @@ class SignIns:
                 state, login, map(claims.get, (issuer.name_claim, "preferred_username", "email"))
             )
             name = await self._new_name(issuer, login, claims.get(issuer.name_claim))
+        roles = dict(_roles(issuer, claims.get(issuer.groups_claim)))
         for group in issuer.filled_groups:
-            if not isinstance(state.record(state.present_owner(group)) or Group(), Group):
+            record = state.record(state.present_owner(group))
+            # Only an admin can agree to give existing repositories to a new group (N10).
+            needs_consent = record is None and await self._directory.owns_any(group)
+            if needs_consent or not isinstance(record or Group(), Group):
                 log.warning("group of an issuer not filled", issuer=issuer.name, group=group)
-        roles = _roles(issuer, claims.get(issuer.groups_claim))
+                del roles[group]
         subject = login.user_id or login.subject
         patch = partial(_patch, login=login, new_name=name, new_subject=subject, roles=roles)
         if patch(state):

@@ -46,7 +46,7 @@ class Ledger:
         self._numbers = count(1)
 
     def create(self, name, node):
-        if self._deployment.run("repo", "create", name, "--node", node.id).code == 0:
+        if self._deployment.run("repo", "create", name, "--yes", "--node", node.id).code == 0:
             self.live[name] = Repository(self._copy(node, name)["id"], self._list_version())
             self.push(name, node)
 

@@ -137,7 +137,8 @@ class Client:
         body = {"repo_id": repository} | (
             {} if node % 2 else {"object_format": format_of(repository).value}
         )
-        return await self._do(Kind.CREATE, repository, node, "POST", "/repos", _of_rest, json=body)
+        path = "/repos?reuse_name=true"
+        return await self._do(Kind.CREATE, repository, node, "POST", path, _of_rest, json=body)
 
     async def delete(self, node: int, repository: str) -> Operation:
         return await self._do(
@@ -145,7 +146,7 @@ class Client:
         )
 
     async def rename(self, node: int, repository: str, to: str) -> Operation:
-        path = f"/repos/{repository}/rename"
+        path = f"/repos/{repository}/rename?reuse_name=true"
         return await self._do(
             Kind.RENAME, repository, node, "POST", path, _of_rename, to=to, json={"to": to}
         )

@@ -29,7 +29,7 @@ def add_owner(kind, name, number, *, admin=False):
 
     token = f"first-{number}" if kind == "user" else ""
     flags = ["--admin"] if admin else []
-    return Edit((kind, "add", name, *flags), effect, OPERATOR, token)
+    return Edit((kind, "add", name, "--yes", *flags), effect, OPERATOR, token)
 
 
 def rename_owner(kind, old, new):
@@ -43,7 +43,7 @@ def rename_owner(kind, old, new):
         for each in (number, *(each for each in model.having() if model[each].owner == number)):
             model.register(each)
 
-    return Edit((kind, "rename", old, new), effect, OPERATOR)
+    return Edit((kind, "rename", old, new, "--yes"), effect, OPERATOR)
 
 
 def set_admin(name, is_admin):
@@ -242,7 +242,7 @@ def fork(parent, name, number, refs):
         e.require_admin()
         _name(e, number, Repository(0, "", refs=dict(refs)), name)
 
-    return Edit(("repo", "fork", parent, name), effect)
+    return Edit(("repo", "fork", parent, name, "--yes"), effect)
 
 
 def fork_as_member(parent, name, number):
@@ -261,7 +261,7 @@ def fork_as_member(parent, name, number):
         grants = {} if role == ADMIN else {e.caller.holder: "admin"}
         _name(e, number, Repository(0, "", grants=grants, refs=dict(e.model[original].refs)), name)
 
-    return Edit(("repo", "fork", parent, name), effect)
+    return Edit(("repo", "fork", parent, name, "--yes"), effect)
 
 
 def rename_repository(old, new, *, keep_access=False):
@@ -273,7 +273,7 @@ def rename_repository(old, new, *, keep_access=False):
 
     flags = ["--keep-access"] if keep_access else []
     return Edit(
-        ("repo", "rename", old, new, *flags),
+        ("repo", "rename", old, new, "--yes", *flags),
         effect,
         move=partial(effect, keep_access=True),
     )
@@ -299,7 +299,9 @@ def undelete(words, number, new):
         e.model[number].state = "live"
 
     return Edit(
-        ("repo", "undelete", *words, "--as", new), effect, move=partial(effect, keep_access=True)
+        ("repo", "undelete", *words, "--as", new, "--yes"),
+        effect,
+        move=partial(effect, keep_access=True),
     )
 
 

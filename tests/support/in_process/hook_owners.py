@@ -12,7 +12,9 @@ async def listed(world, by, **options):
 
 async def undelete(world, to=None):
     ((repository, _),) = await world.service.names.trash(ADA, "", 10)
-    await world.service.names.undelete(repository, to and RepositoryName.parse(to), by=ADA)
+    await world.service.names.undelete(
+        repository, to and RepositoryName.parse(to), by=ADA, reuse_name=True
+    )
 
 
 def pushed(world):

@@ -44,11 +44,13 @@ class Client:
         return await self.service.access.resolve(parse(name), self.by)
 
     async def create(self, name, key=None):
-        return await self.service.names.create(parse(name), by=self.by, head=None, key=key)
+        return await self.service.names.create(
+            parse(name), by=self.by, head=None, key=key, reuse_name=True
+        )
 
     async def rename(self, name, new, **options):
         return await self.service.names.rename(
-            await self.resolve(name), parse(new), by=self.by, **options
+            await self.resolve(name), parse(new), by=self.by, reuse_name=True, **options
         )
 
     async def delete(self, name, key=None, **options):
@@ -57,7 +59,9 @@ class Client:
         )
 
     async def undelete(self, repository, new=None):
-        return await self.service.names.undelete(repository, new and parse(new), by=self.by)
+        return await self.service.names.undelete(
+            repository, new and parse(new), by=self.by, reuse_name=True
+        )
 
     async def push(self, name, new, old=0):
         commands = [Command(MAIN, oid(old), oid(new))]

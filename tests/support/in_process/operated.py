@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 from node.access.credentials import operators
 from node.client.rest import acting_with, request
+from tests.support.consent import reusing
 from tests.support.in_process.git_server import serve
 from tests.support.in_process.runtime import A
 
@@ -27,7 +28,7 @@ class Operated:
         return asyncio.run_coroutine_threadsafe(sign(), self.server.loop).result(60)
 
     def do(self, method, path, body=None):
-        answer = request(self.url, method, path, body=body)
+        answer = request(self.url, method, reusing(method, path), body=body)
         assert answer.ok, answer
         return answer.body
 

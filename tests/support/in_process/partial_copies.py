@@ -50,7 +50,9 @@ class Placed(InProcessCluster):
     async def make(self, *names):
         for name in names:
             assert (
-                await self[A].service.names.create(parse(name), by=ADA, head=None, key=None)
+                await self[A].service.names.create(
+                    parse(name), by=ADA, head=None, key=None, reuse_name=True
+                )
             ).kind is OutcomeKind.COMMITTED
 
     async def branch(self, name, branch, size_bytes=0):
@@ -62,7 +64,9 @@ class Placed(InProcessCluster):
 
     async def rename(self, name, new):
         service, found = await self.at(name)
-        assert (await service.names.rename(found, parse(new), by=ADA)).kind is OutcomeKind.COMMITTED
+        assert (
+            await service.names.rename(found, parse(new), by=ADA, reuse_name=True)
+        ).kind is OutcomeKind.COMMITTED
 
     async def trash(self, name):
         service, found = await self.at(name)

@@ -476,7 +476,9 @@ class InProcessCluster:
     async def create(
         self, node: NodeId = A, name: RepositoryName = NAME, key: str | None = None
     ) -> Outcome:
-        return await self[node].service.names.create(name, by=Credential(), head=None, key=key)
+        return await self[node].service.names.create(
+            name, by=Credential(), head=None, key=key, reuse_name=True
+        )
 
     async def delete(
         self, node: NodeId = A, name: RepositoryName = NAME, key: str | None = None

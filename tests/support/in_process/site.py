@@ -124,7 +124,7 @@ class WebSite:
 
     async def edit(self, patch: Mapping[str, object]) -> None:
         """Edits access records as an operator."""
-        outcome = await self.service.edits.edit(OPERATOR, patch)
+        outcome = (await self.service.edits.apply(OPERATOR, patch, reuse_name=True)).outcome
         assert outcome is None or outcome.kind is OutcomeKind.COMMITTED, outcome
         for _ in range(4):  # Each attempt gives up after a second, which a busy machine can exceed.
             if await self.service.access.try_refresh():
@@ -147,7 +147,7 @@ class WebSite:
         """Creates a repository under an existing owner.
         Returns the first commit if ``files`` are given."""
         outcome = await self.service.names.create(
-            RepositoryName.parse(name), by=OPERATOR, head=None, key=None
+            RepositoryName.parse(name), by=OPERATOR, head=None, key=None, reuse_name=True
         )
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
         if record:

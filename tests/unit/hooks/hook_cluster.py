@@ -62,7 +62,7 @@ class HookCluster(InProcessCluster):
         for name in names:
             _committed(
                 await self.service.names.create(
-                    RepositoryName.parse(name), by=ADA, head=None, key=None
+                    RepositoryName.parse(name), by=ADA, head=None, key=None, reuse_name=True
                 )
             )
 
@@ -70,7 +70,7 @@ class HookCluster(InProcessCluster):
         name = await self._resolved(old)
         _committed(
             await self.service.names.rename(
-                name, RepositoryName.parse(new), by=ADA, keep_access=keep_access
+                name, RepositoryName.parse(new), by=ADA, keep_access=keep_access, reuse_name=True
             )
         )
 
