@@ -4,6 +4,7 @@ GitHub's own schemas."""
 from base64 import b64encode
 
 from tests.support.asgi import ask
+from tests.support.consent import reusing
 from tests.support.in_process.runtime import A
 
 WEB = "acme/web"
@@ -19,6 +20,7 @@ class Api:
         """Sends a request. Relative paths are resolved against ``WEB``.
         Expects success unless ``status`` is given."""
         target = path if path.startswith("/") else f"/api/v3/repos/{WEB}/{path}"
+        target = reusing(method, target)
         headers = self.headers | {name.replace("_", "-"): value for name, value in headers.items()}
         answer = await ask(
             self.app,

@@ -122,7 +122,7 @@ async def test_the_cli_can_rename_delete_and_undelete_a_repository(tmp_path, cap
             "renamed to root/Site" in (await shell.rest("DELETE", "/repos/root/web")).body["detail"]
         )
         assert "repo undelete root/site" in (await shell.run("repo delete root/site --yes")).out
-        await shell.run("repo create root/site")
+        await shell.run("repo create root/site --yes")
         assert "--as" in (await shell.run("repo undelete root/site", code=1)).err
         await shell.run("repo delete root/site --yes")
         assert "--id" in (await shell.run("repo undelete root/site", code=2)).err
@@ -199,7 +199,7 @@ async def test_the_github_api_shows_current_names(tmp_path):
         first = await call("POST", "/orgs/acme/repos", {"name": "web"})
         committed(await Client(here.cluster).rename("acme/web", "acme/site"))
         renamed = await call("GET", "/repos/acme/web")
-        second = await call("POST", "/orgs/acme/repos", {"name": "web"})
+        second = await call("POST", "/orgs/acme/repos?reuse_name=true", {"name": "web"})
         assert renamed["full_name"] == "acme/site"
         assert second["full_name"] == "acme/web"
         assert first["id"] == renamed["id"] != second["id"]

@@ -116,7 +116,7 @@ async def test_delete_advises_only_an_undelete_that_works(tmp_path, capsys):
         said = await shell.run(f"repo delete {APP} --yes", token="kim-all")
         assert said.out.endswith("an admin of acme can undelete it\n")
 
-        await shell.run(f"repo create {APP}")
+        await shell.run(f"repo create {APP} --yes")
         said = await shell.run(f"repo delete {APP} --yes")
         await shell.run(re.search("to undo: gitquorum (.*)", said.out)[1])
         assert (await shown(shell))["large_files"] == 0

@@ -28,6 +28,6 @@ async def test_the_mirror_of_a_deleted_repository_keeps_its_refs(tmp_path, capsy
             os.utime(mirror / "HEAD", (0, 0))
 
         await shell.run(f"repo delete {WEB} --yes")
-        await shell.run(f"repo create {WEB}")
+        await shell.run(f"repo create {WEB} --yes")
         await shell.run(f"repo export {WEB} {mirror}", code=1)
         assert git("rev-parse", "main", cwd=mirror).decode().strip() == tip

@@ -144,7 +144,7 @@ async def test_a_page_asks_before_it_gives_a_used_name_away(tmp_path, capsys):
         new = {"owner": "acme", "name": "web", "branch": "main", "key": "a" * 32}
         forms = (
             ("/-/new", new, "still leads to a renamed repository"),
-            (f"/{OTHER}/-/settings", {"do": "rename", "name": DELETED}, "belonged to a deleted"),
+            (f"/{OTHER}/settings", {"do": "rename", "name": DELETED}, "belonged to a deleted"),
             ("/-/trash", {"id": "acme/trashed", "name": OTHER}, "still leads to a renamed"),
             ("/-/admin/groups", {"do": "add", "name": "legacy"}, "already owns repositories"),
         )

@@ -64,7 +64,7 @@ class Ledger:
         if (
             seen == 404
             and earlier
-            and deployment.run("repo", "create", name, "--node", node.id).code == 0
+            and deployment.run("repo", "create", name, "--yes", "--node", node.id).code == 0
         ):
             seen = deployment.refs(node, name)
         if not isinstance(seen, Refs):
