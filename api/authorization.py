@@ -22,12 +22,14 @@ from api.rate_limiter import RateLimiter
 from api.request_log import TOKEN_HEADERS, ReadKind, client_address, log_entry_of
 from node.access import rules
 from node.access.credentials import expiry
+from node.access.records import Name
 from node.access.rules import (
     ANONYMOUS,
     CLUSTER,
     SELF,
     Credential,
     Decision,
+    Report,
     Right,
     Ruling,
     Target,
@@ -59,12 +61,18 @@ class On(Enum):
 class Needs(NamedTuple):
     right: Right
     on: On
+    is_report: bool = False
+    """Whether an account's token may have any scope (``rules.Report``)."""
+
+    def target(self, on: Name | RepositoryName) -> Target:
+        return Report(on) if self.is_report else on
 
 
 EVERYBODY = Needs(Right.NONE, On.NOTHING)
 ANYBODY = Needs(Right.FETCH, On.SELF)
 ADMIN = Needs(Right.ADMIN, On.CLUSTER)
 OPERATOR = Needs(Right.OPERATOR, On.CLUSTER)
+REPORT = Needs(Right.ADMIN, On.REPOSITORY, is_report=True)
 
 _ONE = "/repos/{owner}/{repo}"
 
@@ -90,9 +98,9 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", f"{_ONE}/replicas"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/search"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/quota"): Needs(Right.READ, On.REPOSITORY),
-    ("GET", f"{_ONE}/access"): Needs(Right.ADMIN, On.REPOSITORY),
-    ("GET", f"{_ONE}/protection"): Needs(Right.ADMIN, On.REPOSITORY),
-    ("GET", f"{_ONE}/reviews"): Needs(Right.ADMIN, On.REPOSITORY),
+    ("GET", f"{_ONE}/access"): REPORT,
+    ("GET", f"{_ONE}/protection"): REPORT,
+    ("GET", f"{_ONE}/reviews"): REPORT,
     ("GET", f"{_ONE}/sweep"): Needs(Right.READ, On.REPOSITORY),
     ("POST", f"{_ONE}/sweep"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", f"{_ONE}/sweep-preview"): Needs(Right.ADMIN, On.REPOSITORY),
@@ -250,7 +258,7 @@ class Authorizer:
         scope = request.scope
         what = f"{request.method} {path}"
         if needs is not EVERYBODY:
-            target = await _resolve_target(access, request, by, needs.on)
+            target = needs.target(await _resolve_target(access, request, by, needs.on))
             who = await admitted(access, by, needs.right, target, scope, self._rate_limiter)
             request.state.who = who
             self._rate_limiter.count(client_of(access, who, scope))
@@ -273,7 +281,9 @@ def _token_warning(access: Access, by: Credential) -> str:
         return ""
 
 
-async def _resolve_target(access: Access, request: Request, by: Credential, on: On) -> Target:
+async def _resolve_target(
+    access: Access, request: Request, by: Credential, on: On
+) -> Name | RepositoryName:
     """Returns the target on which the route requires its right.
     If it resolves a repository's name, it stores the result in the request's state."""
     path = request.scope["route"].path
@@ -391,7 +401,7 @@ async def sees_all(access: Access, credential: Credential) -> bool:
     Anonymous callers get an answer at once, even during a partition."""
     if credential == Credential() and not access.open:
         return False
-    decision = await access.decide(credential, Right.ADMIN)
+    decision = await access.decide(credential, Right.ADMIN, Report(CLUSTER))
     return decision.answer is Ruling.ALLOWED
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from starlette.types import ASGIApp
 
-from api.authorization import ANYBODY, EVERYBODY, Needs, On
+from api.authorization import ANYBODY, EVERYBODY, REPORT, Needs, On
 from api.web import (
     cluster,
     comparisons,
@@ -139,8 +139,8 @@ ADDRESSES = (
     _of("/(?:refs|branches|tags)", FETCH, contents.refs),
     _of("/settings", ADMIN, settings.show),
     _of("/settings", ADMIN, settings.change, "POST"),
-    _of("/settings/reviews", ADMIN, report.show),
-    _of(r"/settings/reviews\.csv", ADMIN, report.download),
+    _of("/settings/reviews", REPORT, report.show),
+    _of(r"/settings/reviews\.csv", REPORT, report.download),
     _of("/pulls/?", FETCH, listing.index),
     _of(r"/pull/new(?:/(?:(?P<base>.+)\.\.\.)?(?P<head>.*))?", READ, new_pull.ask),
     _of("/pull/new/(?P<head>.+)", WRITE, new_pull.create, "POST"),

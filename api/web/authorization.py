@@ -9,7 +9,7 @@ from time import monotonic
 
 from cachetools import FIFOCache
 
-from api.authorization import EVERYBODY, On, authorizations, client_of, note, secret_of
+from api.authorization import EVERYBODY, Needs, On, authorizations, client_of, note, secret_of
 from api.freshness import freshness_of
 from api.incomplete import require_complete
 from api.problems import problem
@@ -59,13 +59,14 @@ async def admit(
     # An open cluster has no access records.
     if address is None or (access.open and scope["path"].startswith("/-/admin/")):
         raise NotFound
-    right, on = address.needs
-    if on is On.REPOSITORY:
-        await _open(req, right)
+    needs = address.needs
+    right = needs.right
+    if needs.on is On.REPOSITORY:
+        await _open(req, needs)
         if right < Right.ADMIN and address.answer is not pushes.of_repository:
             require_complete(req.register)
     elif right is not Right.NONE:
-        await access.require(req.by, right, CLUSTER if on is On.CLUSTER else SELF)
+        await access.require(req.by, right, CLUSTER if needs.on is On.CLUSTER else SELF)
 
     if address.answer is downloads.archive and not req.signed_in:
         rate_limiter.count_anonymous_archive(req.client)
@@ -116,7 +117,7 @@ async def _identify(req: PageRequest, address: Address | None) -> None:
         raise AccessRefused(decision)
 
 
-async def _open(req: PageRequest, right: Right) -> None:
+async def _open(req: PageRequest, needs: Needs) -> None:
     """Reads the repository.
     Access is checked first, so that a viewer without access learns nothing about the repository."""
     access = req.service.access
@@ -126,7 +127,7 @@ async def _open(req: PageRequest, right: Right) -> None:
         raise NotFound from None
     log_entry_of(req.request.scope).repository = name.key
     await require_visible(req, name)
-    await require_local(name.key, read=right <= Right.READ and req.request.method != "POST")
+    await require_local(name.key, read=needs.right <= Right.READ and req.request.method != "POST")
 
     wanted = freshness_of((), (), req.config).consistency
     # A form may find that it has nothing to do.
@@ -141,7 +142,7 @@ async def _open(req: PageRequest, right: Right) -> None:
 
     await require_visible(req, name)
     req.found = register
-    await access.require(req.by, right, name.key)
+    await access.require(req.by, needs.right, needs.target(name.key))
 
 
 async def require_visible(req: PageRequest, name: RepositoryName) -> None:

@@ -6,7 +6,7 @@ Nothing else grants access, so access is denied if a record is missing or this n
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import date, datetime
 from enum import Enum, IntEnum
 from typing import NamedTuple
@@ -14,6 +14,7 @@ from typing import NamedTuple
 from node.access.actors import Actor
 from node.access.credentials import links
 from node.access.credentials.makers import Made
+from node.access.credentials.sign_outs import Session
 from node.access.credentials.ssh_keys import Key
 from node.access.credentials.tokens import Token, sha256_of
 from node.access.hooks.hooks import OPERATOR, PREFIX
@@ -53,7 +54,19 @@ class Creation:
     key: OwnerId
 
 
-Target = Name | RepositoryName | Creation
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The target that stands for a report to the admins of a repository or of the cluster.
+    It changes nothing and has no secret, so it needs the role, but no token that can write."""
+
+    about: Name | RepositoryName
+
+    @property
+    def key(self) -> Name:
+        return self.about if isinstance(self.about, str) else self.about.key
+
+
+Target = Name | RepositoryName | Creation | Report
 """The object on which a right is required.
 A repository is given by its id, or as a name returned by ``Access.resolve``."""
 
@@ -213,6 +226,8 @@ class Credential:
     only: tuple[RepoId, Right] | None = None
     """For a ticket, the only repository that it is valid for, and the highest right that it allows
     (``tickets.py``)."""
+    session: Session | None = field(default=None, compare=False)
+    """The browser session that has presented the credential."""
 
     @classmethod
     def of(cls, secret: str) -> Credential:
@@ -501,6 +516,8 @@ def decide(
     Creating a repository requires ``ADMIN`` on ``Creation``, because grants on the name may be left
     from a deleted repository.
     """
+    is_report = isinstance(on, Report)
+    on = on.about if isinstance(on, Report) else on
     key = on if isinstance(on, str) else on.key
     creates = isinstance(on, Creation)
     shown = requested_name(on).key if isinstance(on, RepositoryName) else key
@@ -519,7 +536,11 @@ def decide(
         group = access.records.get(on)
         if isinstance(group, Group) and group.writers_create:
             has = Right.ADMIN
-    if min(has, who.may) >= right and not closed:
+    # A repository's credentials count as its owner, and only their scope keeps them from reports.
+    # A token that is limited to refs is meant for a job.
+    is_personal = is_report and access.user(who.holder) and not who.refs
+    may = Right.ADMIN if is_personal and who.may >= Right.READ else who.may
+    if min(has, may) >= right and not closed:
         return Decision(Ruling.ALLOWED, who)
 
     # The request is refused. The rest chooses what the client is told.

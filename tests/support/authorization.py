@@ -80,6 +80,7 @@ ANYBODY = expected(" 401  .      .      .     .    .     401      401     401   
 READERS = expected(" 401  .      .      .     .    404   401      401     401    .    .")
 WRITERS = expected(" 401  403    .      .     403  404   401      401     401    .    .")
 ADMINS = expected("  401  403    403    .     403  404   401      401     401    .    .")
+REPORTS = expected(" 401  403    403    .     .    404   401      401     401    .    .")
 ROOTS = expected("   401  403    403    403   403  403   401      401     401    .    .")
 OPERATORS = expected("401 403   403    403   403  403   401      401     401    403  .")
 
@@ -105,9 +106,9 @@ TABLE = {
     ("GET", "/repos/{owner}/{repo}/search"): READERS,
     ("GET", "/repos/{owner}/{repo}/quota"): READERS,
     ("GET", "/-/quotas/{owner}"): ANYBODY | {"reader": NO, "rival": NO},
-    ("GET", "/repos/{owner}/{repo}/access"): ADMINS,
-    ("GET", "/repos/{owner}/{repo}/protection"): ADMINS,
-    ("GET", "/repos/{owner}/{repo}/reviews"): ADMINS,
+    ("GET", "/repos/{owner}/{repo}/access"): REPORTS,
+    ("GET", "/repos/{owner}/{repo}/protection"): REPORTS,
+    ("GET", "/repos/{owner}/{repo}/reviews"): REPORTS,
     ("GET", "/repos/{owner}/{repo}/sweep"): READERS,
     ("POST", "/repos/{owner}/{repo}/sweep"): ADMINS,
     ("GET", "/repos/{owner}/{repo}/sweep-preview"): ADMINS,

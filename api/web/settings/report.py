@@ -12,7 +12,7 @@ from api.disconnects import while_connected
 from api.rest.reviews import shown_row
 from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
-from node.access.rules import Right
+from node.access.rules import Report, Right
 from node.answers.reviews import ReviewRow
 from node.common.period import Period
 from node.pulls import report_rows as review_rows
@@ -105,7 +105,7 @@ async def _rows(req: PageRequest, fields: dict[str, str]) -> list[ReviewRow]:
             rows = await _read(req, asked)
     except TimeoutError:
         rows = None
-    await req.service.access.require(req.by, Right.ADMIN, req.name.key)
+    await req.service.access.require(req.by, Right.ADMIN, Report(req.name.key))
 
     if rows is None:
         words = ["gitquorum", "repo", "reviews", str(req.name), branch, "--csv"]
