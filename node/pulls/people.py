@@ -113,13 +113,24 @@ def disqualification(
     return ""
 
 
+def limit_of_refs(who: Who, *branches: str) -> str:
+    """Describes the credential's limit if that excludes all of these branches.
+    Otherwise returns an empty string."""
+    if not who.refs:
+        return ""
+    includes = lookup(dict.fromkeys(who.refs, "yes"))
+    if any(includes(branch_ref(branch)) for branch in branches):
+        return ""
+    return f"is limited to {' '.join(who.refs)[:200]}"
+
+
 def limit_on(
     access: AccessState, who: Who, repository: RepoId, base: str, rules: Sequence[Rule]
 ) -> str:
     """Returns why this credential may do less to a branch than its account, or an empty string.
     Such a credential cannot speak for the account there."""
-    if who.refs and not lookup(dict.fromkeys(who.refs, "yes"))(branch_ref(base)):
-        return f"is limited to {' '.join(who.refs)[:200]}"
+    if limit := limit_of_refs(who, base):
+        return limit
     has = right_of(access, who, repository)
     for rule in rules:
         for names in (rule.protection.push, rule.protection.approvers):

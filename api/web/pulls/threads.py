@@ -103,7 +103,8 @@ async def threads_of(
 
     def may_resolve(first: Comment) -> bool:
         has_begun = first.id == first.thread and viewer.wrote(first.author)
-        return viewer.may_write or (viewer.may_comment and has_begun)
+        is_writer = viewer.may_change(view.pull.head, view.pull.base)
+        return is_writer or (viewer.may_comment and has_begun)
 
     return [
         Thread(group, html, anchors[thread], moved, resolutions.get(thread), may_resolve(group[0]))

@@ -37,6 +37,11 @@ class Viewer:
         self.may_comment = may(Right.READ)
         self.may_write = may(Right.WRITE)
         self.is_admin = may(Right.ADMIN)
+        self._who = req.who
+
+    def may_change(self, *branches: str) -> bool:
+        """Whether the viewer may write, with a credential that is not limited to other refs."""
+        return self.may_write and not people.limit_of_refs(self._who, *branches)
 
     def wrote(self, author: str) -> bool:
         return self._identity(author) == self._identity(self.login)

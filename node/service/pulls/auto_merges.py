@@ -130,10 +130,11 @@ class AutoMerges:
             )
 
     async def cancel(self, caller: Caller, number: int) -> Written[Edited]:
-        """Any writer may cancel. Without an intent, nothing is written, but a pull request that has
-        landed first is refused."""
+        """Any writer of either branch may cancel. Without an intent, nothing is written, but a pull
+        request that has landed first is refused."""
 
         async def change(attempt: Attempt, _: Stored, edited: Edited) -> Edited:
+            attempt.require_branch(edited.pull.head, edited.pull.base)
             if edited.pull.state == "merged":
                 raise EditRefused(f"#{number} is already merged")
             if edited.pull.intent:

@@ -92,6 +92,7 @@ class Requests:
             if not self._access.open and not people.is_account(self._access.state, attempt.who):
                 reason = "only an account can open a pull request: give the bot an account"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
+            attempt.require_branch(proposal.head)
             await self._check_unopened(attempt, proposal.head)
             counter = await self._reader.store.counter(register)
             if counter.last >= NUMBER_MAX:
@@ -133,6 +134,7 @@ class Requests:
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
             stored = await self._writer.read(attempt, number)
+            attempt.require_branch(stored.pull.head)
             pull = await self._reader.with_pushers(register, stored.pull)
             edited = Edited(_with_fields(pull, changes))
             check_seen(changes.seen, editable_fields(pull), editable_fields(edited.pull))
@@ -244,6 +246,7 @@ class Requests:
         """Requests reviews from these accounts, groups or ``ORGANIZATION/TEAM``."""
 
         async def change(attempt: Attempt, _: Stored, edited: Edited) -> Edited:
+            attempt.require_branch(edited.pull.head)
             check_open(edited.pull, "it needs no review")
             repository = attempt.register.repository
             edited.pull = with_asked(self._access.state, repository, edited.pull, logins)
@@ -260,6 +263,7 @@ class Requests:
         named = list(logins)[: REVIEWERS_MAX + OWNERS_ASKED_MAX]
 
         async def change(attempt: Attempt, _stored: Stored, edited: Edited) -> Edited:
+            attempt.require_branch(edited.pull.head)
             repository = attempt.register.repository
             edited.pull = without_asked(self._access.state, repository, edited.pull, named)
             return edited

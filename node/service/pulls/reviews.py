@@ -214,6 +214,8 @@ class Reviews:
         if review.verdict == "changes_requested":
             for base in (pull.base, review.base):
                 self._require_reach(attempt, replace(pull, base=base))
+        elif review.verdict == "approved":
+            attempt.require_branch(pull.base)
 
     async def set_text(
         self, caller: Caller, number: int, identifier: int, body: str, seen: str | None = None
@@ -224,6 +226,8 @@ class Reviews:
         async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Reviewed:
             review = review_of(edited.pull.reviews, identifier)
             self._require_author(attempt, review.author, or_admin=not body.strip())
+            if review.verdict != "commented":
+                attempt.require_branch(review.base)
             texts = await self._store.comments(attempt.register, stored, [identifier])
             check_text_seen(seen, texts[0].body if texts else "", body)
             if body.strip():
@@ -274,7 +278,7 @@ class Reviews:
         async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Edited:
             thread = (await self._find(attempt, stored, identifier, "line")).thread
             first = await self._store.comments(attempt.register, stored, [thread])
-            self._require_resolver(attempt, [each.author for each in first])
+            self._require_resolver(attempt, edited.pull, [each.author for each in first])
             before = edited.pull.resolution(thread)
             if is_resolved != (before is not None and before.is_resolved):
                 resolution = Resolution(thread, is_resolved, attempt.login)
@@ -283,13 +287,14 @@ class Reviews:
 
         return await self._writer.edit(caller, Right.READ, number_of_id(identifier), change)
 
-    def _require_resolver(self, attempt: Attempt, starters: Sequence[str]) -> None:
+    def _require_resolver(self, attempt: Attempt, pull: Pull, starters: Sequence[str]) -> None:
         access = self._access.state
         if self._access.open or people.is_among(access, attempt.login, starters):
             return
         if right_of(access, attempt.who, attempt.register.repository) < Right.WRITE:
             reason = "only a writer, or whoever began the thread, can resolve or reopen it"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
+        attempt.require_branch(pull.head, pull.base)
 
     async def edit_comment(
         self, caller: Caller, identifier: int, kind: Kind, body: str, seen: str | None = None

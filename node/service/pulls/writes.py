@@ -30,7 +30,7 @@ from node.protocol.repack import size_of
 from node.pulls import intents
 from node.pulls.commits import Commits
 from node.pulls.edits import Edited, check_unwritten
-from node.pulls.people import login_of
+from node.pulls.people import limit_of_refs, login_of
 from node.pulls.records import IDS_PER_REQUEST, Counter, Receipt
 from node.pulls.unanswered import without_ended_requests
 from node.replica.parts import Environment
@@ -93,6 +93,17 @@ class Attempt:
     @property
     def login(self) -> str:
         return login_of(self.who)
+
+    def require_branch(self, *branches: str) -> None:
+        """Raises ``AccessRefused`` if the credential is limited to refs other than these.
+        A pull request belongs to its head, and its base counts for what concerns the merge."""
+        who = self.who
+        if limit := limit_of_refs(who, *branches):
+            reason = (
+                f"the {who.noun} {who.name} {limit}, and this change of a pull request needs one "
+                f"that may write {' or '.join(branches)[:200]}"
+            )
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
 
 
 class Written[Value](NamedTuple):
