@@ -240,7 +240,6 @@ class Runtime:
             storage=self.storage,
             cluster=self.cluster,
             replicas=replication.replicas,
-            upgrade=replication.membership.upgrade,
             reads=git.reads,
             writer=admin.writer,
             gate=health.readiness.lists,
@@ -787,7 +786,7 @@ class GitServices:
             access=access,
             quotas=quotas,
         )
-        self.pulls = PullStore(self.metadata.loader, storage.journal.levels, access)
+        self.pulls = PullStore(self.metadata.loader, access)
         records = PublishedRecords(self.metadata, self.pulls, access)
         self.published = PublishedObjects(storage.store.reader, self.contents, access, records)
 
@@ -904,7 +903,7 @@ class Administration:
             config.me, env.clock, cluster.peers, access, writer, migrate=migrated
         )
 
-        self.mail_switch = MailSwitch(levels, cluster, access, writer, placement.hooks)
+        self.mail_switch = MailSwitch(cluster, access, writer, placement.hooks)
 
         self.mirror_rollbacks = MirrorRollbacks(
             journal=storage.journal,
@@ -1115,7 +1114,7 @@ class AdminServices:
         self.mirrors = MirrorService(cluster, access, self.hooks, placement.hooks)
         self.sign_ins = SignIns(env.config, access, edits, git.directory, admin.writer)
         self.mail_choices = MailChoices(env.config, access, edits, self.hooks.mailer)
-        self.restorations = Restorations(env, storage, access, admin.writer)
+        self.restorations = Restorations(env, access, admin.writer)
         self.access_log = AccessLogReader(replication.history, replication.old_records, git.reads)
         self.offboarding = Offboarding(
             config=env.config,

@@ -63,7 +63,6 @@ from node.hooks.mirrors.targets import HttpTargets
 from node.hooks.receivers import HttpReceivers
 from node.membership.recall import recall
 from node.migrations.first_settings import STAYS_OPEN, migrate_settings
-from node.migrations.old_disks import NoJournal, converted_levels
 from node.net.bulk.threads import allow_threads
 from node.net.dialer import Dialer
 from node.net.resolver import ADDRESSES
@@ -76,11 +75,9 @@ from node.peers.retry_budget import RetryBudget
 from node.ports.epochs import Origins
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges
-from node.ports.journal import LevelState
 from node.ports.large_files import Bucket
 from node.ports.mirrors import MirrorEdges
 from node.ports.transport import Direct, DirectEndpoint, Respondent, Transport
-from node.protocol.levels import INITIAL
 from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.runtime import Adapters, Runtime
@@ -167,9 +164,6 @@ async def _serve(config: Config, overridden: list[IgnoredSetting]) -> None:
             "add it as a new node"
         )
     keys = _Keys(config)
-    nodes = Nodes(config, known)
-    ask = partial(_ask_before_start, config, keys.signer, nodes)
-    levels = await converted_levels(config.data_dir, nodes.others, ask)
 
     def open_(lost: str) -> SqliteJournal:
         has_cluster = config.existing_cluster or load_nodes(config.data_dir, config.private_key)
@@ -183,7 +177,6 @@ async def _serve(config: Config, overridden: list[IgnoredSetting]) -> None:
             cluster=config.cluster,
             members=members,
             lost=lost,
-            converted_levels=levels,
         )
 
     following: SqliteJournal | None = await asyncio.to_thread(open_, "")
@@ -502,27 +495,19 @@ def _keyring(config: Config) -> Keyring:
     return Keyring(config.me, read_private(config.private_key), public, retired)
 
 
-async def _ask_before_start(config: Config, own: Keyring, nodes: Nodes, node: NodeId) -> Pong:
-    """Pings a peer at the lowest level, which the previous release understands too."""
-    levels = LevelState()
-    levels.current = INITIAL
-    return await _probe(config, own, NoJournal(), node, nodes.records[node], levels)
-
-
 async def _probe(
     config: Config,
     own: Keyring,
     origins: Origins,
     node: NodeId,
     record: NodeRecord,
-    levels: LevelState | None = None,
 ) -> Pong:
     """Implements ``Probe``.
     It uses its own keys and connection, so that a wrong address does not affect other traffic."""
     public_keys = {config.me: (public_text(own.private),), node: record.public_keys}
     signer = Keyring(config.me, own.private, public_keys)
     mutual = None if config.mutual_tls == "off" else PeerTls(signer.private, signer.public_keys)
-    codec = Codec(config.signed_cluster, config.me, signer, origins, levels=levels)
+    codec = Codec(config.signed_cluster, config.me, signer, origins)
     peers = HttpPeers(codec, {node: record.url}, mutual=mutual)
     try:
         return cast(Pong, await peers.request(node, Ping(), timeout_s=PROBE_S))

@@ -30,7 +30,7 @@ DONE = Path("/tmp/done")
 The readiness probe looks for it, which makes ``helm upgrade --wait`` wait."""
 POLL_S = 2.0
 TIMEOUT_S = 10.0
-LEVEL_MIN = 8
+LEVEL_MIN = 9
 METRICS_PORT = 3101
 METRICS_BYTES_MAX = 4 * 1024**2
 

@@ -27,7 +27,7 @@ service.type={{ .Values.service.type }} does not work with mesh={{ .Values.mesh 
 {{- end }}
 
 {{- define "gitquorum.conversion" -}}
-Only a finalized 0.9.0 or later can be upgraded one pod at a time. Convert this cluster instead, with a short outage:
+Only a finalized 0.10.0 or later can be upgraded one pod at a time. Convert this cluster instead, with a short outage:
   1. Stop all pods, which keeps their volumes: kubectl -n {{ .Release.Namespace }} delete statefulset {{ .Release.Name }} --cascade=foreground
   2. Take a snapshot of each volume. Only these snapshots lead back.
   3. Run the same helm upgrade again.

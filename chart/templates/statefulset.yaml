@@ -4,7 +4,7 @@
 {{- end }}
 {{- /* The tag of an image reveals an older release. The updater also finds a cluster that was not finalized. */}}
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
-{{- $older := `:0\.[0-8]\.\d+$` }}
+{{- $older := `:0\.[0-9]\.\d+$` }}
 {{- range dig "spec" "template" "spec" "containers" list $live }}
 {{- if and (eq .name "gitquorum") (regexMatch $older .image) (not (regexMatch $older (printf ":%v" $.Values.image.tag))) }}
 {{- fail (printf "the pods run %s. %s" .image (include "gitquorum.conversion" $)) }}

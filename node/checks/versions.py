@@ -56,6 +56,14 @@ def summarize(reports: Iterable[Health | None]) -> Summary | None:
     else:
         running = f"version {min(versions)}"
     detail = f"{running}, cluster level {level}"
+    unconverted = ", ".join(node["node_id"] for node in nodes if node["level"] < LOWEST)
+    if unconverted and any(node["supported_level"] > LOWEST for node in nodes):
+        return Summary(
+            level,
+            "problem",
+            f"{detail}; cut off below level {LOWEST}: {unconverted}",
+            f"stop {unconverted}, and start each with this release; first see: {CONVERSION}",
+        )
     needed = max(node["prepared_level"] for node in nodes)
     outdated = ", ".join(node["node_id"] for node in nodes if node["supported_level"] < needed)
     if outdated:

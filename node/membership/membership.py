@@ -223,7 +223,7 @@ class Membership:
         if isinstance(message, Pong) and message.copy:
             self._stop_as_copy(peer)
             return
-        self.upgrade.observe(peer, message.levels)
+        self.upgrade.observe(peer, message)
         self._known_incarnation = max(
             self._known_incarnation,
             message.granted,

@@ -8,7 +8,19 @@ import structlog
 
 from node.common.platform.system import VERSION
 from node.ports.errors import NodeError, StorageError, TransportError
-from node.protocol.levels import FINAL, HIGHEST, UNAWARE, Levels, advance, common
+from node.protocol.levels import (
+    HIGHEST,
+    INITIAL,
+    WITHHELD,
+    Levels,
+    Recorded,
+    Report,
+    advance,
+    common,
+    learn,
+    report,
+)
+from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import MemberState
 from node.replica.parts import ClusterView, Environment, Storage
@@ -62,20 +74,23 @@ class Upgrade:
         self._env = env
         self._fence = storage.fence
         self._cluster = cluster
+        self._epochs = storage.journal.epochs
         self._store = storage.journal.levels
-        self._reports = dict.fromkeys(cluster.nodes.others, UNAWARE)
+        self._reports = dict.fromkeys(cluster.nodes.others, Report())
         self._reported = asyncio.Event()
 
     def on_nodes_changed(self) -> None:
         self._reports = {
-            peer: self._reports.get(peer, UNAWARE) for peer in self._cluster.nodes.others
+            peer: self._reports.get(peer, Report()) for peer in self._cluster.nodes.others
         }
         self._reported.set()
 
-    def observe(self, peer: NodeId, levels: Levels) -> None:
+    def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> None:
         """Records the levels in a peer's heartbeat."""
-        if self._reports.get(peer, levels) != levels:
-            self._reports[peer] = levels
+        record = heartbeat.member_record
+        told = Report(heartbeat.levels, record is not None and record.state is MemberState.MEMBER)
+        if self._reports.get(peer, told) != told:
+            self._reports[peer] = told
             self._reported.set()
 
     async def run(self) -> None:
@@ -83,7 +98,7 @@ class Upgrade:
         while True:
             self._reported.clear()
             try:
-                await self._advance(self._store.current)
+                await self._follow()
             except StorageError as error:
                 log.error("level not recorded", error=str(error))
                 await asyncio.sleep(RETRY_S)
@@ -95,13 +110,8 @@ class Upgrade:
         cluster starts at the highest level that every member's software supports. Otherwise the
         cluster keeps its existing level."""
         own = self._store.current
-        level = common([own, *self._reports.values()])
+        level = common([own, *self._peer_levels])
         await self._advance(own.merged(Levels(level, level, level, level)) if first else own)
-
-    async def convert(self) -> None:
-        """Goes straight to the highest level, which cuts off every node of the previous release
-        (U6). The other nodes follow."""
-        await self._advance(FINAL)
 
     async def survey(self) -> UpgradeState:
         """Queries every member now."""
@@ -146,17 +156,33 @@ class Upgrade:
             else:
                 obstacle = f"no answer ({error})"
             return MemberLevels(peer, "", None, obstacle)
-        self.observe(peer, pong.levels)
+        self.observe(peer, pong)
         obstacle = ""
         if pong.levels.supported < HIGHEST:
             obstacle = f"version {pong.version} does not support level {HIGHEST}"
         elif pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
             obstacle = f"it is {pong.member_record.state.value}"
-        return MemberLevels(peer, pong.version, pong.levels, obstacle)
+        # A node that reports no level works at the lowest.
+        levels = INITIAL if pong.levels == WITHHELD else pong.levels
+        return MemberLevels(peer, pong.version, levels, obstacle)
+
+    @property
+    def _peer_levels(self) -> list[Levels]:
+        return [each.levels for each in self._reports.values()]
+
+    async def _follow(self) -> None:
+        own = self._store.current
+        is_member = self._epochs.member_record.state is MemberState.MEMBER
+        told = report(own, self._store.recorded, is_member=is_member)
+        wanted = learn(own, told, self._reports.values())
+        if wanted is not None:
+            await self._record(wanted)
 
     async def _advance(self, own: Levels) -> None:
-        wanted = advance(own, self._reports.values())
-        if wanted == self._store.current:
+        await self._record(advance(own, self._peer_levels))
+
+    async def _record(self, wanted: Levels) -> None:
+        if wanted == self._store.current and self._store.recorded is Recorded.LEVEL:
             return
         await self._store.raise_to(wanted)
         log.info(

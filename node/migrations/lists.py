@@ -5,13 +5,13 @@ There is no coordinator, and each step is an ordinary replicated write, so a cra
 delay:
 
 1. A node that lacks the lists asks a majority, because it may merely have missed them.
-2. It locks out earlier releases, which create repositories without listing them.
-3. Each founder adds the repositories in its journal, and records that it is done. If its journal
+2. Each founder adds the repositories in its journal, and records that it is done. If its journal
    contradicts an entry, it asks a majority, and corrects the entry.
-4. The founder that completes a majority marks the lists as complete, in the same write.
+3. The founder that completes a majority marks the lists as complete, in the same write.
 
 A majority suffices, because at least one node of any majority has accepted each acknowledged
-creation. No client is served until step 4, so no repository is created or deleted meanwhile.
+creation. No client is served until step 3, so no repository is created or deleted meanwhile.
+The releases that create repositories without listing them cannot talk to this one (U5).
 """
 
 import asyncio
@@ -37,9 +37,7 @@ from node.catalog.repositories import (
     trash_record,
 )
 from node.catalog.repository_edits import Tags, listed
-from node.membership.upgrade import Upgrade
 from node.ports.errors import NodeError, RepositoryAbsent
-from node.protocol.levels import HIGHEST
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.replica.parts import ClusterView, Environment, Storage
@@ -69,7 +67,6 @@ class ListBuilder:
         storage: Storage,
         cluster: ClusterView,
         replicas: Replicas,
-        upgrade: Upgrade,
         reads: Reads,
         writer: RecordWriter,
         gate: ListGate,
@@ -79,7 +76,6 @@ class ListBuilder:
         self._cluster = cluster
         self._catalog = cluster.catalog
         self._replicas = replicas
-        self._upgrade = upgrade
         self._reads = reads
         self._writer = writer
         self._gate = gate
@@ -135,9 +131,6 @@ class ListBuilder:
         await self._catalog.refresh()
         if self._catalog.complete:
             return ""
-        waits_for = await self._lock_out_earlier_release()
-        if waits_for:
-            return waits_for
 
         if self._has_majority(self._late(self._catalog.lists)):
             await self._write(self._completion)
@@ -148,24 +141,6 @@ class ListBuilder:
             return ""
         late = ", ".join(self._late(self._catalog.lists))
         return f"more founders to list their repositories; these have not: {late}"
-
-    async def _lock_out_earlier_release(self) -> str:
-        """Raises the level, but only once a majority can go on without the earlier release. Until
-        then, the operator can still go back. Returns what this node waits for."""
-        if self._storage.journal.levels.current.active == HIGHEST:
-            return ""
-        members = (await self._upgrade.survey()).members
-        supported = {each.node: each.levels.supported for each in members if each.levels}
-        older = [node for node, level in supported.items() if level < HIGHEST]
-        if older:
-            return (
-                f"the upgrade of {', '.join(older)}, because a cluster without lists cannot run "
-                "two releases; see: gitquorum manual run/upgrading#convert-an-older-cluster"
-            )
-        if len(supported) < self._catalog.founders.majority:
-            return "a majority of the nodes"
-        await self._upgrade.convert()
-        return ""
 
     def _late(self, lists: Lists) -> list[NodeId]:
         """Returns the founders that have not listed their repositories."""

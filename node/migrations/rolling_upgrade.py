@@ -2,21 +2,14 @@
 
 import sqlite3
 
-from node.access.records import ACCESS_REPOSITORY
-from node.catalog.repositories import COMPLETE_TAG
-from node.protocol.levels import LOWEST
-from node.storage.journal.levels import BASE_FORMAT, format_of
+from node.protocol.levels import LOWEST, UNKNOWN
+from node.storage.journal.levels import BASE_FORMAT, format_of, stored_level
 
 
 def obstacle(db: sqlite3.Connection) -> str:
     """Returns why the cluster has to be converted instead, or an empty string."""
-    number = format_of(db)
-    if number < BASE_FORMAT:
+    if format_of(db) < BASE_FORMAT:
         return f"its cluster is below level {LOWEST}"
-    has_lists = db.execute(
-        "SELECT 1 FROM refs WHERE repository = ? AND name = ?",
-        (ACCESS_REPOSITORY.key, COMPLETE_TAG),
-    ).fetchone()
-    if number == BASE_FORMAT and not has_lists:
-        return "its cluster has no list of repositories, unless this node is behind"
+    if stored_level(db) in range(UNKNOWN + 1, LOWEST):
+        return f"its cluster has not finished moving to level {LOWEST}"
     return ""

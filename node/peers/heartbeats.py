@@ -49,7 +49,7 @@ from node.ports.errors import PeerUnreachable, TransportError
 from node.ports.journal import Journal
 from node.ports.system import Clock
 from node.ports.transport import Direct
-from node.protocol.levels import Levels
+from node.protocol.levels import Levels, report
 from node.protocol.messages import LinkState, Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.protocol.model.reasons import Reason
@@ -323,11 +323,9 @@ class Heartbeats:
 
     @property
     def _levels(self) -> Levels:
-        """The levels to report. A new journal may have been put into a cluster below the lowest
-        level, which must not be raised by accident (U6). No answer from there is accepted."""
-        levels = self._journal.levels.current
+        store = self._journal.levels
         is_member = self._journal.epochs.member_record.state is MemberState.MEMBER
-        return levels if is_member or self.heard else levels.withheld()
+        return report(store.current, store.recorded, is_member=is_member).levels
 
     def ping(self, peer: NodeId) -> Ping:
         """Builds the heartbeat for a peer.

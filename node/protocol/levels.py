@@ -19,14 +19,19 @@ lost or rolled back copies the stages of its peers.
 
 Data in a new format never reaches a journal that an older program could open (U2). Only a prepared
 node accepts envelopes of a new level, and from then on it sends no envelope of a lower level.
+
+A journal that is new, or was converted from below the lowest level, does not know its cluster's
+level. Its node works at the lowest level and reports none, until ``learn`` gives it one (U6).
 """
 
 from collections.abc import Collection
 from dataclasses import dataclass, replace
+from enum import Enum, auto
+from typing import NamedTuple
 
 from node.protocol.features import Feature
 
-LOWEST = 8
+LOWEST = 9
 """The level of the previous release. A cluster below it is converted (``node/migrations``)."""
 HIGHEST = 10
 """The highest cluster level.
@@ -69,11 +74,6 @@ class Levels:
         ``sending`` is not stored, so it is assumed to equal the prepared level."""
         return replace(self, sending=self.prepared)
 
-    def withheld(self) -> Levels:
-        """Return the levels to report while this node cannot know whether its cluster has reached
-        them. They raise no other node."""
-        return replace(UNAWARE, supported=self.supported)
-
     def merged(self, other: Levels) -> Levels:
         """Combine two ``Levels`` by taking the maximum for each stage.
         No stage exceeds this node's ``supported`` level."""
@@ -90,6 +90,27 @@ UNAWARE = Levels(UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN)
 INITIAL = Levels(HIGHEST)
 """A new journal starts at the lowest level, because its cluster may not be finalized."""
 FINAL = Levels(HIGHEST, HIGHEST, HIGHEST, HIGHEST)
+WITHHELD = replace(UNAWARE, supported=HIGHEST)
+"""What a node reports while it does not know its cluster's level. It raises no other node."""
+
+
+class Recorded(Enum):
+    """What a journal says about its cluster's level."""
+
+    LEVEL = auto()
+    """The cluster has reached the journal's level."""
+    NOTHING = auto()
+    """The journal is new, or its record of the level is damaged."""
+    CONVERSION = auto()
+    """The journal comes from below the lowest level. Either the whole cluster is being converted,
+    or this node has been given an old copy of its disk."""
+
+
+class Report(NamedTuple):
+    """What a node says about itself in a heartbeat."""
+
+    levels: Levels = UNAWARE
+    is_member: bool = False
 
 
 def advance(own: Levels, peers: Collection[Levels]) -> Levels:
@@ -100,6 +121,24 @@ def advance(own: Levels, peers: Collection[Levels]) -> Levels:
     own = replace(own, sending=max(own.sending, all_prepared))
     all_sending = min(each.sending for each in (own, *peers))
     return replace(own, active=max(own.active, all_sending))
+
+
+def report(own: Levels, recorded: Recorded, *, is_member: bool) -> Report:
+    """What a node tells its peers (U6). A member whose journal was never converted has founded or
+    joined a cluster at the lowest level or above."""
+    is_known = recorded is Recorded.LEVEL or (is_member and recorded is Recorded.NOTHING)
+    return Report(own if is_known else WITHHELD, is_member)
+
+
+def learn(own: Levels, told: Report, peers: Collection[Report]) -> Levels | None:
+    """The levels that a node should record, given its own report and the last one of every other
+    member. Returns ``None`` while it cannot know its cluster's level (U6)."""
+    reports = told, *peers
+    if all(each.is_member and each.levels == WITHHELD for each in reports):
+        own = replace(own, prepared=HIGHEST)
+    elif all(each.levels.active < LOWEST for each in reports):
+        return None
+    return advance(own, [each.levels for each in peers])
 
 
 def common(members: Collection[Levels]) -> int:

@@ -16,7 +16,6 @@ from node.catalog.restoration import awaits_takeover
 from node.hooks.mail.hook import MAIL
 from node.hooks.sender import Sender
 from node.ports.errors import NodeError
-from node.ports.journal import LevelStore
 from node.protocol.messages import HookCursors
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
@@ -34,13 +33,11 @@ log = structlog.get_logger()
 class MailSwitch:
     def __init__(
         self,
-        levels: LevelStore,
         cluster: ClusterView,
         access: Access,
         writer: RecordWriter,
         sender: Sender,
     ) -> None:
-        self._levels = levels
         self._peers = cluster.peers
         self._access = access
         self._writer = writer

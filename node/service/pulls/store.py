@@ -24,7 +24,6 @@ from msgspec.structs import replace
 
 from node.common.lru_cache import LruCache
 from node.ports.errors import EditRefused
-from node.ports.journal import LevelStore
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.metadata_refs import INTENTS_REF, OPEN_PULLS_PREFIX, PULLS_PREFIX
@@ -136,9 +135,8 @@ def tips_of(register: Register, pull: Pull) -> list[Oid]:
 class PullStore:
     """Methods raise ``NodeError``. The caller checks rights."""
 
-    def __init__(self, loader: Loader, levels: LevelStore, access: Access) -> None:
+    def __init__(self, loader: Loader, access: Access) -> None:
         self._loader = loader
-        self._levels = levels
         self._access = access
         self._cache = LruCache[Oid, tuple[Any, Sequence[Oid]]](CACHE_BYTES_MAX)
 

@@ -3,7 +3,7 @@
 
 from node.access.rules import Credential, Right
 from node.catalog.restoration import Restoration, begun, restoration_of, taken_over
-from node.replica.parts import Environment, Storage
+from node.replica.parts import Environment
 from node.service.access.authorizer import Access
 from node.service.records.writer import RecordWriter
 
@@ -11,11 +11,8 @@ from node.service.records.writer import RecordWriter
 class Restorations:
     """Methods raise ``NodeError``, and those that write need a cluster admin."""
 
-    def __init__(
-        self, env: Environment, storage: Storage, access: Access, writer: RecordWriter
-    ) -> None:
+    def __init__(self, env: Environment, access: Access, writer: RecordWriter) -> None:
         self._clock = env.clock
-        self._levels = storage.journal.levels
         self._access = access
         self._writer = writer
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from node.ports.errors import DamagedPart, JournalDamaged
 from node.ports.journal import LevelState
-from node.protocol.levels import HIGHEST, LOWEST, Levels
+from node.protocol.levels import HIGHEST, LOWEST, Levels, Recorded
 from node.storage.journal.tables.epochs import Submit
 from node.storage.journal.tables.rows import row_sum
 
@@ -26,10 +26,9 @@ class FormatChange(NamedTuple):
     statements: tuple[str, ...] = ()
 
 
-BASE_FORMAT = 20
+BASE_FORMAT = 21
 FORMATS = {
     BASE_FORMAT: FormatChange(LOWEST),
-    21: FormatChange(9),
     22: FormatChange(10),
 }
 
@@ -45,14 +44,17 @@ class SqliteLevels(LevelState):
             db.execute("COMMIT")
         active = active_level(db)
         super().__init__(Levels(HIGHEST, prepared, active, active).restarted())
+        self.recorded = _recorded(db)
 
     def begin(self, submit: Submit) -> None:
         """Routes all later writes through the journal's writer thread."""
         self._submit = submit
 
     async def raise_to(self, levels: Levels) -> None:
-        if levels.prepared > self.current.prepared or levels.active > self.current.active:
+        is_higher = levels.prepared > self.current.prepared or levels.active > self.current.active
+        if is_higher or self.recorded is not Recorded.LEVEL:
             await self._submit(lambda db: write_levels(db, levels))
+        self.recorded = Recorded.LEVEL
         self.current = self.current.merged(levels)
 
 
@@ -77,7 +79,10 @@ def _last_format(level: int) -> int:
 def write_levels(db: sqlite3.Connection, levels: Levels) -> None:
     """Must run in a transaction."""
     _prepare(db, levels.prepared)
-    active = max(levels.active, active_level(db))
+    store_level(db, max(levels.active, active_level(db)))
+
+
+def store_level(db: sqlite3.Connection, active: int) -> None:
     db.execute("INSERT OR REPLACE INTO level VALUES (1, ?, ?)", (active, row_sum("level", active)))
 
 
@@ -105,5 +110,17 @@ def set_format(db: sqlite3.Connection, number: int) -> None:
 def active_level(db: sqlite3.Connection) -> int:
     """Reads the active level. If its row is missing, damaged or below the lowest level, returns the
     lowest level. The node then learns the level from its peers."""
+    return max(stored_level(db) or LOWEST, LOWEST)
+
+
+def stored_level(db: sqlite3.Connection) -> int | None:
+    """Returns ``None`` if the row is missing or damaged."""
     active, checksum = db.execute("SELECT active, sum FROM level").fetchone() or (LOWEST, None)
-    return max(int(active), LOWEST) if checksum == row_sum("level", active) else LOWEST
+    return int(active) if checksum == row_sum("level", active) else None
+
+
+def _recorded(db: sqlite3.Connection) -> Recorded:
+    stored = stored_level(db)
+    if stored is None:
+        return Recorded.NOTHING
+    return Recorded.CONVERSION if stored < LOWEST else Recorded.LEVEL

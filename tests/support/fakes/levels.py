@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 
-from node.protocol.levels import INITIAL, Levels
+from node.protocol.levels import INITIAL, Levels, Recorded
 
 
 class MemoryLevels:
@@ -11,8 +11,10 @@ class MemoryLevels:
 
     def __init__(self, turn: Callable[[], Awaitable[None]]) -> None:
         self.current = INITIAL
+        self.recorded = Recorded.NOTHING
         self._turn = turn
 
     async def raise_to(self, levels: Levels) -> None:
         await self._turn()
         self.current = self.current.merged(levels)
+        self.recorded = Recorded.LEVEL

@@ -1,7 +1,7 @@
 """The farm's jobs, and what they were told.
 
 A job gets its own token, polls the refs, makes a shallow clone, and reports ``pending`` and then a
-result. One job in five follows a push. From level 8, a branch has a pull request, on which its job
+result. One job in five follows a push. A branch has a pull request, on which its job
 comments, and which is later merged. Each step goes to a random node, and to the others if that
 fails. The seed and a job's number decide its choices, but not how it interleaves with other jobs.
 """
@@ -29,7 +29,6 @@ TOKEN_MINUTES = 15
 PATIENCE_S = 180
 RUNNERS = 16
 PAGE = 100
-PULLS_LEVEL = 8
 
 
 class Report(NamedTuple):
@@ -91,9 +90,8 @@ class Farm:
             project.push(url, project.next_updates(0, Random(f"{self._seed} {project.name}")))
 
     def _can_open_requests(self, url):
-        level = self.client.call(url, "GET", "/health")["level"]
         is_person = not self.client.token or self.client.call(url, "GET", "/whoami").get("account")
-        return level >= PULLS_LEVEL and bool(is_person)
+        return bool(is_person)
 
     @property
     def requests(self):

@@ -493,7 +493,7 @@ def test_random_bytes_are_always_refused(noise: bytes) -> None:
 
 def test_a_large_envelope_is_signed_by_its_hash() -> None:
     levels = LevelState()
-    levels.current = replace(levels.current, prepared=8, sending=8, active=8)
+    levels.current = replace(levels.current, prepared=9, sending=9, active=9)
     file = InlineFile(LargeFile(Digest("0" * 64), 40_000), bytes(40_000))
     message = StoreFiles(QUERY.repository, (file,), TxnId("tx-1"))
     data = sealed(message, by=codec(ONE, levels=levels))

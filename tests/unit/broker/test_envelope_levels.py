@@ -34,6 +34,6 @@ def test_nodes_at_different_levels_exchange_only_heartbeats(levels):
 
 def test_an_upgrading_node_sends_old_envelopes_until_it_receives_a_new_one():
     sender, receiver = pair(FINAL, Levels(HIGHEST, HIGHEST))
-    assert json.loads(sealed(receiver, claim()))["v"] == 10
+    assert json.loads(sealed(receiver, claim()))["v"] == 11
     receiver.open(sealed(sender, claim()))
     assert json.loads(sealed(receiver, claim()))["v"] == 12

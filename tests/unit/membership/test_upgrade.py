@@ -11,7 +11,7 @@ from node import __version__
 from node.checks.versions import summarize
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import DiskFull
-from node.protocol.levels import FINAL, HIGHEST, INITIAL, LOWEST
+from node.protocol.levels import FINAL, HIGHEST, INITIAL, LOWEST, Recorded
 from tests.support.asgi import ask
 from tests.support.in_process.levels import PREVIOUS, unfinalized
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
@@ -126,6 +126,44 @@ async def test_a_node_with_a_lost_or_rolled_back_disk_learns_the_level_again(los
         assert await cluster.main(B) == 1
 
 
+async def restart_converted(cluster, *nodes):
+    """Stops all nodes, marks their journals as converted, and starts some."""
+    for box in cluster.boxes.values():
+        await box.crash()
+    for node in nodes:
+        cluster[node].journal.levels.recorded = Recorded.CONVERSION
+        await cluster[node].start()
+    await cluster.settle(30)
+
+
+@pytest.mark.parametrize("old", [(A,), (A, B)])
+@simulated
+async def test_old_disks_that_no_peer_answers_do_not_finalize_an_upgrade(old):
+    async with unfinalized() as cluster:
+        await restart_converted(cluster, *old)
+        for node in set(cluster.nodes).difference(old):
+            await cluster[node].start()
+        await cluster.settle(30)
+        assert levels(cluster) == {INITIAL}
+        assert cluster[A].journal.levels.recorded is Recorded.LEVEL
+
+
+@simulated
+async def test_a_converted_majority_serves_and_the_last_member_finalizes():
+    async with unfinalized() as cluster:
+        await cluster.create()
+        await restart_converted(cluster, A, B)
+        await cluster.push(A, 1)
+        assert levels(cluster) == {INITIAL}
+        assert not (await cluster[A].service.upgrade.survey()).in_progress
+
+        cluster[C].journal.levels.recorded = Recorded.CONVERSION
+        await cluster[C].start()
+        await cluster.settle()
+        assert levels(cluster) == {FINAL}
+        assert await cluster.main(C) == 1
+
+
 @pytest.mark.long
 async def test_the_api_and_the_level_metric_reflect_an_upgrade():
     async with unfinalized() as cluster:
@@ -165,12 +203,21 @@ async def test_the_api_and_the_level_metric_reflect_an_upgrade():
 
 
 def test_an_old_release_becomes_a_problem_only_after_the_upgrade_is_finalized():
-    at_8 = {"level": 8, "prepared_level": 8}
-    old = at_8 | {"node_id": "node-1", "version": "0.9.0", "supported_level": 8}
-    new = at_8 | {"node_id": "node-2", "version": "0.10.0", "supported_level": 9}
+    at_9 = {"level": 9, "prepared_level": 9}
+    old = at_9 | {"node_id": "node-1", "version": "0.10.0", "supported_level": 9}
+    new = at_9 | {"node_id": "node-2", "version": "0.11.0", "supported_level": 10}
     assert summarize([old, new, None]).severity == "note"
-    assert summarize([old, new | {"level": 9, "prepared_level": 9}])[1::2] == (
+    assert summarize([old, new | {"level": 10, "prepared_level": 10}])[1::2] == (
         "problem",
         "upgrade node-1",
     )
     assert summarize([{"status": "ok"}]) is None
+
+
+def test_a_node_that_a_conversion_has_left_behind_is_a_problem():
+    old = {"node_id": "node-1", "version": "0.10.0", "supported_level": 9}
+    new = {"node_id": "node-2", "version": "0.11.0", "supported_level": 10}
+    at_8 = {"level": 8, "prepared_level": 8}
+    summary = summarize([old | at_8, new | {"level": 9, "prepared_level": 9}])
+    assert summary.severity == "problem"
+    assert summary.fix.startswith("stop node-1")

@@ -16,7 +16,7 @@ from node.migrations import lists
 from node.migrations.lists import ListBuilder
 from node.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.levels import FINAL, INITIAL
+from node.protocol.levels import FINAL, INITIAL, WITHHELD
 from node.protocol.messages import Commit, Prepare
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import NodeId
@@ -26,7 +26,6 @@ from node.service.records.writer import RecordWriter
 from node.service.write.request import WriteRequest, always
 from tests.support.asgi import ask
 from tests.support.fakes.fakes import LATENCY_S
-from tests.support.in_process.levels import PREVIOUS
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 from tests.support.waiting import until
 
@@ -349,36 +348,13 @@ async def test_a_node_that_has_missed_the_lists_does_not_finalize_a_rolling_upgr
 
 
 @simulated
-async def test_a_cluster_without_lists_is_not_changed_while_a_node_runs_the_previous_release():
-    build = ListBuilder._build
-
-    async def unless_previous(builder):
-        return "" if builder._storage.journal.levels.current == PREVIOUS else await build(builder)
-
-    async with stopped_without_lists() as cluster:
-        set_levels(cluster, INITIAL)
-        cluster[C].journal.levels.current = PREVIOUS
-        before = cluster[A].journal.sequence
-        with patch.object(ListBuilder, "_build", unless_previous):
-            await start(cluster, C, A, B)
-            await cluster.settle(60)
-            assert "waits for the upgrade of node-3" in problem_of(cluster[A])
-            assert levels_of(cluster) == {INITIAL, PREVIOUS}
-            assert cluster[A].journal.sequence == before
-
-            await crash(cluster, C)
-            await check_whole(cluster)
-        assert levels_of(cluster) == {FINAL, PREVIOUS}
-
-
-@simulated
 async def test_a_new_journal_reports_no_level_until_a_peer_has_answered():
     async with InProcessCluster() as cluster:
         await crash(cluster, A, B, C)
         cluster[C].wipe()
         await start(cluster, C)
         heartbeats = cluster[C].runtime.cluster.peers.heartbeats
-        assert heartbeats.ping(A).levels == INITIAL.withheld()
+        assert heartbeats.ping(A).levels == WITHHELD
         await start(cluster, A, B)
         await serving(cluster)
         assert heartbeats.ping(A).levels == FINAL

@@ -12,9 +12,15 @@ from typing import NamedTuple
 import pytest
 
 from node.protocol import levels
-from node.protocol.levels import Levels
+from node.protocol.levels import FINAL, HIGHEST, Levels
 
-STAGES = (Levels(), Levels(9), Levels(9, 9), Levels(9, 9, 9), Levels(9, 9, 9, 9))
+STAGES = (
+    Levels(),
+    Levels(HIGHEST),
+    Levels(HIGHEST, HIGHEST),
+    Levels(HIGHEST, HIGHEST, HIGHEST),
+    FINAL,
+)
 OLD, NEW, PREPARED, SENDING, ACTIVE = range(5)
 
 
@@ -52,7 +58,7 @@ def steps(node, peers, faults):
     if "disk" in faults:
         for earlier in STAGES[: node.peak + 1]:
             yield node.at(
-                earlier.restarted(), has_new_data=node.has_new_data and earlier.sending == 9
+                earlier.restarted(), has_new_data=node.has_new_data and earlier.sending == HIGHEST
             )
 
 
@@ -109,7 +115,9 @@ def test_the_rules_hold_in_every_reachable_state(faults):
         ("received", lambda own, level: own, "U2"),
         (
             "merged",
-            lambda own, other: STAGES[ACTIVE] if own.supported == other.prepared == 9 else own,
+            lambda own, other: (
+                STAGES[ACTIVE] if own.supported == other.prepared == HIGHEST else own
+            ),
             "U4",
         ),
         ("merged", lambda own, other: own, "does not finish"),

@@ -1,10 +1,15 @@
 """The journal's format changes with the cluster level, in a single transaction (U3)."""
 
 import signal
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 
-from node.protocol.levels import FINAL, HIGHEST, INITIAL, LOWEST, Levels
+import pytest
+
+from node.migrations.rolling_upgrade import obstacle
+from node.protocol.levels import FINAL, HIGHEST, INITIAL, LOWEST, Levels, Recorded
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal import levels
 from node.storage.journal.journal import SqliteJournal
@@ -35,10 +40,10 @@ async def reopened(folder, *raised):
 
 async def test_preparing_for_a_higher_level_upgrades_the_journal_format(tmp_path):
     assert await reopened(tmp_path, INITIAL) == INITIAL
-    assert sql(tmp_path, "SELECT schema FROM identity") == [(20,)]
-    assert await reopened(tmp_path, Levels(9, 9)) == Levels(9, 9, 8, 8)
     assert sql(tmp_path, "SELECT schema FROM identity") == [(21,)]
-    assert await reopened(tmp_path) == Levels(9, 9, 9, 8)
+    assert await reopened(tmp_path, Levels(10, 10)) == Levels(10, 10, 9, 9)
+    assert sql(tmp_path, "SELECT schema FROM identity") == [(max(levels.FORMATS),)]
+    assert await reopened(tmp_path) == Levels(10, 10, 10, 9)
     assert await reopened(tmp_path, FINAL, INITIAL) == FINAL
     assert await reopened(tmp_path) == FINAL
 
@@ -78,4 +83,28 @@ async def test_a_migration_runs_only_if_the_journal_is_prepared_for_the_required
         INITIAL,
     ]
     assert sql(prepared, "SELECT schema, (SELECT count(*) FROM more) FROM identity") == [(99, 0)]
-    assert sql(unprepared, "SELECT schema FROM identity") == [(20,)]
+    assert sql(unprepared, "SELECT schema FROM identity") == [(21,)]
+
+
+async def recorded(folder):
+    journal = SqliteJournal.open(folder, node="node-1", cluster="test")
+    await journal.close()
+    return journal.levels.recorded
+
+
+@pytest.mark.parametrize(("number", "reason"), [(20, "below level"), (21, "not finished")])
+async def test_a_journal_of_level_8_knows_no_level_until_it_has_learned_one(
+    tmp_path, number, reason
+):
+    """Release 0.10.0 has raised the format when it began to finalize."""
+    assert await recorded(tmp_path) is Recorded.NOTHING
+    with closing(sqlite3.connect(tmp_path / ".journal/journal.sqlite")) as db, db:
+        levels.set_format(db, number)
+        levels.store_level(db, 8)
+        assert reason in obstacle(db)
+
+    assert await reopened(tmp_path) == INITIAL
+    assert sql(tmp_path, "SELECT schema FROM identity") == [(21,)]
+    assert await recorded(tmp_path) is Recorded.CONVERSION
+    assert await reopened(tmp_path, INITIAL) == INITIAL
+    assert await recorded(tmp_path) is Recorded.LEVEL
