@@ -58,6 +58,14 @@ PROTOCOL = [
         (r": complete, ", r"complete, ([\d,]+) states"),
     ),
     Proof(
+        "conversions",
+        "No cluster is finalized by accident",
+        "simulation.exhaustive.conversions",
+        1,
+        "No violation in {} complete bounds, with {} states",
+        (r": complete, ", r"complete, ([\d,]+) states"),
+    ),
+    Proof(
         "reconciliation",
         "Outposts converge, and lose no commit",
         "simulation.outposts",
