@@ -124,6 +124,7 @@ from node.service.hooks.mirrors import MirrorService
 from node.service.hooks.upkeep import HookUpkeep
 from node.service.hooks.webhooks import HookService
 from node.service.lfs.archives import LargeFileArchives
+from node.service.lfs.borrowed import BorrowedFiles
 from node.service.lfs.files import LargeFileService
 from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.locks import LockService
@@ -790,6 +791,10 @@ class GitServices:
         records = PublishedRecords(self.metadata, self.pulls, access)
         self.published = PublishedObjects(storage.store.reader, self.contents, access, records)
 
+        self.missing_files = MissingFiles(storage, self.contents, access)
+        self.borrowed = BorrowedFiles(
+            env, storage, cluster, replicas, self.missing_files, base.tasks
+        )
         relatives = Relatives(storage.journal, cluster.catalog, access, reads, self.published)
         self.lfs = LargeFileService(
             env=env,
@@ -972,6 +977,7 @@ class Housekeeping:
             pushes=git.writes.limiter,
             tasks=base.tasks,
         )
+        self.packing.collector.find_borrowed_files_with(git.borrowed.among)
 
 
 class ReadServices:
@@ -1081,6 +1087,7 @@ class RepositoryServices:
             writes=git.writes,
             contents=git.contents,
             replacing=housekeeping.replacing,
+            borrowed=git.borrowed.among,
             keeper=keeper,
             access=access,
         )
@@ -1236,7 +1243,7 @@ def _client_service(
         locks=writing.locks,
         files=git.lfs,
         bucket=git.bucket,
-        missing_files=MissingFiles(storage, git.contents, access),
+        missing_files=git.missing_files,
         archives=LargeFileArchives(access, git.lfs),
         names=admin.names,
         owners=repositories.owners,
@@ -1318,6 +1325,7 @@ def _peer_service(
         network=health.network,
         history=history,
         transfers=transfers,
+        borrowed=git.borrowed,
         copies=placement.copies,
         delegated=DelegatedWrites(env, storage, activity.files, replicas, base.disk, base.tasks),
         directory=git.directory,

@@ -128,6 +128,8 @@ class FileQuery:
     """Asks which of these large files are on the receiver's disk (L8)."""
 
     files: tuple[LargeFile, ...]
+    lender: RepoId | Unset = UNSET
+    """Asks instead which of them other repositories store in this one (L5)."""
 
     def __post_init__(self) -> None:
         if len(self.files) > FILES_MAX:
@@ -141,6 +143,9 @@ class FileReport:
     held: tuple[Digest, ...]
     damaged: tuple[Digest, ...]
     """The files of which the node may recently have sent damaged bytes (L9)."""
+    borrowed: tuple[Digest, ...] | Unset = UNSET
+    """Unset unless the query names a lender, and the node has searched all its repositories."""
+    is_searching: bool | Unset = UNSET
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from node.access.rules import Credential, Right
 from node.common.concurrency_limiter import ConcurrencyLimiter, owner_in
 from node.maintenance.housekeeping.garbage_collection import obstacle_to_collection
 from node.maintenance.housekeeping.gc_roots import oldest_kept, roots_of
-from node.maintenance.housekeeping.lfs_gc import count_dropped, drop_files, old_files
+from node.maintenance.housekeeping.lfs_gc import Borrowed, count_dropped, drop_files, old_files
 from node.maintenance.housekeeping.pack_replacement import PackReplacement
 from node.peers.peers import Peers
 from node.ports.errors import NodeError, ReadUnavailable
@@ -37,8 +37,9 @@ class Garbage:
     keeps_from: int
     object_bytes: int
     files: list[LargeFile]
-    """The large files whose last pointer it would remove."""
+    """The large files that it would drop with their last pointer."""
     orphans: list[LargeFile]
+    """These include the borrowed files whose last pointer it would remove."""
     pulls: list[int]
     """The pull requests that would lose their commits."""
 
@@ -57,6 +58,7 @@ class Sweeps:
         replacing: PackReplacement,
         keeper: CommitKeeper,
         access: Access,
+        borrowed: Borrowed,
     ) -> None:
         self._env = env
         self._storage = storage
@@ -67,6 +69,7 @@ class Sweeps:
         self._replacing = replacing
         self._keeper = keeper
         self._access = access
+        self._borrowed = borrowed
         self._previews = ConcurrencyLimiter(
             "sweep previews", at_once=2, at_once_each=1, waiting=16, wait_s=20, charged=owner_in
         )
@@ -93,7 +96,8 @@ class Sweeps:
         try:
             register = await self._reads.read(name, Consistency.LINEARIZABLE)
             if register.marked and not register.marked_packs:
-                await drop_files(self._storage.journal, self._replacing, register, ())
+                journal = self._storage.journal
+                await drop_files(journal, self._replacing, self._borrowed, register, ())
         except NodeError as error:
             raise ReadUnavailable(
                 f"the sweep has begun, but may not finish ({error}); repeat it"
@@ -125,7 +129,9 @@ class Sweeps:
                 )
             except NodeError as error:
                 raise ReadUnavailable(f"this node cannot search the repository: {error}") from error
-            return await asyncio.to_thread(_garbage, register, keeps_from, reach, plan)
+            unreached = await asyncio.to_thread(_unreached, register, keeps_from, reach)
+            borrowed = await self._borrowed(register, unreached & reach.named_files)
+            return await asyncio.to_thread(_garbage, register, keeps_from, reach, plan, borrowed)
 
     async def dropped_count(self, register: Register) -> int | None:
         """Returns how many large files the latest collection has dropped, or ``None`` if this node
@@ -140,16 +146,23 @@ def _pull_indexes(register: Register) -> set[Oid]:
     return {ref.oid for name, ref in register.refs.items() if name.startswith(PULLS_PREFIX)}
 
 
-def _garbage(register: Register, keeps_from: int, reach: Reach, plan: Plan) -> Garbage:
+def _unreached(register: Register, keeps_from: int, reach: Reach) -> set[Digest]:
+    return old_files(register, keeps_from) - reach.reached_files
+
+
+def _garbage(
+    register: Register, keeps_from: int, reach: Reach, plan: Plan, borrowed: set[Digest]
+) -> Garbage:
     def listed(names: Collection[Digest]) -> list[LargeFile]:
         return [register.files[name].file for name in sorted(names)]
 
-    unreached = old_files(register, keeps_from) - reach.reached_files
+    unreached = _unreached(register, keeps_from, reach)
+    dropped = (unreached & reach.named_files) - borrowed
     framing_bytes = len(register.packs) * (PACK_HEADER_BYTES + register.object_format.oid_bytes)
     return Garbage(
         keeps_from=keeps_from,
         object_bytes=register.pack_bytes - framing_bytes - reach.size_bytes,
-        files=listed(unreached & reach.named_files),
-        orphans=listed(unreached - reach.named_files),
+        files=listed(dropped),
+        orphans=listed(unreached - dropped),
         pulls=plan.losers,
     )

@@ -191,7 +191,7 @@ def _warning(
 ) -> Iterator[str]:
     yield "What the sweep removes can remain in:"
     if keeps_orphans:
-        yield "  the large files of refused pushes, which are orphans: see --delete-orphans"
+        yield "  the large files of refused pushes or other repositories: see --delete-orphans"
     for each in copies:
         yield printable(f"  {each.place}: {each.advice}")
     which = "any other commit that has it" if names_commits else "the secret's commit"

@@ -27,7 +27,7 @@ from node.access.archive import Archives
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.config import Config
 from node.maintenance.housekeeping.gc_roots import kept_by_mark, mark_of, oldest_kept, roots_of
-from node.maintenance.housekeeping.lfs_gc import drop_files
+from node.maintenance.housekeeping.lfs_gc import Borrowed, drop_files
 from node.maintenance.housekeeping.pack_replacement import Interrupted, NotReplaced, PackReplacement
 from node.peers.peers import Peers
 from node.ports.errors import FileRefused
@@ -82,10 +82,15 @@ class GarbageCollector:
         self._storage = storage
         self._peers = peers
         self._replacing = replacing
+        self._borrowed: Borrowed | None = None
         self._preparations: list[Callable[[Register], Awaitable[bool]]] = []
 
     def subscribe(self, prepare: Callable[[Register], Awaitable[bool]]) -> None:
         self._preparations.append(prepare)
+
+    def find_borrowed_files_with(self, borrowed: Borrowed) -> None:
+        """Sets the search, which belongs to a higher layer."""
+        self._borrowed = borrowed
 
     async def prepare(self, register: Register) -> bool:
         """Call this before an automatic mark. Returns whether a subscriber has moved any ref."""
@@ -140,7 +145,9 @@ class GarbageCollector:
 
         async def before_proposal() -> None:
             await self._check_archives(register)
-            await drop_files(self._storage.journal, self._replacing, register, [retained])
+            assert self._borrowed is not None, "the runtime sets it before it starts"
+            journal = self._storage.journal
+            await drop_files(journal, self._replacing, self._borrowed, register, [retained])
 
         retained = await self._replacing.make(ChangeKind.SWEEP, register, packs, checked)
         await self._replacing.propose(

@@ -1,10 +1,11 @@
 """Drops large files as part of a garbage collection (L5).
 
-A collection drops a file together with its last pointer. An *orphan* is a file to which the
-repository has no pointer, not even in an unreachable commit. Its push may have been refused, but
-another repository may also keep it here through ``lfs.url``. A node cannot tell which, so it drops
-orphans only if the mark records that an admin asked for that. A file that outlives its last
-pointer, because it was too new or could not be dropped, is an orphan from then on.
+A collection drops a file together with its last pointer, unless another repository has borrowed it
+(``service/lfs/borrowed.py``). An *orphan* is a file to which the repository has no pointer, not
+even in an unreachable commit. Its push may have been refused, but a repository on any host may also
+keep it here through ``lfs.url``. A node cannot tell which, so it drops orphans only if the mark
+records that an admin asked for that. A file that outlives its last pointer, because it was
+borrowed, was too new or could not be dropped, is an orphan from then on.
 
 The drop runs after a quorum has checked the new pack, and before that pack is proposed. So if this
 node dies, the node that takes over still finds the old pointers, and redoes both the drop and the
@@ -13,7 +14,7 @@ mark.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from itertools import islice
 
 import structlog
@@ -35,11 +36,18 @@ TRIES = 20
 """The maximum number of attempts to drop files.
 An attempt fails if a push arrives between finding and dropping the files."""
 
+Borrowed = Callable[[Register, Collection[Digest]], Awaitable[set[Digest]]]
+"""Returns those of a repository's files that other repositories store there."""
+
 log = structlog.get_logger()
 
 
 async def drop_files(
-    journal: Journal, replacing: PackReplacement, marked: Register, staged: Sequence[PackRef]
+    journal: Journal,
+    replacing: PackReplacement,
+    borrowed: Borrowed,
+    marked: Register,
+    staged: Sequence[PackRef],
 ) -> None:
     """Drops the large files that the collection does not retain. ``staged`` holds its new pack.
     Raises ``NodeError``."""
@@ -64,7 +72,10 @@ async def drop_files(
         some = list(islice(unnamed, FILES_PER_REQUEST_MAX))
         files = register.files
         old = (name for name in some if name in files and files[name].version <= mark.keeps_from)
-        drops = tuple(sorted(old))
+        wanted = set(old)
+        if wanted and not _drops_orphans(mark):
+            wanted -= await borrowed(register, wanted)
+        drops = tuple(sorted(wanted))
 
         try:
             if drops:

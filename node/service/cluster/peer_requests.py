@@ -40,12 +40,13 @@ from node.protocol.messages import (
     TreeHashes,
     Uploads,
 )
-from node.protocol.model.ids import NodeId
+from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.queries import FileQuery, Latest, Locate, LockQuery, PullQuery, UseQuery
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
 from node.service.cluster.peer_history import PeerHistory
 from node.service.cluster.peer_transfers import PeerTransfers
+from node.service.lfs.borrowed import BorrowedFiles
 from node.service.pulls.open_pulls import OpenPulls
 from node.service.read.directory import Directory
 from node.service.sick_network import SickNetwork
@@ -61,6 +62,7 @@ class PeerService:
     network: SickNetwork
     history: PeerHistory
     transfers: PeerTransfers
+    borrowed: BorrowedFiles
     copies: IncomingCopies
     delegated: DelegatedWrites
     directory: Directory
@@ -107,6 +109,8 @@ class PeerService:
                 return await self.transfers.store_files(message)
             case Uploads(prefix):
                 return await self.transfers.uploads(prefix)
+            case FileQuery(files, str() as lender):
+                return await self.borrowed.report(files, RepoId(lender))
             case FileQuery(files):
                 return await self.transfers.files.report(files)
             case Locate() | Latest():

@@ -11,14 +11,15 @@ import asyncio
 from collections.abc import Collection, Set
 from dataclasses import dataclass
 from hashlib import sha256
+from itertools import filterfalse
 
 import structlog
 
 from node.access.records import LOST_FILES_MAX
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter, owner_in
 from node.common.lru_cache import LruCache
-from node.common.tasks import Tasks
-from node.ports.errors import NodeError
+from node.common.tasks import Tasks, offloaded
+from node.ports.errors import NodeError, ReadUnavailable
 from node.ports.packing import Repacker
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.register import Register
@@ -111,15 +112,7 @@ class MissingFiles:
         if register.marked_packs and register.dropped > register.marked:
             # A running garbage collection has removed files, but not yet their pointers.
             return Missing(complete=False)
-        for _ in range(2):  # a search that is already running may be for an earlier version
-            if self._is_searched(register):
-                break
-            task = self._start(register, repacker)
-            if task is None:
-                break
-            done, _pending = await asyncio.wait([task], timeout=wait_s)
-            if not done or task.cancelled() or not task.result():
-                break
+        await self._wait_for_search(register, repacker, wait_s)
         unlisted = self._known(register).unlisted
         complete = self._is_searched(register)
         lost = self._access.state.repository(register.repository).lost_files
@@ -128,6 +121,29 @@ class MissingFiles:
                 _missing, register, unlisted, lost, complete, undeliverable
             )
         return _missing(register, unlisted, lost, complete, undeliverable)
+
+    async def unlisted(self, register: Register) -> frozenset[Digest]:
+        """Returns the files that the repository has pointers to and does not list, even if their
+        loss was accepted. Raises ``ReadUnavailable``."""
+        if (repacker := self._storage.store.repacker) is None:
+            return frozenset()
+        await self._wait_for_search(register, repacker, SEARCH_WAIT_S)
+        if not self._is_searched(register):
+            raise ReadUnavailable("its packs cannot be searched now")
+        named = self._known(register).unlisted
+        is_listed = register.files.__contains__
+        return await offloaded(named, lambda: frozenset(filterfalse(is_listed, named)))
+
+    async def _wait_for_search(self, register: Register, repacker: Repacker, wait_s: float) -> None:
+        for _ in range(2):  # a search that is already running may be for an earlier version
+            if self._is_searched(register):
+                return
+            task = self._start(register, repacker)
+            if task is None:
+                return
+            done, _pending = await asyncio.wait([task], timeout=wait_s)
+            if not done or task.cancelled() or not task.result():
+                return
 
     def _known(self, register: Register) -> _Search:
         """Returns the cached search result if it is still valid, and otherwise an empty result."""
