@@ -63,13 +63,15 @@ LABEL org.opencontainers.image.title="gitquorum" \
 COPY --from=dependencies /opt/gitquorum /opt/gitquorum
 COPY --from=application /opt/application /opt/gitquorum
 COPY tools/healthcheck /usr/local/bin/gitquorum-healthcheck
+# XDG_STATE_HOME keeps the record of the node's cluster out of a home folder, which would vanish with the container.
 ENV PATH=/opt/gitquorum/bin:$PATH \
     PYTHONUNBUFFERED=1 \
     PYTHONDONTWRITEBYTECODE=1 \
     GITQUORUM_HOST=:: \
     GITQUORUM_PORT=3001 \
     GITQUORUM_DATA_DIR=/data \
-    GITQUORUM_HOME=/etc/gitquorum
+    GITQUORUM_HOME=/etc/gitquorum \
+    XDG_STATE_HOME=/state
 # Group 0 is what /data belongs to, so that the container may run as any other user id as well (see docs/run/deploy.md).
 USER 10001:0
 WORKDIR /data

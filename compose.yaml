@@ -14,6 +14,8 @@ x-environment: &environment
   GITQUORUM_METRICS_HOST: 0.0.0.0
   GITQUORUM_METRICS_PORT: "3101"
   GITQUORUM_SSH_PORT: "3021"
+  # A node records its cluster in /state, on the host, so that it founds no second one if its volume is missing.
+  XDG_STATE_HOME: /state
   # From .env, if it is there.
   GITQUORUM_OTLP_URL:
 
@@ -129,6 +131,7 @@ services:
       - "127.0.0.1:${GITQUORUM_SSH_1:-3021}:3021"
     volumes:
       - node-1:/data
+      - "${GITQUORUM_SECRETS:?run: gitquorum init --compose}/node-1/state:/state"
       - type: bind
         source: "${GITQUORUM_SECRETS:?run: gitquorum init --compose}/node-1"
         target: /etc/gitquorum
@@ -149,6 +152,7 @@ services:
       - "127.0.0.1:${GITQUORUM_SSH_2:-3022}:3021"
     volumes:
       - node-2:/data
+      - "${GITQUORUM_SECRETS:?run: gitquorum init --compose}/node-2/state:/state"
       - type: bind
         source: "${GITQUORUM_SECRETS:?run: gitquorum init --compose}/node-2"
         target: /etc/gitquorum
@@ -167,6 +171,7 @@ services:
       - "127.0.0.1:${GITQUORUM_SSH_3:-3023}:3021"
     volumes:
       - node-3:/data
+      - "${GITQUORUM_SECRETS:?run: gitquorum init --compose}/node-3/state:/state"
       - type: bind
         source: "${GITQUORUM_SECRETS:?run: gitquorum init --compose}/node-3"
         target: /etc/gitquorum

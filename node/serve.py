@@ -92,7 +92,7 @@ from node.storage.hook_cursors import SqliteCursors
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.startup.reopen import Open, reopen_journal
 from node.storage.list_index import SqliteIndexFolder
-from node.storage.node_list import DiskFolder, load_nodes
+from node.storage.node_list import DiskFolder, load_nodes, make_state_folder
 from node.storage.reset import reset_if_requested
 from node.storage.uses import SqliteUses
 from node.telemetry.port import MetricsPort
@@ -154,6 +154,7 @@ def one_heap() -> None:
 
 
 async def _serve(config: Config, overridden: list[IgnoredSetting]) -> None:
+    await asyncio.to_thread(make_state_folder, config.data_dir, config.private_key)
     former = await asyncio.to_thread(reset_if_requested, config.data_dir, config.private_key)
     if former:
         log.warning("node reset", kept=str(former))
@@ -221,7 +222,8 @@ async def _live(
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
     epochs = SeenEpochs(journal.epochs)
     clock = SystemClock()
-    folders = DiskFolder.of_data(config.data_dir), DiskFolder.of_key(config.private_key)
+    outside = await asyncio.to_thread(DiskFolder.outside, config.data_dir, config.private_key)
+    folders = DiskFolder.of_data(config.data_dir), outside
     nodes, identity = await recall(config, journal.epochs, *folders, clock.wall_ms())
     budget = RetryBudget(clock)
     network = _Network(config, keys, journal, nodes, epochs, budget)

@@ -8,6 +8,8 @@ pods. The API server checks each eviction against the disruption budget.
 A cluster below ``LEVEL_MIN`` cannot change its image one pod at a time, so the updater refuses
 that.
 
+Once a pod is ready, the updater also records that the cluster is founded (``founded.yaml``).
+
 It uses only the standard library, so it runs in the image of any release.
 """
 
@@ -78,9 +80,10 @@ def needs_conversion(pods: Sequence[Pod], image: str) -> bool:
 
 
 class Updater:
-    def __init__(self, release: str, checksum: str) -> None:
+    def __init__(self, release: str, checksum: str, founded_entry: str) -> None:
         self._release = release
         self._checksum = checksum
+        self._founded_entry = founded_entry
         self._namespace = (ACCOUNT / "namespace").read_text().strip()
         self._seen: list[Pod] = []
         self._changed_at = time.monotonic()
@@ -98,6 +101,8 @@ class Updater:
         if status.get("observedGeneration") != metadata["generation"]:
             return "waiting for Kubernetes to notice the change"
         pods = self._pods(spec["replicas"], status["updateRevision"])
+        if any(pod.ready for pod in pods):
+            self._record_founding()
         if pods != self._seen:
             self._seen = pods
             self._changed_at = time.monotonic()
@@ -119,6 +124,11 @@ class Updater:
         path = f"/api/v1/namespaces/{self._namespace}/pods/{pod.name}/eviction"
         self._call("POST", path, {"apiVersion": "policy/v1", "kind": "Eviction", **eviction})
         return f"restarting {pod.name}"
+
+    def _record_founding(self) -> None:
+        path = f"/api/v1/namespaces/{self._namespace}/configmaps/{self._release}-founded"
+        if self._founded_entry not in self._call("GET", path).get("data", {}):
+            self._call("PATCH", path, {"data": {self._founded_entry: "true"}})
 
     def _pods(self, count: int, revision: str) -> list[Pod]:
         """In order.
@@ -158,9 +168,10 @@ class Updater:
         tls = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
         # Python sets it, and older clusters' certificates do not comply.
         tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        kind = "merge-patch+json" if method == "PATCH" else "json"
         headers = {
             "Authorization": f"Bearer {(ACCOUNT / 'token').read_text().strip()}",
-            "Content-Type": "application/json",
+            "Content-Type": f"application/{kind}",
         }
         connection = HTTPSConnection(host, port, timeout=TIMEOUT_S, context=tls)
         try:
@@ -177,7 +188,7 @@ class Updater:
 def main() -> None:
     # Process 1 ignores a signal that has no handler.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    updater = Updater(os.environ["RELEASE"], os.environ["CHECKSUM"])
+    updater = Updater(os.environ["RELEASE"], os.environ["CHECKSUM"], os.environ["FOUNDED_ENTRY"])
     last = ""
     while True:
         try:

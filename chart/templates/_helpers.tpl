@@ -38,6 +38,11 @@ First read "Convert an older cluster" in docs/run/upgrading.md
 {{ list .Chart.Version .Values | toJson | sha256sum }}
 {{- end }}
 
+{{/* The cluster's entry in the ConfigMap RELEASE-founded. New keys make a new cluster, which has another entry. */}}
+{{- define "gitquorum.foundedEntry" -}}
+keys-{{ .Values.publicKeys | first | toString | sha256sum | trunc 16 }}
+{{- end }}
+
 {{/* The name of a pod's node. A removed node's name stays refused, so the next node of pod git-3 is git-3-2. */}}
 {{- define "gitquorum.node" -}}
 {{- $pod := printf "%s-%d" .root.Release.Name .ordinal }}

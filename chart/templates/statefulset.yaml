@@ -90,11 +90,18 @@ spec:
               cd /mnt/keys
               install -m 600 "$POD.pem" /etc/gitquorum/key.pem
               install -m 600 hook.key* ssh.key ca.pem cert.pem tls.pem /etc/gitquorum/
+              # Only the first pods of a new cluster may found it.
+              if [ ! -e /mnt/founded/{{ include "gitquorum.foundedEntry" . }} ] && [ ! -e /data/node/.journal ]; then
+                mkdir -p -m 700 /data/node
+                touch /data/node/.may-found
+              fi
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
           volumeMounts:
             - {name: config, mountPath: /mnt/config}
             - {name: keys, mountPath: /mnt/keys}
+            - {name: founded, mountPath: /mnt/founded}
+            - {name: data, mountPath: /data}
             - {name: home, mountPath: /etc/gitquorum}
       containers:
         - name: gitquorum
@@ -134,6 +141,7 @@ spec:
       volumes:
         - {name: config, configMap: {name: {{ .Release.Name }}}}
         - {name: keys, secret: {secretName: {{ .Values.existingSecret | default (printf "%s-keys" .Release.Name) }}}}
+        - {name: founded, configMap: {name: {{ .Release.Name }}-founded}}
         - {name: home, emptyDir: {medium: Memory}}
         - {name: tmp, emptyDir: {}}
         {{- with .Values.bucketSecret }}

@@ -20,6 +20,7 @@ metadata: {name: {{ $name }}, labels: {{ $labels }}}
 rules:
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ quote .Release.Name }}], verbs: [get]}
   - {apiGroups: [""], resources: [pods], verbs: [list]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ .Release.Name }}-founded], verbs: [get, patch]}
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]
@@ -68,6 +69,7 @@ spec:
           env:
             - {name: RELEASE, value: {{ quote .Release.Name }}}
             - {name: CHECKSUM, value: {{ include "gitquorum.checksum" . | quote }}}
+            - {name: FOUNDED_ENTRY, value: {{ include "gitquorum.foundedEntry" . }}}
             - {name: CONVERSION, value: {{ include "gitquorum.conversion" . | quote }}}
           readinessProbe: {exec: {command: [test, -e, /tmp/done]}, periodSeconds: 5}
           volumeMounts: [{name: tmp, mountPath: /tmp}]

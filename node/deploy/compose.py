@@ -11,6 +11,7 @@ needs.
       broker/definitions.json  vhost, users, limits, queues   │ derived from the sources,
       broker/rabbitmq.conf                                    │ and recreated if removed
       broker/erlang.cookie     the broker cluster's cookie    ┘
+      node-1/state/            where the node records its cluster, outside its volume (I3)
       observability/           with --observability: see ``node.deploy.observability.containers``
 
 Existing files are not changed. Missing ones are made, and missing lines are added at the end of
@@ -54,6 +55,7 @@ from node.protocol.model.ids import NodeId
 from node.storage.files import write_private_text
 
 FOLDER = ".gitquorum-compose"
+STATE = "state"
 NODES = 3
 """The number of nodes in compose.yaml."""
 BROKERS = ("rabbitmq", "rabbitmq-2", "rabbitmq-3")
@@ -241,6 +243,7 @@ class _Project:
                 place.folder,
                 place.key,
                 place.config,
+                place.folder / STATE,
                 *(place.folder / file for file in shared_keys.FILES),
             ]
         fresh = [path.with_name(path.name + ".new") for path in files]
@@ -334,9 +337,16 @@ class _Project:
         for place in self._cluster.nodes:
             place.folder.mkdir(mode=0o700, exist_ok=True)
             if not place.key.exists():
+                self._make_state(place.folder / STATE)
                 write_private(place.key)
                 self._made.append(place.key)
         self._made += shared_keys.complete(place.folder for place in self._cluster.nodes)
+
+    def _make_state(self, folder: Path) -> None:
+        """Only a new key gets this folder. An empty one would let an older node found again."""
+        folder.mkdir(mode=0o700, exist_ok=True)
+        if os.geteuid() == 0:
+            os.chown(folder, self._uid(), 0, follow_symlinks=False)
 
     def _node_toml(self, node: str, keys: dict[str, str], kind: Kind) -> str:
         """Returns a node's configuration.

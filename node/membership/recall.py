@@ -3,7 +3,7 @@ before any message is sent.
 
 An operator may have emptied the data directory, restored an old copy of it, or failed to mount it.
 The key usually lives on another volume, so the files beside the key reveal what the data directory
-has lost (I3, I5).
+has lost (I3, I5). A node that cannot write those files must assume that it has lost its data.
 """
 
 from contextlib import suppress
@@ -23,6 +23,10 @@ from node.protocol.recovery.founding import cluster_id, foreign
 log = structlog.get_logger()
 
 OLDER_THAN_GROWTH = "its data is from before the cluster grew"
+MAY_HAVE_LOST_DATA = (
+    "its data directory is empty, and its key's folder is read-only, so it may have lost its data; "
+    "to found a new cluster instead, see: gitquorum manual run/recovery#start-over"
+)
 
 
 async def recall(
@@ -45,9 +49,13 @@ async def recall(
     founders = own or (key_record.founders if key_record else ())
     known = _merged(record, key_record)
     state = epochs.member_record.state
-    if state is MemberState.NEW and not epochs.member_record.founders and (record or key_record):
+    is_empty = state is MemberState.NEW and not epochs.member_record.founders
+    if is_empty and (record or key_record):
         reason = Reason.EMPTIED if founders else Reason.RESET
         await epochs.mark_rejoining(reason.sentence(cluster_id(founders)), now_ms)
+    elif is_empty and not (key.writable or data.may_found or config.existing_cluster):
+        log.error("this node must rejoin", reason=MAY_HAVE_LOST_DATA)
+        await epochs.mark_rejoining(Reason.RESET.sentence(), now_ms)
     elif state is MemberState.MEMBER and _lacks_growth(
         config, epochs.epoch, known.grown_at, nodes, key_nodes
     ):
@@ -71,7 +79,6 @@ async def recall(
         await _save_nodes(data, key, later)
 
     view = Nodes(config, newest, save)
-    view.outlasts_data = key.writable
     return view, identity
 
 

@@ -69,8 +69,6 @@ class Nodes:
         self.me = config.me
         self._config = config
         self._save = save
-        self.outlasts_data = True
-        """Whether a copy of the node list is stored outside the data directory."""
         self._configured = {
             NodeId(each.id): NodeRecord(each.url, each.public_keys, each.retired_keys)
             for each in config.members

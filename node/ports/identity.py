@@ -28,11 +28,17 @@ class FoundingRecord(msgspec.Struct, frozen=True):
 
 
 class NodeFolder(Protocol):
-    """The data directory, or the folder of the private key.
+    """The data directory, or a folder that outlasts it, normally that of the private key.
     Writes are atomic and durable, and raise ``OSError``."""
 
     @property
     def writable(self) -> bool: ...
+
+    @property
+    def may_found(self) -> bool:
+        """Whether the folder has a permit to found a cluster (I3).
+        Saving a founding record removes it."""
+        ...
 
     async def load(self) -> tuple[FoundingRecord | None, NodeList | None]:
         """Loads the founding record and the node list.

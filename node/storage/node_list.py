@@ -6,13 +6,18 @@
 
 Both are in the data directory, with copies beside the private key as ``key.pem.nodes.json`` and
 ``key.pem.founding.json``. The copies reveal when a data directory has accidentally been emptied or
-replaced by an old one (``membership/recall.py``).
+replaced by an old one (``membership/recall.py``). If the key's folder is read-only, the copies are
+in the user's state folder, ``~/.local/state/gitquorum``.
+
+A node that can write to neither folder founds a cluster only if its data directory has the file
+``.may-found``. A reset creates that file, and so does the Helm chart for a new cluster.
 """
 
 import asyncio
 import json
 import os
 import threading
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
@@ -23,6 +28,8 @@ from node.ports.identity import FoundingRecord
 from node.protocol.recovery.founding import foreign
 from node.storage.files import fsync, write_all
 
+PERMIT = ".may-found"
+
 _writing = threading.Lock()
 """Serializes writes, because a write continues in its thread after its caller is cancelled."""
 
@@ -31,7 +38,7 @@ def load_nodes(data_dir: Path, private_key: Path | None = None) -> NodeList | No
     """Returns the newer of the two stored node lists, or ``None`` if both are unreadable.
     The next heartbeat rewrites both."""
     own, nodes = DiskFolder.of_data(data_dir).read()
-    other, copy = DiskFolder.of_key(private_key).read() if private_key else (None, None)
+    other, copy = DiskFolder.outside(data_dir, private_key).read() if private_key else (None, None)
     if copy is None or (own and other and foreign(own.founders, other.founders)):
         return nodes
     return copy if nodes is None or copy.supersedes(nodes) else nodes
@@ -39,7 +46,7 @@ def load_nodes(data_dir: Path, private_key: Path | None = None) -> NodeList | No
 
 class DiskFolder:
     """The node list and the founding record in one location, which is either the data directory or
-    the key's folder."""
+    a folder that outlasts it."""
 
     def __init__(self, folder: Path, prefix: str) -> None:
         self.nodes_file = folder / f"{prefix}nodes.json"
@@ -53,6 +60,25 @@ class DiskFolder:
     def of_key(cls, private_key: Path) -> DiskFolder:
         return cls(private_key.parent, f"{private_key.name}.")
 
+    @classmethod
+    def outside(cls, data_dir: Path, private_key: Path) -> DiskFolder:
+        """Returns the location of the copies: one that has a record, or else a writable one."""
+        places = [cls.of_key(private_key)]
+        if folder := _state_folder(data_dir):
+            with suppress(OSError):  # the caller may have no right to read the key
+                places.append(cls(folder, f"{sha256(private_key.read_bytes()).hexdigest()[:16]}."))
+        return max(places, key=lambda each: (os.path.exists(each.founding_file), each.writable))
+
+    @property
+    def may_found(self) -> bool:
+        return os.path.exists(self.founding_file.with_name(PERMIT))
+
+    def permit_founding(self) -> None:
+        permit = self.founding_file.with_name(PERMIT)
+        permit.touch()
+        fsync(permit)
+        fsync(permit.parent)
+
     @property
     def writable(self) -> bool:
         """Whether the folder can be written to.
@@ -64,6 +90,8 @@ class DiskFolder:
 
     def write_founding(self, record: FoundingRecord) -> None:
         _write(self.founding_file, "founding", msgspec.json.encode(record, order="deterministic"))
+        if self.may_found:
+            remove(self.founding_file.with_name(PERMIT))
 
     async def load(self) -> tuple[FoundingRecord | None, NodeList | None]:
         return await asyncio.to_thread(self.read)
@@ -97,6 +125,32 @@ class DiskFolder:
         except _UNREADABLE:
             pass
         return FoundingRecord()
+
+
+def make_state_folder(data_dir: Path, private_key: Path) -> None:
+    """Creates the user's state folder, if the node needs it and can."""
+    folder = _state_folder(data_dir)
+    if folder is None or DiskFolder.of_key(private_key).writable:
+        return
+    with suppress(OSError):
+        for each in reversed((folder, *folder.parents)):
+            if not each.exists():
+                each.mkdir(mode=0o700)
+                fsync(each.parent)
+
+
+def _state_folder(data_dir: Path) -> Path | None:
+    """Returns ``None`` if the folder could vanish with the data, as when the user's home is the
+    mount point of the data's volume."""
+    named = os.environ.get("XDG_STATE_HOME")
+    home = Path(named or os.path.expanduser("~"))
+    if not home.is_absolute() or not os.path.isdir(home):
+        return None
+    home = home.resolve()
+    data = data_dir.resolve()
+    if data.is_relative_to(home) or home.is_relative_to(data):
+        return None
+    return home / ("gitquorum" if named else ".local/state/gitquorum")
 
 
 def remove(path: Path) -> None:

@@ -57,7 +57,7 @@ def reset_if_requested(data_dir: Path, private_key: Path) -> Path | None:
     former = data_dir / FORMER / request.folder
     try:
         _move_data(data_dir, former)
-        key = DiskFolder.of_key(private_key)
+        key = DiskFolder.outside(data_dir, private_key)
         if key.writable:
             remove(key.nodes_file)
             remove(key.founding_file)
@@ -67,6 +67,8 @@ def reset_if_requested(data_dir: Path, private_key: Path) -> Path | None:
             )
         if not request.may_found:
             DiskFolder.of_data(data_dir).write_founding(FoundingRecord(wanted_id=request.wanted_id))
+        elif not key.writable:
+            DiskFolder.of_data(data_dir).permit_founding()
         remove(data_dir / REQUEST)
     finally:
         lock.release()

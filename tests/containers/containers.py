@@ -137,6 +137,7 @@ class Containers:
         full_name = f"{self._engine.token}-{name}"
         made.with_name(full_name).with_network(network).with_network_aliases(name)
         made.with_volume_mapping(str(secrets / name), "/etc/gitquorum").with_tmpfs_mount("/tmp")
+        made.with_volume_mapping(str(secrets / name / "state"), "/state", "rw")
         user = settings(self._folder)["GITQUORUM_UID"]
         return made.with_kwargs(hostname=name, user=f"{user}:0", read_only=True, cap_drop=["ALL"])
 

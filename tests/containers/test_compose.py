@@ -2,6 +2,7 @@
 
 import base64
 import os
+import re
 import shlex
 import shutil
 from pathlib import Path
@@ -11,7 +12,7 @@ import yaml
 
 from node.client.rest import NodeSilent, request
 from tests.browser.management_ui import watch
-from tests.containers.composed import Composed
+from tests.containers.composed import UP_TIMEOUT_S, Composed
 from tests.containers.containers import init_compose
 from tests.containers.engine import BUILD_TIMEOUT_S, ROOT, Engine, compose_commands, docker
 from tests.support import readme
@@ -166,6 +167,37 @@ def test_a_compose_cluster_works_from_start_to_removal(
 
         project("down", "--volumes")
         assert project.left() == ""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("compose", VARIANTS[-1].values, indirect=True)
+@pytest.mark.parametrize("upgraded", [False, True])
+def test_nodes_without_their_volumes_found_a_cluster_only_as_doctor_advises(
+    compose: str, engine: Engine, image: str, tmp_path: Path, upgraded: bool
+) -> None:
+    """An upgraded project lacks the nodes' state folders, so the engine makes them for root."""
+    with Composed(engine, image, compose, tmp_path) as project:
+        project.up()
+        project.wait_writable()
+        project.create("ada/app")
+        project("down", "--volumes")
+        for folder in tmp_path.glob(".gitquorum-compose/*/state") if upgraded else ():
+            shutil.rmtree(folder)
+        project("up", "--detach", timeout_s=UP_TIMEOUT_S)
+
+        def advice() -> list[str]:
+            doctor = ("exec", "-T", "node-1", "gitquorum", "doctor")
+            said = project(*doctor, ok=False).said
+            is_empty = "data directories of all nodes are empty" in said
+            return re.findall(r"(?:docker compose|gitquorum node reset) .*", said) * is_empty
+
+        commands = wait(advice, UP_TIMEOUT_S, "doctor finds the empty volumes", 1.0)
+        assert request(project.url(1), "GET", "/readyz", timeout_s=15).status == 503
+        script = "\n".join(commands).replace("compose exec", "compose exec -T")
+        script = re.sub("(?m)^gitquorum", "docker compose exec -T node-1 gitquorum", script)
+        project.shell(script.replace("docker compose", compose))
+        project.wait_writable()
+        project.create("ada/app")
 
 
 @pytest.mark.long

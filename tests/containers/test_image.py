@@ -166,7 +166,7 @@ def test_a_non_root_user_can_start_a_node_using_only_docker(
     )
     assert settings(tmp_path)["GITQUORUM_UID"] == str(uid)
     name = f"{engine.token}-alone"
-    mounted = ("--volume", f"{tmp_path}/.gitquorum-compose/node-1:/etc/gitquorum:ro")
+    mounted = ("--volume", f"{tmp_path}/.gitquorum-compose/node-1:/etc/gitquorum")
     named = ("--name", name, "--hostname", "node-1")
     docker(
         "run",

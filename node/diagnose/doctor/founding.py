@@ -42,7 +42,7 @@ def one_cluster(statuses: Statuses) -> list[Check]:
     if len(clusters) > 1:
         return [_conflict(clusters, reports, {node.id: node for node in statuses})]
     if len(reports) == len(statuses) and all(map(_is_empty, reports.values())):
-        return [_all_empty(list(statuses))]
+        return [_all_empty(list(statuses), reports)]
     if len(reports) == len(statuses) > 1 and all(
         report["standing"] == "rejoining" for report in reports.values()
     ):
@@ -169,36 +169,50 @@ def _is_in_use(report: Health) -> bool:
     return bool(report.get("write_ready")) and report.get("repositories") not in (0, 1)
 
 
-def _all_empty(nodes: Sequence[ClusterNode]) -> Check:
+def _all_empty(nodes: Sequence[ClusterNode], reports: _Reports) -> Check:
+    is_recorded = any(_reason(each) is Reason.EMPTIED for each in reports.values())
+    had = "had" if is_recorded else "may have had"
     fix = (
-        "mount or put back their data, and restart them. If all of it is lost, found a new "
-        "cluster and restore a backup (see: gitquorum manual run/recovery#all-data-is-lost)"
+        "mount or put back their data, and restart them. If all of it is lost or unwanted, found "
+        "a new cluster, and restore a backup if you need one "
+        "(see: gitquorum manual run/recovery#all-data-is-lost)"
     )
     check = Check(
         "cluster",
         "problem",
-        "the data directories of all nodes are empty, but they had a cluster",
+        f"the data directories of all nodes are empty, but they {had} a cluster",
         fix,
     )
-    if (kind := nodes[0].installation.kind) == "local":
+    kind = nodes[0].installation.kind
+    if kind == "local":
         names = " ".join(node.id for node in nodes)
         return replace(
             check, commands=(f"gitquorum node reset {names} --found --yes", "gitquorum up")
         )
-    if kind == "systemd":
+    if kind == "systemd" and is_recorded:
         return replace(
             check, fix=f"{fix}; on one machine: gitquorum setup --restore BACKUP --force"
         )
     for node in nodes:
         check = _with_files(check, node, *_resets([node.id], "--found"))
-    return check
+    if kind == "compose":
+        # A node that still runs would tell a restarted one the former cluster's ID.
+        return check.at(nodes[0], "docker compose stop", "docker compose up -d")
+    if kind == "kubernetes":
+        for node in nodes:
+            check = check.at(node, *node.installation.restart)
+        return check
+    return replace(check, fix=f"{check.fix}. After the resets, stop all nodes, and start them")
 
 
 def _is_empty(report: Health) -> bool:
     if report["standing"] not in ("new", "rejoining"):
         return False
-    reason = received(report.get("standing_code"), report["standing_reason"])
-    return reason in (Reason.EMPTIED, Reason.RESET)
+    return _reason(report) in (Reason.EMPTIED, Reason.RESET)
+
+
+def _reason(report: Health) -> Reason | None:
+    return received(report.get("standing_code"), report["standing_reason"])
 
 
 def _resets(nodes: Iterable[str], option: str) -> tuple[str, ...]:

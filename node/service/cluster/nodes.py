@@ -222,7 +222,6 @@ class NodeService:
         edit = partial(edits.add, node=node, record=record)
         if edit(self._nodes.current) == self._nodes.current:
             return
-        self._check_sole_founder()
         pong = await self._reach(node, record)
         self._check_machine(node, pong.levels.supported, pong.at_ms)
         if pong.member_record is None or pong.member_record.state is not MemberState.NEW:
@@ -236,7 +235,6 @@ class NodeService:
         """Returns the invitation, and its expiry time in seconds since 1970."""
         self._check_may_invite()
         await self._begin()
-        self._check_sole_founder()
         now = self._clock.bounds()
         if now.doubt_ms >= 1000 * INVITATION_S:
             raise ReadUnavailable(UNDECIDED_EXPIRY)
@@ -348,18 +346,6 @@ class NodeService:
         members = [_member(*each) for each in (records | {node: own}).items()]
         answer = await asyncio.to_thread(welcome, self._config, members)
         return answer.seal(request, self._signer.sign)
-
-    def _check_sole_founder(self) -> None:
-        config = self._config
-        if (
-            len(config.members) == 1
-            and not config.existing_cluster
-            and not self._nodes.outlasts_data
-        ):
-            raise NodeChangeRefused(
-                f"{config.me} cannot write to its key directory, and would start a second cluster "
-                "if it lost its data: restart it with existing_cluster = true first"
-            )
 
     def _check_machine(self, node: NodeId, supported_level: int, at_ms: int) -> None:
         if supported_level < (level := self._storage.journal.levels.current.prepared):

@@ -189,7 +189,7 @@ class Accidents:
 
     def found_second_cluster(self):
         """Starts all nodes on empty mount points. The state files next to their keys are missing,
-        as in a read-only key folder.
+        as if the keys had been copied without them.
 
         Nothing can stop the nodes from creating a second cluster, so no client pushes to it. Some
         volumes may be lost for good.

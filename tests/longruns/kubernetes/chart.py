@@ -1,7 +1,7 @@
 """Checks the Helm chart without Kubernetes: validates its schemas, and runs what ``pods.py`` leaves
 out on real nodes.
 
-Those are the configuration for a mesh, and the removal of a founder.
+Those are the configuration for a mesh, the removal of a founder, and the loss of all volumes.
 
 Needs ``helm`` and ``kubernetes-validate`` (PyPI) on PATH. ``make test-chart`` installs them, and
 runs this script.
@@ -27,6 +27,7 @@ from tests.support.waiting import wait
 
 CHART = Path(__file__).parents[3] / "chart"
 GITQUORUM = (sys.executable, "-P", "-m", "node")
+AS_A_USER = ("setpriv", "--bounding-set", "-dac_override") if os.geteuid() == 0 else ()
 
 
 def run(*command, **options):
@@ -75,18 +76,32 @@ class Release:
             rf"\b({'|'.join(ports)})\b", lambda found: str(self.port + ports.index(found[0])), text
         )
         text = re.sub(r"/etc/gitquorum|/mnt/config|/data(?=/node)", str(root), text)
+        text = text.replace("/mnt/founded", str(self.folder / "founded"))
         return text.replace("/mnt/keys", str(self.folder / "git-helm/keys"))
 
     def start(self, pod):
         root = self.folder / f"git-{pod}"
         root.mkdir(exist_ok=True)
+        root.chmod(0o700)
         (root / f"{root.name}.toml").write_text(
             self.local(self.kinds["ConfigMap"]["data"][f"{root.name}.toml"], pod)
         )
         script = self.template["spec"]["initContainers"][0]["command"]
         run(*(self.local(word, pod) for word in script), env={**os.environ, "POD": root.name})
+        # As in a pod, the node can record its cluster nowhere outside its volume.
+        (root / "node").mkdir(mode=0o700, exist_ok=True)
+        root.chmod(0o500)
         process = subprocess.Popen(
-            [*GITQUORUM, "serve", "--config", root / "node.toml", "--log", root / "log"]
+            [
+                *AS_A_USER,
+                *GITQUORUM,
+                "serve",
+                "--config",
+                root / "node.toml",
+                "--log",
+                f"{root}.log",
+            ],
+            env={**os.environ, "XDG_STATE_HOME": "/state"},
         )
         self.stack.callback(process.wait, 60)
         self.stack.callback(process.terminate)
@@ -95,6 +110,7 @@ class Release:
     def stop(self, pod):
         self.processes[pod].terminate()
         self.processes[pod].wait(60)
+        (self.folder / f"git-{pod}").chmod(0o700)
 
     def add(self, pod, node):
         """Starts the pod, and runs the ``node add`` command that the chart's notes show for its
@@ -160,6 +176,35 @@ def install(release, pods):
     release.execute(0, "selfcheck")
 
 
+def lose_all_volumes(release):
+    """Once the cluster is recorded as founded, empty pods found another only after a reset."""
+    script = release.template["spec"]["initContainers"][0]["command"][-1]
+    entry = Path(release.local(re.search(r"/mnt/founded/\S+", script)[0], 0))
+    entry.parent.mkdir()
+    entry.write_text("true")
+    pods = list(release.processes)
+    for pod in pods:
+        release.stop(pod)
+        shutil.rmtree(release.folder / f"git-{pod}")
+    for pod in pods:
+        release.start(pod)
+
+    def is_reported():
+        doctor = [*GITQUORUM, "-C", release.folder / "git-0", "doctor"]
+        said = subprocess.run(doctor, capture_output=True, text=True, timeout=120, check=False)
+        return "data directories of all nodes are empty" in said.stdout
+
+    wait(is_reported, 120, "doctor finds the empty volumes", 1)
+    for pod in pods:
+        release.execute(pod, "node", "reset", f"git-{pod}", "--found", "--yes")
+    for pod in pods:
+        release.stop(pod)
+        release.start(pod)
+    for pod in pods:
+        release.probe(pod, "readiness")
+    release.execute(0, "selfcheck")
+
+
 def shrink_and_grow(release):
     """Removes the last pod's node and adds a new one.
     The pod must refuse to start until its old volume is deleted."""
@@ -171,6 +216,7 @@ def shrink_and_grow(release):
     assert release.template == before, "growing again restarts no pod"
     release.start(3)
     assert release.processes[3].wait(60) != 0
+    release.stop(3)
     shutil.rmtree(release.folder / "git-3")
     release.add(3, "git-3-2")
     release.stop(0)
@@ -220,6 +266,10 @@ if __name__ == "__main__":
         check_values(Release(stack, "mesh=linkerd", *secrets, "persistence.storageClass=fast"))
     with ExitStack() as stack:
         Release(stack, "mesh=none").render(3)
+    with ExitStack() as stack:
+        release = Release(stack, "mesh=istio")
+        install(release, 3)
+        lose_all_volumes(release)
     with ExitStack() as stack:
         release = Release(stack, "mesh=istio", "updater.enabled=false")
         install(release, 4)

@@ -73,6 +73,17 @@ class Release:
                 self.plane.run(*shlex.split(advice[0]))
                 self.plane.run(*command)
 
+    def uninstall(self):
+        self.plane.run("helm", "uninstall", "git")
+        self.until(lambda _: not self.plane.call("GET", PODS)["items"], "the pods are gone")
+
+    def is_founded(self):
+        """Whether the ConfigMap has the entry that a new pod looks for."""
+        group = self.plane.call("GET", "/apis/apps/v1/namespaces/dev/statefulsets/git")
+        script = group["spec"]["template"]["spec"]["initContainers"][0]["command"][-1]
+        record = self.plane.call("GET", "/api/v1/namespaces/dev/configmaps/git-founded")
+        return re.search(r"/mnt/founded/(\S+)", script)[1] in record.get("data", {})
+
     def break_pod(self, name):
         """Takes a pod down until it is replaced, or until ``repair`` is called."""
         self.broken = lambda pod, uid=self._uids[name]: pod["metadata"]["uid"] == uid
@@ -188,6 +199,7 @@ def scenarios(release, old_chart):
     release.until_updated(3)
     assert release.restarted == ["git-0", "git-2", "git-1"]
     assert release.most_down == 1
+    assert release.is_founded()
     yield "the upgrade to this chart, with git-0 down"
 
     release.broken = lambda pod: pod["metadata"]["name"] == "git-0"
@@ -223,6 +235,23 @@ def scenarios(release, old_chart):
     release.until_updated(3)
     assert release.most_down == 1
     yield "back to the old chart"
+
+    release.uninstall()
+    release.broken = lambda pod: True
+    release.helm(CHART)
+    assert release.is_founded()
+    yield "helm uninstall, and an installation with the same keys"
+
+    release.uninstall()
+    shutil.rmtree(release.plane.folder / "git-helm")
+    release.plane.run(*GITQUORUM, "init", "--helm", "dev/git")
+    release.helm(CHART)
+    release.watch(WATCH_S)
+    assert not release.is_founded()
+    release.repair()
+    release.until_updated(0)
+    assert release.is_founded()
+    yield "an installation with new keys"
 
 
 def main():

@@ -10,7 +10,7 @@ never, and a node may act on an outdated heartbeat. To keep the state space smal
 that vote on a push observe its writes.
 
 The search checks that a cluster acknowledges one history, that no intact directory is fenced, and
-that writable keys allow no second founding. Vouchers are tested on running nodes instead.
+that only an operator causes a second founding. Vouchers are tested on running nodes instead.
 """
 
 import sys
@@ -56,6 +56,9 @@ class Bound(NamedTuple):
     founded: bool = True
     writable: bool = True
     """Whether a node can write to the folder that contains its key."""
+    permits: bool = False
+    """Whether an operator lets each emptied directory found a cluster. A node's first directory
+    always may."""
     emptied: int = 0
     """How often a node may start on an empty directory."""
     returned: int = 0
@@ -72,8 +75,20 @@ BOUNDS = {
     "read-only-keys": Bound(
         "the same with read-only keys", writable=False, emptied=3, returned=3, pushes=1
     ),
+    "second-cluster": Bound(
+        "the same, and an operator lets the empty ones found a cluster",
+        writable=False,
+        permits=True,
+        emptied=3,
+        returned=3,
+        pushes=1,
+    ),
     "first-start": Bound(
-        "a directory is lost during the founding", founded=False, writable=False, emptied=1
+        "a directory is lost during the founding",
+        founded=False,
+        writable=False,
+        permits=True,
+        emptied=1,
     ),
     "first-start-writable": Bound(
         "two are, and the keys are writable", founded=False, emptied=2, pushes=1
@@ -147,9 +162,10 @@ class _Journal:
 
 
 class _Folder:
-    def __init__(self, files, writable=True):
+    def __init__(self, files, writable=True, may_found=False):
         self.files = files
         self.writable = writable
+        self.may_found = may_found
 
     @property
     def record(self):
@@ -165,7 +181,7 @@ class _Folder:
         self.files = self.files._replace(grown=nodes is not None)
 
 
-def _run(coroutine):
+def run_at_once(coroutine):
     try:
         coroutine.send(None)
     except StopIteration as stop:
@@ -213,7 +229,7 @@ class Explorer:
                         after = step()
                     except Broken as error:
                         raise Broken(
-                            "\n".join((*_path_to(state, parents), label, str(error)))
+                            "\n".join((*path_to(state, parents), label, str(error)))
                         ) from None
                     if after not in parents:
                         parents[after] = state, label
@@ -296,10 +312,13 @@ class Explorer:
 
     def _start(self, at, node):
         journal = _Journal(node.disk.record)
-        data = _Folder(node.disk.files)
+        is_first = not node.disk.epoch.journal.endswith("+")
+        data = _Folder(node.disk.files, may_found=is_first or self.bound.permits)
         key = _Folder(node.key, self.bound.writable)
-        _, identity = _run(recall.recall(_config(at, self.bound.founders), journal, data, key, 0))
-        _run(identity.save())
+        _, identity = run_at_once(
+            recall.recall(_config(at, self.bound.founders), journal, data, key, 0)
+        )
+        run_at_once(identity.save())
         node = _with_disk(node, record=journal.member_record, files=data.files)
         return node._replace(key=key.files)
 
@@ -329,7 +348,7 @@ class Explorer:
         identity = ClusterIdentity(
             journal, [(each, each.record) for each in (data, key)[: 1 + self.bound.writable]]
         )
-        same = _run(identity.compare("a peer", founders, 0.0))
+        same = run_at_once(identity.compare("a peer", founders, 0.0))
         node = _with_disk(node, record=journal.member_record, files=data.files)
         return same, node._replace(key=key.files)
 
@@ -379,7 +398,9 @@ class Explorer:
             return _with_node(state, at, node._replace(confirming=(verdict, (None, None, None))))
         disks = [disk for each in state.nodes for disk in (each.disk, each.shelf) if disk]
         earlier = [disk.record.founders for disk in disks if disk.record.founders]
-        if self.bound.writable and any(set(each).isdisjoint(verdict.founders) for each in earlier):
+        if not self.bound.permits and any(
+            set(each).isdisjoint(verdict.founders) for each in earlier
+        ):
             raise Broken("a second cluster is founded")
         self.steps["found"] += 1
         return _with_node(state, at, _left_new(self._compared(node, verdict.founders)[1], MEMBER))
@@ -486,7 +507,7 @@ def _with_node(state, at, node):
     return state._replace(nodes=_with(state.nodes, at, node))
 
 
-def _path_to(state, parents):
+def path_to(state, parents):
     labels = []
     while parents[state] is not None:
         state, label = parents[state]

@@ -13,7 +13,7 @@ GROWTH = Bound("", founders=1, emptied=1, returned=1)
 LATE = Bound("", emptied=2, returned=1, pushes=1)
 
 
-@pytest.mark.parametrize("bound", [GROWTH, LATE])
+@pytest.mark.parametrize("bound", [GROWTH, LATE, LATE._replace(writable=False)])
 def test_a_small_search_finds_no_violation(bound):
     explorer = Explorer(bound)
     assert explorer.run() > 1000
@@ -29,7 +29,7 @@ def test_two_clusters_interfere_with_each_other_unless_founders_are_compared(mon
     ):
         monkeypatch.setattr(f"{module}.foreign", lambda own, other: False)
     with pytest.raises(Broken, match=r"intact directory is fenced|two clusters vote"):
-        Explorer(Bound("", writable=False, emptied=3, returned=1, pushes=0)).run()
+        Explorer(Bound("", writable=False, permits=True, emptied=3, returned=1, pushes=0)).run()
 
 
 @pytest.mark.slow
@@ -42,6 +42,15 @@ def test_wiped_nodes_form_a_second_cluster_if_no_membership_file_is_saved(monkey
     monkeypatch.setattr(founding._Folder, "record", None)
     with pytest.raises(Broken, match="a second cluster"):
         Explorer(GROWTH).run()
+
+
+def test_nodes_with_read_only_keys_form_a_second_cluster_if_they_need_no_permit(monkeypatch):
+    bound = Bound("", writable=False, emptied=3, pushes=0)
+    Explorer(bound).run()
+    always = property(lambda _: True, lambda *_: None)
+    monkeypatch.setattr(founding._Folder, "may_found", always, raising=False)
+    with pytest.raises(Broken, match="a second cluster"):
+        Explorer(bound).run()
 
 
 def test_remembering_an_empty_journal_wrongly_fences_the_real_journal(monkeypatch):

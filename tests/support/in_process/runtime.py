@@ -199,6 +199,7 @@ class MemoryFolder:
     """Implements ``ports.NodeFolder`` in memory."""
 
     writable = True
+    may_found = False
     founding = None
     nodes = None
 
@@ -207,6 +208,7 @@ class MemoryFolder:
 
     async def save_founding(self, record):
         self.founding = record
+        self.may_found = False
 
     async def save_nodes(self, nodes):
         self.nodes = nodes

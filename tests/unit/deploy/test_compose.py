@@ -43,6 +43,15 @@ def configs(project: Path) -> list[Config]:
     ]
 
 
+def test_only_a_new_key_gets_a_folder_for_the_record_of_its_cluster(project: Path) -> None:
+    made(project)
+    state = project / FOLDER / "node-1/state"
+    assert state.stat().st_uid == int(env(project)["GITQUORUM_UID"])
+    state.rmdir()
+    made(project)
+    assert not state.exists()
+
+
 def test_all_nodes_can_verify_each_other_and_log_in_to_the_broker(project: Path) -> None:
     made(project, name="berlin")
     words = json.loads((project / FOLDER / "passwords.json").read_text())

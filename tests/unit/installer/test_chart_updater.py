@@ -64,8 +64,9 @@ def test_a_pod_below_the_lowest_level_keeps_its_image(
         methods.append(method)
         return group if "statefulsets" in path else {"items": [pod]}
 
-    updater = kind("git", "sum")
+    updater = kind("git", "sum", "keys-1")
     updater._call = call
     line = updater.step()
+    assert "PATCH" in methods
     assert ("POST" in methods) is evicted
     assert line == ("restarting git-0" if evicted else "no pod is restarted. the steps")

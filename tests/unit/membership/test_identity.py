@@ -14,6 +14,7 @@ from node.ports.identity import FoundingRecord
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import LOWEST
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.reasons import Reason
 from node.protocol.recovery.founding import cluster_id
 from node.service.cluster.nodes import PlacementUpdate
 from tests.support.in_process.levels import unfinalized
@@ -111,13 +112,52 @@ async def test_a_node_waits_until_its_volume_is_mounted_and_then_resumes():
 
 
 @simulated
+async def test_nodes_with_read_only_keys_wait_for_their_volumes():
+    async with InProcessCluster() as cluster:
+        await pushed(cluster)
+        volumes = await stopped(cluster)
+        for box in cluster.boxes.values():
+            await restart(box, key=read_only())
+        await cluster.settle(10)
+        reasons = {state(box).member_reason for box in cluster.boxes.values()}
+        assert reasons == {Reason.RESET.sentence()}
+        for node, box in cluster.boxes.items():
+            await restart(box, volumes[node])
+            await cluster.settle(8)
+        assert [await cluster.main(node) for node in cluster.nodes] == [1, 1, 1]
+
+
+@simulated
+async def test_a_permit_lets_a_node_with_a_read_only_key_found_a_cluster():
+    async with InProcessCluster((A,)) as cluster:
+        box = cluster[A]
+        await box.crash()
+        box.wipe()
+        box.key = read_only()
+        box.data.may_found = True
+        await box.start()
+        await cluster.settle(3)
+        await pushed(cluster)
+        assert await cluster.main(A) == 1
+
+
+@simulated
+async def test_a_sole_founder_with_a_read_only_key_finds_the_nodes_that_it_has_added():
+    async with InProcessCluster((A,), replicas=3) as cluster:
+        await grown(cluster)
+        await restart(cluster[A], key=read_only())
+        await rejoined(cluster[A])
+        assert await cluster.main(A) == 2
+
+
+@simulated
 async def test_an_accidental_second_cluster_is_reported_and_both_clusters_stay_intact():
     async with InProcessCluster() as cluster:
         await pushed(cluster)
         first = state(cluster[A]).cluster_id
         volumes = await stopped(cluster)
         for box in cluster.boxes.values():
-            await restart(box, key=read_only())
+            await restart(box, key=MemoryFolder())
         await cluster.settle(3)
         await cluster.create()
         await cluster.push(B, 7)
@@ -146,7 +186,7 @@ async def test_a_node_of_another_cluster_is_ignored_for_upgrades_and_rejoins():
         key = cluster[B].key
         volumes = await stopped(cluster)
         for box in cluster.boxes.values():
-            await restart(box, key=read_only())
+            await restart(box, key=MemoryFolder())
         await cluster.settle(3)
         await restart(cluster[A], volumes[A])
         await restart(cluster[B], key=key)

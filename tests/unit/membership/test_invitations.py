@@ -84,15 +84,6 @@ async def test_inviting_a_node_on_another_machine_requires_tls():
             await cluster[A].service.nodes.invite("operator", B, NodeRecord("http://git2.invalid"))
 
 
-@simulated
-async def test_a_lone_founder_refuses_new_nodes_if_its_key_folder_is_read_only():
-    async with InProcessCluster((A,), access="tokens") as cluster:
-        cluster[A].runtime.nodes.outlasts_data = False
-        for grow in (cluster.add_node, lambda: invited(cluster[A])):
-            with pytest.raises(NodeChangeRefused, match="existing_cluster"):
-                await grow()
-
-
 async def replacement(box, node, key, *sources):
     text, _ = await box.service.nodes.invite_replacement(node, sources)
     invitation = InvitationText.parse(text)
