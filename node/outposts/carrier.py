@@ -74,6 +74,7 @@ class _CarryingPusher(Pusher):
         self._source = source
         self._target = target
         self._check = check or super().protect
+        self.checks_locks = check is not None
 
     async def protect(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation

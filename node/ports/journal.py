@@ -53,6 +53,16 @@ class DatedPage(NamedTuple):
     """The ID after which the next page begins, or ``None`` if this is the last page."""
 
 
+class KeySearch(NamedTuple):
+    """The result of searching a repository's written history for an idempotency key."""
+
+    found: bool
+    version: int
+    """The version up to which history was searched."""
+    has_gap: bool
+    """Whether the search could not cover some versions, because they were skipped (K10)."""
+
+
 class Changed(NamedTuple):
     """When a repository last changed.
     ``sequence`` is that change's sequence number in this journal."""
@@ -320,11 +330,13 @@ class Journal(Protocol):
         With ``retries``, also matches ``txn.2`` and so on."""
         ...
 
-    async def find_key(
-        self, repository: RepoId, key: str, *, flush: bool = True
-    ) -> HistoryEntry | None:
-        """The first committed change that contains a request with this idempotency key. Without
-        ``flush``, the query causes no write, and may miss a commit that is still queued (J3)."""
+    async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
+        """The first committed change that contains a request with this idempotency key."""
+        ...
+
+    async def search_key(self, repository: RepoId, key: str, *, flush: bool) -> KeySearch:
+        """Without ``flush``, the search causes no write, and leaves out a commit that is still
+        queued (J3)."""
         ...
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:

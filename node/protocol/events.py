@@ -108,6 +108,9 @@ class Submitted:
     searched_to: int | None = None
     """The version up to which history lacks the request's idempotency key.
     A later change with that key rejects the request (D6)."""
+    judged_locks: str | None = None
+    """The digest of the locks that the push was checked against.
+    Other locks reject the request (L11)."""
     distinct_paths: frozenset[str] = frozenset()
     """For a lock, the other spellings of its path that name other files.
     A lock on any further spelling rejects the request (L10)."""

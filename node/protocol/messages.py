@@ -384,6 +384,8 @@ class Delegate(Struct, frozen=True):
     """See ``Submitted.in_round``."""
     searched_to: int | Unset = UNSET
     """See ``Submitted.searched_to``."""
+    judged_locks: str | Unset = UNSET
+    """See ``Submitted.judged_locks``."""
     nonce: str | Unset = UNSET
     """The receiver's ``Status.nonce``, if the sender is no voter (D7)."""
 
@@ -889,6 +891,8 @@ class PushReport:
     advertised: int
     """The highest version that the node remembers having advertised to that client for a push, or
     0."""
+    committed: bool = False
+    """Whether the node's history has a push with that key."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -130,6 +130,7 @@ def _message(store: ObjectStore, register: Register, submitted: Submitted) -> De
         judged_head=submitted.judged_head,
         list_version=submitted.list_version,
         searched_to=UNSET if submitted.searched_to is None else submitted.searched_to,
+        judged_locks=submitted.judged_locks or UNSET,
     )
 
 

@@ -328,8 +328,8 @@ class ReplicaHost:
             if not self._receiving[key]:
                 del self._receiving[key]
 
-    def report(self, query: PushQuery) -> PushReport:
-        """Returns what this node knows of earlier copies of a push, apart from history (D3, D4)."""
+    async def report(self, query: PushQuery) -> PushReport:
+        """Returns what this node knows of earlier copies of a push (D3, D4)."""
         key = query.key
         doubt = self.voter.record.in_doubt
         # The coordinator of these changes may have no record of them (C15).
@@ -338,7 +338,10 @@ class ReplicaHost:
             changes.append(doubt)
         in_doubt = any(request.key == key for change in changes for request in change.requests)
         pending = key in self._receiving or self._answers.has_key(key) or in_doubt
-        return PushReport(pending, self.advertisements.shown_to(query.client))
+        # A flush could wait for a slow disk. The coordinator knows the keys of queued commits.
+        search = await self._storage.journal.search_key(self.repository, key, flush=False)
+        committed = search.found or key in self.coordinator.keys
+        return PushReport(pending, self.advertisements.shown_to(query.client), committed)
 
     def request(
         self, sender: NodeId, number: str, message: TransportRequest, obstacle: str = ""

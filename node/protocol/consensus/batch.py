@@ -238,6 +238,9 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
     if is_outdated and (asked.request.updates or asked.request.packs):
         batch.rejected.append((pending, Reason.GC_BEGAN.sentence()))
         return None
+    if asked.judged_locks not in (None, register.locks.digest):
+        batch.rejected.append((pending, Reason.LOCKS_CHANGED.sentence()))
+        return None
 
     fitting, refused = _sift(draft, asked.request, asked.judged_head)
     pending.rejections = tuple(refused)

@@ -134,7 +134,7 @@ class Coordinator:
         self._timing = timing
         self._reach = Reach(me, register.voters, quorum_rule)
         self._clients = Clients(self._reach, timing)
-        self._keys = RecentKeys(register.position.version)
+        self.keys = RecentKeys(register.position.version)
         self._activity = Activity(self._reach, timing)
         self._delegations = Delegations(self._clients, self._reach, self._activity, timing)
         self._turns = Turns(self._reach, self._clients, self._activity, timing, spread)
@@ -427,7 +427,7 @@ class Coordinator:
 
     def _issue_next(self, now: float) -> None:
         """Propose one change with all waiting requests that fit into it (C1)."""
-        batch, refusals = self._clients.next_batch(self.register, self._keys, now)
+        batch, refusals = self._clients.next_batch(self.register, self.keys, now)
         self._out += refusals
         change = batch.change
         if change is None:
@@ -893,8 +893,8 @@ class Coordinator:
     def _on_committed(self, event: Committed, now: float) -> None:
         if event.change.base != self.register.position:
             self._out += self._delegations.on_skipped()
-            self._keys = RecentKeys(event.change.base.version)
-        self._keys = self._keys.after(event.change)
+            self.keys = RecentKeys(event.change.base.version)
+        self.keys = self.keys.after(event.change)
         self._delegations.on_committed(event, now)
 
         before = self.register.voters

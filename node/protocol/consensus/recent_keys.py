@@ -12,9 +12,6 @@ from node.protocol.events import Submitted
 from node.protocol.model.change import Change
 
 KEYS_MAX = 256
-PUSH_KEY_PREFIX = "push "
-"""The prefix of the key of a push from git. Clients' keys never contain a space. Such a key is not
-remembered, because a deliberate second push has it too (D3)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,9 +24,7 @@ class RecentKeys:
     def after(self, change: Change) -> RecentKeys:
         """Adds the keys of the next change."""
         added = tuple(
-            (request.key, change.position.version)
-            for request in change.requests
-            if request.key and not request.key.startswith(PUSH_KEY_PREFIX)
+            (request.key, change.position.version) for request in change.requests if request.key
         )
         if not added:
             return self
@@ -38,6 +33,9 @@ class RecentKeys:
             return RecentKeys(self.since, keys)
         _, forgotten_version = keys[-KEYS_MAX - 1]
         return RecentKeys(forgotten_version, keys[-KEYS_MAX:])
+
+    def __contains__(self, key: str) -> bool:
+        return any(each == key for each, _ in self.keys)
 
     def outdate(self, submitted: Submitted) -> bool:
         """Whether the request's key may have been committed since history was searched for it."""

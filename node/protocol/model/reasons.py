@@ -34,6 +34,7 @@ class Reason(Enum):
     GC_BEGAN = "gc-began"
     RELABELED = "relabeled"
     SEARCH_OUTDATED = "search-outdated"
+    LOCKS_CHANGED = "locks-changed"
     REF_ABSENT = "ref-absent"
     REF_EXISTS = "ref-exists"
     REF_MOVED = "ref-moved"
@@ -129,6 +130,7 @@ _TEMPLATES: Mapping[Reason, str] = {
     Reason.GC_BEGAN: "a sweep of the repository has begun meanwhile: try again",
     Reason.RELABELED: "the repository was renamed, deleted or undeleted meanwhile: try again",
     Reason.SEARCH_OUTDATED: "this idempotency key may have been used meanwhile: try again",
+    Reason.LOCKS_CHANGED: "a file was locked or unlocked meanwhile: try again",
     Reason.REF_ABSENT: "reference does not exist",
     Reason.REF_EXISTS: "reference already exists, fetch first (it is at {})",
     Reason.REF_MOVED: "fetch first{note}",

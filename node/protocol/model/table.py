@@ -34,6 +34,11 @@ class Table[Key: str, Value](Mapping[Key, Value]):
         self.count = len(self._large)
         self.sum = sum(map(entry_hash, self._large, self._large.values(), strict=True)) % MODULUS
 
+    @property
+    def digest(self) -> str:
+        """Is equal for tables with equal entries."""
+        return f"{self.sum:x}"
+
     def changed(self, changes: Mapping[Key, Value | None]) -> Self:
         """Return a copy with these changes applied. ``None`` deletes a key."""
         if not changes:

@@ -100,6 +100,7 @@ class DelegatedWrites:
             judged_head=message.judged_head,
             list_version=message.list_version,
             searched_to=None if message.searched_to is UNSET else message.searched_to,
+            judged_locks=message.judged_locks or None,
             tries=message.tries,
         )
 

@@ -120,7 +120,7 @@ class PeerHistory:
         return LockPage(tuple(await self._storage.journal.locks(query)))
 
     async def push(self, query: PushQuery) -> PushReport:
-        return (await self._replicas.get(query.repository)).report(query)
+        return await (await self._replicas.get(query.repository)).report(query)
 
     async def tree(self, sender: NodeId, question: TreeHashes) -> TreePage:
         self._replicas.check()

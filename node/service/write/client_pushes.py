@@ -27,7 +27,7 @@ from node.protocol.model.reasons import Reason
 from node.protocol.model.reserved_refs import NAMES_RESERVED
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
-from node.service.write.command import Command, PushRequest, Refusals
+from node.service.write.command import Command, PushRequest, Refusals, Search
 from node.service.write.protection import ProtectionVerdict, Protector, StatusRequirement
 from node.service.write.push import Pushes
 from node.service.write.pusher import ClientPusher, Pusher
@@ -64,9 +64,13 @@ class ClientPushes:
         Over HTTP, its outcome also accounts for the other copies that git may have sent (D1)."""
         if request.arrival is None:
             return await self._push(request, by)
-        push = partial(self._push, request, by)
+
+        async def push(search: Search) -> Outcome:
+            return await self._push(replace(request, search=search), by)
+
+        who = self._access.judge(by, Right.WRITE, request.name.key).who
         with request.wait.on("the other nodes"):
-            return await self._writes.repeats.once(request.arrival, push)
+            return await self._writes.repeats.once(replace(request.arrival, actor=who.name), push)
 
     async def _push(self, request: PushRequest, by: Credential) -> Outcome:
         name = request.name

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
+from typing import Protocol
 
 from node.protocol.model.change import UPDATES_PER_REQUEST_MAX, RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId
@@ -15,6 +16,9 @@ from node.protocol.model.names import (
 )
 from node.protocol.model.reasons import Reason
 from node.service.write.client_wait import ClientWait
+
+PUSH_KEY_PREFIX = "push "
+"""The prefix of the idempotency key of a push from git. Clients' keys never contain a space."""
 
 Refusals = dict[RefName, str]
 """Maps each refused ref to the reason."""
@@ -48,6 +52,20 @@ class Arrival:
     from_git: bool
     """Whether the client reads the refs before each push, and may send a request again without
     telling its user."""
+    actor: str = ""
+    """The credential's name in history."""
+
+
+class Search(Protocol):
+    """A search of history for the earlier copies of a push, which continues while the push waits
+    (D6)."""
+
+    async def searched_to(self) -> int | None:
+        """Returns the value for ``Submitted.searched_to``, or ``None`` if this copy must not be
+        written. Raises ``NodeError``."""
+
+    def outdate(self) -> None:
+        """Reports that the coordinator has rejected the last value."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +92,8 @@ class PushRequest:
     """See ``Request.note``."""
     searched_to: int | None = None
     """See ``Submitted.searched_to``."""
+    search: Search | None = None
+    """Supplies ``searched_to`` for a push with an ``arrival``."""
     arrival: Arrival | None = None
     """Set if the push came over HTTP, so that it may be the repeat of an earlier one (D1)."""
     stores: Oid | None = None

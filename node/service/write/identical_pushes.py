@@ -1,13 +1,13 @@
-"""Finds the committed pushes that have one idempotency key.
-``repeats.py`` decides what they mean for a push that arrives."""
+"""Finds the committed pushes that have one idempotency key, and what has been pushed since a
+version. ``repeat_search.py`` and ``repeats.py`` decide what they mean for a push that arrives."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 
 from node.ports.errors import ReadUnavailable
 from node.ports.journal import Journal
 from node.protocol.messages import HistoryEntry
-from node.protocol.model.change import ChangeKind, RefUpdate
+from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import RefName, RepoId, TxnId
 from node.protocol.model.register import Register
 
@@ -28,9 +28,6 @@ class IdenticalPushes:
     written: dict[RefName, RefUpdate]
     """The updates that any of them has made.
     A push that is not atomic may have written only some of its refs."""
-    overwritten_at: int = 0
-    """The first version at which one of these refs changed after the latest push, or 0 if the
-    search saw none."""
 
     @property
     def version(self) -> int:
@@ -63,17 +60,28 @@ def _including(
     found: IdenticalPushes | None, entry: HistoryEntry, key: str
 ) -> IdenticalPushes | None:
     """Extends the result of a search by the next change."""
-    change = entry.change
-    for request in change.requests:
-        updates = {update.ref: update for update in request.updates}
+    for request in entry.change.requests:
         if request.key == key:
+            updates = {update.ref: update for update in request.updates}
             written_before = found.written if found else {}
             found = IdenticalPushes(entry, request.txn, written_before | updates)
-        elif found and not found.overwritten_at:
-            overwrites = any(ref in found.written for ref in updates)
-            if overwrites or change.kind is ChangeKind.DELETE:
-                found.overwritten_at = change.position.version
     return found
+
+
+async def requests_since(
+    journal: Journal, register: Register, version: int
+) -> Sequence[Request] | None:
+    """Returns the requests after ``version``, up to the register's version. Returns ``None`` if
+    they are too many or partly missing, or if the repository was deleted in between."""
+    newest = register.position.version
+    if version >= newest:
+        return ()
+    skipped = await journal.skipped(register.repository)
+    oldest = max(newest - SEARCHED_MAX, register.deleted_at_version, skipped[-1] if skipped else 0)
+    if version < oldest:
+        return None
+    entries = _history(journal, register.repository, version, newest)
+    return [request async for entry in entries for request in entry.change.requests]
 
 
 async def _history(

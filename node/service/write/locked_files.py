@@ -7,8 +7,9 @@ branch, in the merge of a pull request, and on a branch that the holder has push
 On the remaining refs, only the push's new commits count. So a branch can take in another one, or
 be rebased, whatever the locked files are like there.
 
-A node that lags may have missed a lock, so it catches up first. It skips that in a repository with
-no sign of Git LFS, where the read of the refs that precedes each push has to suffice.
+A node that lags may have missed a lock, so the push names the locks that the node knew, and the
+coordinator compares them. If other accounts hold locks, the check also depends on the refs and on
+history, so the node catches up first.
 """
 
 import asyncio
@@ -68,17 +69,11 @@ class LockedFiles:
         """Judges the actor's updates. ``merged`` is the base of the pull request that they merge,
         and ``outpost`` is where they were pushed first. Raises ``NodeError``."""
         home = self._access.state.lists.home_id(repository)
-        if not _uses_lfs(await self._register(home)):
-            return {}
-        moves = [
-            each
-            for each in updates
-            if each.ref.startswith(_CHECKED) and not each.deletes and each.old != each.new
-        ]
-        if not moves:
+        moves = [each for each in updates if may_change_files(each)]
+        if not (moves and self._other_holders(actor, (await self._register(home)).locks)):
             return {}
 
-        await revalidation.moved()
+        await revalidation.confirm()
         check = await self._check(repository, actor, quarantine, merged, outpost)
         return await check.refusals(moves) if check else {}
 
@@ -119,8 +114,7 @@ class LockedFiles:
         """Returns ``None`` if no other account holds a lock."""
         home = self._access.state.lists.home_id(repository)
         locks = (await self._register(home)).locks
-        holders = {lock.holder for lock in locks.values()}
-        others = {each for each in holders if not self.owns(actor, each)}
+        others = self._other_holders(actor, locks)
         if not others:
             return None
 
@@ -129,6 +123,10 @@ class LockedFiles:
         paths = await asyncio.to_thread(_LockedPaths, locks, others)
         published = await asyncio.to_thread(_published, register)
         return _Check(self, register, ends, paths, published, quarantine, merged)
+
+    def _other_holders(self, actor: str, locks: Mapping[str, Lock]) -> set[str]:
+        holders = {lock.holder for lock in locks.values()}
+        return {each for each in holders if not self.owns(actor, each)}
 
     async def _register(self, repository: RepoId) -> Register:
         return (await self._replicas.get(repository)).register
@@ -281,8 +279,9 @@ class _Check:
         return await self._quarantine.differences(old, new, self._paths.has)
 
 
-def _uses_lfs(register: Register) -> bool:
-    return bool(register.locks or register.files or register.dropped)
+def may_change_files(update: RefUpdate) -> bool:
+    """Whether locks apply to the update."""
+    return update.ref.startswith(_CHECKED) and not update.deletes and update.old != update.new
 
 
 def _old_tip(update: RefUpdate) -> Oid | None:

@@ -213,19 +213,16 @@ class Protector:
     ) -> None:
         """Saved statuses name their own reporters, so they could satisfy any rule. If the owner has
         rules, this raises ``AccessRefused`` unless the repository is being restored."""
-
-        async def is_restoring() -> bool:
-            register = (await self._replicas.get(name.key)).applied_register
-            return is_being_restored(register.refs) and await self._is_from_backup(register)
-
-        if inherited(self._access.state, name.key).rules and not await is_restoring():
-            await revalidation.moved()
-            if not await is_restoring():
-                reason = (
-                    "the owner has rules, so only an unfinished gitquorum restore may write saved "
-                    "statuses, releases and pull requests"
-                )
-                raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
+        if not inherited(self._access.state, name.key).rules:
+            return
+        await revalidation.confirm()
+        register = (await self._replicas.get(name.key)).applied_register
+        if not (is_being_restored(register.refs) and await self._is_from_backup(register)):
+            reason = (
+                "the owner has rules, so only an unfinished gitquorum restore may write saved "
+                "statuses, releases and pull requests"
+            )
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
 
     async def _is_from_backup(self, register: Register) -> bool:
         return await is_from_backup(self._journal, register)
@@ -275,6 +272,9 @@ class Protector:
             register = (await self._replicas.get(name.key)).applied_register
         owner_rules = inherited(self._access.state, name.key).rules
         may_be_exempt = owner_rules and mentions_restore(updates, register.refs)
+        if may_be_exempt:  # A copy that lags may have missed the end of the restore.
+            await revalidation.confirm()
+            register = (await self._replicas.get(name.key)).applied_register
         from_backup = bool(may_be_exempt) and await self._is_from_backup(register)
         head = register.head
         grounds = self.grounds(name, who)
@@ -365,10 +365,10 @@ class Protector:
         revalidation: Revalidation,
         options: Sequence[bytes],
     ) -> str:
+        # The program may base its decision on any ref.
+        await revalidation.confirm()
         if not await self._here(name):
-            has_caught_up = await revalidation.moved()
-            if not has_caught_up or not await self._here(name):
-                return Reason.REPOSITORY_ABSENT.sentence(note=revalidation.lag_note)
+            return Reason.REPOSITORY_ABSENT.sentence()
 
         assert self._program is not None
         replica = await self._replicas.get(name.key)

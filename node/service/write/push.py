@@ -46,6 +46,7 @@ from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Digest, RefName, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register, other_format
 from node.protocol.repack import size_of
 from node.protocol.transit import carried
@@ -65,7 +66,7 @@ from node.service.write.lfs_pointers import (
     refusal,
     warning,
 )
-from node.service.write.locked_files import LockedFiles
+from node.service.write.locked_files import LockedFiles, may_change_files
 from node.service.write.pusher import Pusher
 from node.service.write.quotas import QuotaService
 from node.service.write.request import WriteRequest
@@ -96,6 +97,8 @@ class _Push:
     object_format: ObjectFormat
     head: RefName | None = None
     """The default branch at the time when the protection rules were applied."""
+    judged_locks: str | None = None
+    """The digest of the locks that this node knew before it checked the updates (L11)."""
     deleted_at_version: int = 0
     """The value of ``Register.deleted_at_version`` when the pack was validated.
     A later deletion voids the validation."""
@@ -299,20 +302,32 @@ class Pushes:
         note = push.revalidation.lag_note
         refusals = {ref: reason + note if note else reason for ref, reason in faults.items()}
 
+        await self._note_locks(push, fitting)
         if fitting or push.request.stores:
             verdict = await push.pusher.protect(fitting, quarantine, push.revalidation)
             push.head = verdict.head
             refusals |= verdict.refusals
-        if push.pusher.obeys_locks:
-            refusals |= await self._locks.refusals(
-                push.request.name.key,
-                push.pusher.actor,
-                [update for update in fitting if update.ref not in refusals],
-                quarantine,
-                push.revalidation,
-                merged=push.pusher.merged,
-            )
         push.updates = [update for update in fitting if update.ref not in refusals]
+        push.refusals |= refusals
+        if push.pusher.obeys_locks:
+            await self._respect_locks(push, quarantine)
+
+    async def _note_locks(self, push: _Push, updates: Sequence[RefUpdate]) -> None:
+        pusher = push.pusher
+        if (pusher.obeys_locks or pusher.checks_locks) and any(map(may_change_files, updates)):
+            replica = await self._replicas.get(push.request.name.key)
+            push.judged_locks = replica.register.locks.digest
+
+    async def _respect_locks(self, push: _Push, quarantine: Quarantine) -> None:
+        refusals = await self._locks.refusals(
+            push.request.name.key,
+            push.pusher.actor,
+            push.updates,
+            quarantine,
+            push.revalidation,
+            merged=push.pusher.merged,
+        )
+        push.updates = [update for update in push.updates if update.ref not in refusals]
         push.refusals |= refusals
 
     async def _decide_within_quotas(self, push: _Push, quarantine: Quarantine) -> Outcome:
@@ -378,12 +393,24 @@ class Pushes:
         return refused or write
 
     async def _prepare_again(
-        self, push: _Push, quarantine: Quarantine, txn: TxnId
+        self, push: _Push, quarantine: Quarantine, txn: TxnId, cause: Reason
     ) -> WriteRequest | Outcome:
-        push.may_use_garbage = True
         push.txn = txn
         push.watch = Stopwatch("judge", self._env.clock.now())
-        return await self._prepare(push, quarantine)
+        if cause is Reason.GC_BEGAN:
+            push.may_use_garbage = True
+            return await self._prepare(push, quarantine)
+
+        if not push.pusher.obeys_locks:
+            reason = cause.sentence()
+            return _rejected(txn, {update.ref: reason for update in push.updates}, reason)
+        await push.revalidation.confirm()
+        await self._note_locks(push, push.updates)
+        await self._respect_locks(push, quarantine)
+        if _nothing_left(push.request, push.updates, push.refusals):
+            return _rejected(txn, {})  # The caller adds the refusals.
+        push.watch.enter("queue", self._env.clock.now())
+        return self._write_request(push, quarantine)
 
     async def _lacking_files(self, push: _Push, quarantine: Quarantine) -> set[Digest]:
         """Returns the push's large files that are neither in this repository nor in a related one
@@ -407,6 +434,9 @@ class Pushes:
         name = push.request.name
         register = (await self._replicas.get(name.key)).register
         if any(file in register.files for file in push.lacking):  # it was here, and is lost
+            return True
+        # An outdated default branch may name a place that the present one does not.
+        if not push.revalidation.is_confirmed:
             return True
         config = self._env.config
         return not await keeps_files_elsewhere(config, name, register, push.updates, quarantine)
@@ -461,6 +491,8 @@ class Pushes:
             after=push.deleted_at_version,
             judged_head=push.head,
             searched_to=push.request.searched_to,
+            search=push.request.search,
+            judged_locks=push.judged_locks,
             root=push.request.stores,
             keeps_txn=push.request.txn is not None,
             revalidate=partial(self._prepare_again, push, quarantine),

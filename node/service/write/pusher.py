@@ -30,6 +30,8 @@ class Pusher:
     """See ``Request.access_version``."""
     obeys_quotas = False
     obeys_locks = False
+    checks_locks = False
+    """Whether ``protect`` itself applies the locks. The push is then rejected if they change."""
     merged: RefName | None = None
     """The base branch of the pull request that the push merges."""
     may_choose_format = True

@@ -8,8 +8,10 @@ from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.reasons import Reason
 from node.replica.transactions.times import Stopwatch
 from node.service.write.client_wait import ClientWait
+from node.service.write.command import Search
 
 Admit = Callable[[], Awaitable[object]]
 """Raises ``AccessRefused`` unless this change is allowed now.
@@ -31,6 +33,9 @@ class WriteRequest:
     after: int | None = None
     judged_head: RefName | None = None
     searched_to: int | None = None
+    search: Search | None = None
+    """Supplies ``searched_to`` whenever the write gets its slot."""
+    judged_locks: str | None = None
     distinct_paths: frozenset[str] = frozenset()
     tries: int = 1
     list_version: int | None = None
@@ -42,9 +47,9 @@ class WriteRequest:
     keeps_txn: bool = False
     """Whether a forwarding node has chosen the transaction ID, and may report it to the client
     (C6)."""
-    revalidate: Callable[[TxnId], Awaitable[WriteRequest | Outcome]] | None = None
-    """Checks the objects again after a garbage collection has begun (K3). Returns the write to
-    submit under the given ID, or a refusal."""
+    revalidate: Callable[[TxnId, Reason], Awaitable[WriteRequest | Outcome]] | None = None
+    """Checks a push again after a garbage collection has begun (K3), or the locks have changed
+    (L11). Returns the write to submit under the given ID, or a refusal."""
     watch: Stopwatch | None = None
     """Times a push, and must be in its ``queue`` phase."""
     wait: ClientWait = field(default_factory=ClientWait)

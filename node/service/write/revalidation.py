@@ -4,7 +4,7 @@ nodes have.
 A load balancer may show a client the refs of one node and send its push to another node that lags,
 or a file on this node may be damaged. In both cases git cannot find committed objects. The node
 repairs the damage or catches up, and checks the push again. A push that passes its checks the first
-time causes no request to a peer.
+time causes no request to a peer, unless a check needs the newest version to be safe.
 """
 
 from contextlib import nullcontext, suppress
@@ -49,6 +49,11 @@ class Revalidation:
         self._repairs = read_repair.repair_number(name.key)
         self._silent_s = CATCH_UP_S
         self._uncompared = ""
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether the latest attempt to catch up, if any, has succeeded."""
+        return not self._uncompared
 
     @property
     def lag_note(self) -> str:
@@ -97,6 +102,18 @@ class Revalidation:
                 now=str(self._position),
             )
         return self._position != before
+
+    async def confirm(self) -> None:
+        """Catches up for a check that could allow too much on an outdated copy.
+
+        Raises:
+            ReadUnavailable: no majority has confirmed the copy.
+        """
+        await self.moved(needed=True)
+        if self._uncompared:
+            raise ReadUnavailable(
+                f"this node could not check whether it is up to date: {self._uncompared}; try again"
+            )
 
     async def _catch_up(self, needed: bool) -> None:
         patience = current_patience()

@@ -57,6 +57,9 @@ from node.service.write.unused_key import with_current_search
 SUBMISSIONS_MAX = 3
 """How often a request is submitted if the repository is renamed, or a garbage collection begins,
 each time that the request is queued."""
+_UNCOUNTED = (Reason.LOCKS_CHANGED, Reason.SEARCH_OUTDATED)
+"""Ordinary work causes these rejections, such as locking many files in a row. So only the time
+limits how often they lead to a resubmission."""
 LOAD_S = 0.1
 """How long a request for refs waits for the replica to be loaded, to prepare for the push."""
 STALE_POLL_S = 1.0
@@ -404,10 +407,10 @@ class Writes:
         """Submits a write, and returns its outcome. A ``NodeError`` means that nothing was written.
 
         This is the only place that resubmits. It does so if the coordinator has rejected the
-        request because its checks are outdated: by a new name or state of the repository (N5), or
-        by a garbage collection (K3). It also does so after withdrawing a request whose rights had
-        to be confirmed again, and after a short outage (C8). All submissions share one time
-        limit."""
+        request because its checks are outdated: by a new name or state of the repository (N5), a
+        garbage collection (K3), a lock (L11) or a possible copy (D6). It also does so after
+        withdrawing a request whose rights had to be confirmed again, and after a short outage (C8).
+        All submissions share one time limit."""
         await require_sole_copy()
         began_at = self._env.clock.now()
         retry = self._cluster.peers.outages.retry()
@@ -415,25 +418,33 @@ class Writes:
         outcome = await self._submit_once(write, began_at, first=True)
         while True:
             needs_admission = outcome.code in (Reason.RELABELED, Reason.RIGHTS_UNCONFIRMED)
-            gc_began = outcome.code is Reason.GC_BEGAN and outcome.kind is OutcomeKind.REJECTED
-            revalidate = write.revalidate
+            rejection = outcome.code if outcome.kind is OutcomeKind.REJECTED else None
             has_time = self._env.clock.now() < began_at + self._env.config.timing.limit_s
+            is_counted = rejection not in _UNCOUNTED
+            may_check = checks_left > 0 if is_counted else has_time
+            revalidate = write.revalidate
             # If only this node's network is faulty, the client is better served by another node.
             if outcome.unanswered and has_time and not self._cluster.peers.network_is_faulty:
                 resubmission = await self._after_outage(write, outcome, retry)
                 if resubmission is None:
                     break
                 write = resubmission
-            elif not checks_left:
+                outcome = await self._submit_once(write, began_at, first=False)
+                continue
+
+            if not may_check:
                 break
-            elif needs_admission and write.admit is not always:
+            if is_counted:
                 checks_left -= 1
+            if needs_admission and write.admit is not always:
                 write = await self._with_next_txn(write, outcome)
                 await self._cluster.catalog.refresh()
-            elif gc_began and revalidate:
-                checks_left -= 1
+            elif rejection is Reason.SEARCH_OUTDATED and write.search:
+                write.search.outdate()
                 write = await self._with_next_txn(write, outcome)
-                revalidated = await revalidate(write.request.txn)
+            elif rejection in (Reason.GC_BEGAN, Reason.LOCKS_CHANGED) and revalidate:
+                write = await self._with_next_txn(write, outcome)
+                revalidated = await revalidate(write.request.txn, rejection)
                 if isinstance(revalidated, Outcome):
                     return revalidated
                 write = replace(revalidated, tries=write.tries)
@@ -515,6 +526,12 @@ class Writes:
         async with AsyncExitStack() as slot:
             async with write.wait.interruptible("other writes on this node"):
                 await slot.enter_async_context(turn)
+            if write.search:
+                with write.wait.on("the search for an earlier copy"):
+                    searched_to = await write.search.searched_to()
+                if searched_to is None:
+                    return await self._superfluous(write)
+                write = replace(write, searched_to=searched_to)
             batch = await self._batcher.join()
             try:
                 with write.wait.on("the confirmation of its rights"):
@@ -531,6 +548,15 @@ class Writes:
                 return Outcome(OutcomeKind.REJECTED, txn, reason=reason, sent=False)
             finally:
                 self._batcher.ended(batch)
+
+    async def _superfluous(self, write: WriteRequest) -> Outcome:
+        """Ends a push of which another copy may have been written."""
+        txn = write.request.txn
+        reason = "another copy of this push may have been committed"
+        outcome = Outcome(OutcomeKind.REJECTED, txn, reason=reason, sent=False)
+        if write.keeps_txn:
+            await self.amend(txn, outcome)
+        return outcome
 
     async def _refusal(self, write: WriteRequest) -> Outcome | None:
         """Returns the outcome of a write that this node cannot take now."""
@@ -575,6 +601,7 @@ class Writes:
             judged_head=write.judged_head,
             list_version=list_version,
             searched_to=write.searched_to,
+            judged_locks=write.judged_locks,
             distinct_paths=write.distinct_paths,
             tries=write.tries,
         )
@@ -585,7 +612,9 @@ class Writes:
         has to confirm the conflict."""
         name = write.name
         request = write.request
-        pending = Pending.of(self._submitted(write, None, self._env.clock.now()))
+        # Outdated checks are no conflict, because ``submit`` repeats them.
+        unchecked = replace(write, searched_to=None, judged_locks=None)
+        pending = Pending.of(self._submitted(unchecked, None, self._env.clock.now()))
         replica = await self._replicas.get(name.key)
         if form(replica.register, [pending]).included:
             return None

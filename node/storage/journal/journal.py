@@ -49,6 +49,7 @@ from node.ports.journal import (
     DatedPage,
     Held,
     Identity,
+    KeySearch,
     Loaded,
     TransactionRecord,
 )
@@ -487,11 +488,12 @@ class SqliteJournal:
     ) -> tuple[RepoId, HistoryEntry] | None:
         return await self._query_history(lambda db: reads.find(db, txn, retries=retries))
 
-    async def find_key(
-        self, repository: RepoId, key: str, *, flush: bool = True
-    ) -> HistoryEntry | None:
-        def question(db: sqlite3.Connection) -> HistoryEntry | None:
-            return reads.find_key(db, repository, key)
+    async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
+        return await self._query_history(lambda db: reads.find_key(db, repository, key), repository)
+
+    async def search_key(self, repository: RepoId, key: str, *, flush: bool) -> KeySearch:
+        def question(db: sqlite3.Connection) -> KeySearch:
+            return reads.search_key(db, repository, key)
 
         if flush:
             return await self._query_history(question, repository)

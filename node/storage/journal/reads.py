@@ -14,7 +14,7 @@ from node.ports.errors import (
     JournalDamaged,
     JournalRefused,
 )
-from node.ports.journal import Changed, Committed, Held, Loaded, TransactionRecord
+from node.ports.journal import Changed, Committed, Held, KeySearch, Loaded, TransactionRecord
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.model.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, FileTable, Lock
@@ -150,6 +150,14 @@ def find_key(db: sqlite3.Connection, repository: RepoId, key: str) -> HistoryEnt
             repository, DamagedPart.INDEX, "the index entry of an idempotency key is wrong"
         )
     return entry
+
+
+def search_key(db: sqlite3.Connection, repository: RepoId, key: str) -> KeySearch:
+    row, _ = read_row(db, repository)
+    if row is None:
+        return KeySearch(found=False, version=0, has_gap=False)
+    found = find_key(db, repository, key) is not None
+    return KeySearch(found, row.version, bool(row.skipped))
 
 
 def repositories(db: sqlite3.Connection, after: str, limit: int) -> list[Register]:

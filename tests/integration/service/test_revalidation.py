@@ -91,7 +91,9 @@ class Behind:
         body = push_body([(ZERO_OID, new, "refs/heads/x")], pack, "report-status")
         headers = ("Content-Type", PUSH_TYPE), ("User-Agent", "git/2.39.5")
         # The search for an earlier copy would query the peers too.
-        with patch.object(self.cluster[C].service.writes.repeats, "once", lambda _, push: push()):
+        with patch.object(
+            self.cluster[C].service.writes.repeats, "once", lambda _, push: push(None)
+        ):
             return await ask(self.app, "POST", f"/{NAME}.git/git-receive-pack", body, headers)
 
 

@@ -48,7 +48,7 @@ class Bound:
     nodes 1, 2 and 4. With suffix "s", the push arrives while its node is in doubt, and may be
     delegated (C9). "lookup" asks for the outcome of delegated pushes (C12). "announce" asks for the
     refs, which starts an early claim (C13). All pushes with prefix "k" share an idempotency key
-    (D6)."""
+    (D6). "lock" takes a lock, which a push with prefix "u" was not checked against (L11)."""
     budget: Budget
     crashers: tuple[int, ...] = (1,)
     """The nodes that may crash, at any point.
@@ -315,6 +315,15 @@ _TABLE = (
         3,
         ((1, "k1"), (1, "t1"), (2, "k2")),
         Budget(claims=2, snapshots=1),
+        apart=(1, 2),
+        prompt=True,
+    ),
+    Bound(
+        "lock",
+        "1 grants a lock; 2 has a push that was checked before; any losses and copies; no timer",
+        3,
+        ((1, "lock"), (2, "u1")),
+        Budget(claims=2),
         apart=(1, 2),
         prompt=True,
     ),

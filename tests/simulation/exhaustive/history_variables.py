@@ -24,7 +24,7 @@ from tests.simulation.exhaustive.actions import (
     RoundsEnded,
 )
 from tests.simulation.scenarios.invariants import Broken
-from tests.simulation.scenarios.values import is_copy, stem
+from tests.simulation.scenarios.values import is_copy, saw_no_lock, stem
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +99,8 @@ class HistoryVariables:
                 )
             if is_copy(txn) and sum(map(is_copy, versions)) > 1:
                 raise Broken(f"{txn} has the idempotency key of another committed request")
+            if saw_no_lock(txn) and versions.get("lock", version) < version:
+                raise Broken(f"{txn} is committed after a lock that it was not checked against")
             if outcomes.get(TxnId(stem(txn))) in (OutcomeKind.ABORTED, OutcomeKind.REJECTED):
                 raise Broken(f"{txn} was answered aborted, and is committed")
             if txn in self.looked_up and self.ended is not None and version > self.ended:

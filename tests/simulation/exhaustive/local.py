@@ -99,7 +99,7 @@ from node.protocol.model.certificate import Certificate, SignedVote, Statement, 
 from node.protocol.model.change import Change, ChangeKind, PackRef, Request
 from node.protocol.model.handover import Handover
 from node.protocol.model.ids import NO_BALLOT, NodeId, Position, TxnId
-from node.protocol.model.lfs import LfsUpdate
+from node.protocol.model.lfs import NO_LOCKS, LfsUpdate
 from node.protocol.model.register import Register
 from node.protocol.recovery import rejoin_repository
 from node.protocol.recovery.catch_up import HistoryRefused, deciders, steps
@@ -129,7 +129,9 @@ from tests.simulation.scenarios.values import (
     file,
     from_peer,
     genuine,
+    locking,
     pack,
+    saw_no_lock,
     sign,
     try_of,
     update,
@@ -503,6 +505,10 @@ class Step:
             self.facts.append(actions.LookedUp())
             self._feed(EndRounds())
             return
+        if txn == "lock":
+            lock = Request(txn, "al", self.local.me, 0, lfs=locking(txn))
+            self._feed(Submitted(ChangeKind.LOCK, lock, FAR))
+            return
         if txn.startswith("h"):
             old = self.local.register.voters
             handover = Handover(old, old.successor((NodeId(f"node-{n}") for n in txn[1:]), 0))
@@ -528,6 +534,8 @@ class Step:
         packs: tuple[PackRef, ...] = (pack(txn),) if txn.endswith("p") else ()
         request = Request(txn, "alice", self.local.me, 0, (update(txn, "-", txn),), packs=packs)
         submitted = Submitted(ChangeKind.UPDATE, request, FAR, may_delegate=txn.endswith("s"))
+        if saw_no_lock(txn):
+            submitted = replace(submitted, judged_locks=NO_LOCKS.digest)
         self._feed(with_key(submitted))
 
     def _start(self) -> None:

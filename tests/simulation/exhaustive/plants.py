@@ -347,6 +347,18 @@ _TABLE = (
         "key-restart",
         named("forgotten_keys_count_as_unused").planted,
     ),
+    Plant(
+        "push-key-ignored",
+        "D6: the coordinator does not complete the search for a push from git",
+        "key-snapshot",
+        named("keys_of_pushes_ignored").planted,
+    ),
+    Plant(
+        "lock-missed",
+        "L11: the coordinator trusts the locks that the push's node knew",
+        "lock",
+        named("locks_checked_only_on_arrival").planted,
+    ),
 )
 
 PLANTS = {plant.name: plant for plant in _TABLE}

@@ -551,6 +551,15 @@ SCENARIOS: dict[str, str] = {
         run 3
         push node-2 k2 topic - b
     """,
+    # node-2 checks a push while it has not heard of a lock.
+    "missed lock": """
+        cluster 3
+        cut node-2
+        lock node-1 l1
+        run 1
+        heal
+        push node-2 t1 main - a
+    """,
     # node-1 commits t2, and deletes t2's branch in the same round. A duplicate of the delegation
     # then arrives.
     "delegation repeated": """

@@ -1,5 +1,7 @@
-"""The planted bugs for idempotency keys (D6)."""
+"""The planted bugs for the checks that a coordinator completes: idempotency keys (D6) and locks
+(L11)."""
 
+from node.protocol.consensus import batch
 from node.protocol.consensus.coordinator import Coordinator
 from node.protocol.consensus.recent_keys import RecentKeys
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
@@ -11,6 +13,20 @@ KEYS = (
         "the coordinator rejects a request whose key was committed after its search",
         (replaced(RecentKeys, "after", lambda keys, _: keys),),
         scenario="late copy",
+    ),
+    Mutation(
+        "keys_of_pushes_ignored",
+        "D6",
+        "the coordinator remembers the keys of pushes from git too",
+        (rewritten(RecentKeys, "after", ("if request.key", 'if " " not in (request.key or " ")')),),
+        scenario="late copy",
+    ),
+    Mutation(
+        "locks_checked_only_on_arrival",
+        "L11",
+        "the coordinator rejects a push that was checked against other locks",
+        (rewritten(batch, "_fit", ("not in (None, register.locks.digest)", "is False")),),
+        scenario="missed lock",
     ),
     Mutation(
         "forgotten_keys_count_as_unused",
@@ -27,7 +43,7 @@ KEYS = (
             rewritten(
                 Coordinator,
                 "_on_committed",
-                ("RecentKeys(event.change.base.version)", "self._keys"),
+                ("RecentKeys(event.change.base.version)", "self.keys"),
             ),
         ),
         scenario="late copy after a snapshot",

@@ -311,6 +311,9 @@ class Node:
             after=after,
             list_version=listed,
         )
+        if updates:
+            sim.invariants.seen_locks[txn] = dict(register.locks)
+            submitted = replace(submitted, judged_locks=register.locks.digest)
         submitted = with_key(submitted)
         small = kind is ChangeKind.UPDATE and head is None and len(updates) == 1
         self.feed(replace(submitted, may_delegate=True) if sim.delegations and small else submitted)

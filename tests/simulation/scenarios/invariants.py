@@ -21,7 +21,8 @@ names a violated one.
 * A voter that votes yes has every pack listed in its register, unless the repository has since been
   deleted.
 * A voter accepts an upload only if it has the files (L1). The file of every reachable pointer
-  exists (L5). No client acquires a lock that another client holds.
+  exists (L5). No client acquires a lock that another client holds, and a push commits only under
+  the locks that it was checked against (L11).
 * A snapshot changes neither ``promised`` nor ``accepted`` (K9). Skipped history is eventually
   backfilled, unless all disks that stored it were destroyed (K10).
 * A change is decided only by the voters in force at its base version (P1). When a handover is
@@ -48,6 +49,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import Promise, Refused, TransportReply, Vote, VoteKind
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import NO_BALLOT, Ballot, Digest, NodeId, Position, TxnId
+from node.protocol.model.lfs import Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from tests.simulation.scenarios.conditions import Occasion
@@ -106,6 +108,8 @@ class Invariants:
         self.judged: dict[str, int] = {}
         """Each request is checked against one version of the repository list (N5).
         This maps the request to that version."""
+        self.seen_locks: dict[str, dict[str, Lock]] = {}
+        """The locks that each push was checked against (L11)."""
         self.spoilt = False
         """True if a fault has corrupted a value in memory.
         Nodes are then expected to raise alarms."""
@@ -310,6 +314,9 @@ class Invariants:
                 if stem(txn) in self.judged
             ):
                 raise Broken(f"{names(change)} was judged by an older list than the label")
+            locks = self.reference.locks
+            if any(self.seen_locks.get(stem(txn), locks) != locks for txn in change.txns):
+                raise Broken(f"{names(change)} was checked against other locks")
             wrong = self.reference.apply(change)
             if wrong:
                 raise Broken(f"{names(change)} {wrong}")

@@ -45,7 +45,7 @@ class ReferenceModel:
         A ref value counts as an object only if it is in this set."""
         self._files: dict[Digest, ListedFile] = {}
         self._dropped = 0
-        self._locks: dict[str, Lock] = {}
+        self.locks: dict[str, Lock] = {}
 
     def apply(self, change: Change) -> str:
         """Applies a change. Returns a description of the problem if the change is invalid."""
@@ -62,7 +62,7 @@ class ReferenceModel:
             self._had = set()
             self._files = {}
             self._dropped = 0
-            self._locks = {}
+            self.locks = {}
         elif change.kind is ChangeKind.MARK:
             self._stays[position.version] = self.reached(self._refs) & before
             self._marked = position.version
@@ -95,7 +95,7 @@ class ReferenceModel:
             self._marked,
             FileTable(self._files),
             self._dropped,
-            Table(self._locks),
+            Table(self.locks),
             self.labeled,
         ).value
         after = self.objects(self._packs)
@@ -139,10 +139,10 @@ class ReferenceModel:
             }
             self._files |= {file.sha256: ListedFile(file, version) for file in lfs.adds}
             self._dropped = version if lfs.drops else self._dropped
-            self._locks = {path: lock for path, lock in self._locks.items() if lock != lfs.unlocks}
-            self._locks |= (
+            self.locks = {path: lock for path, lock in self.locks.items() if lock != lfs.unlocks}
+            self.locks |= (
                 {lfs.locks.path: lfs.locks}
-                if lfs.locks and lfs.locks.path not in self._locks
+                if lfs.locks and lfs.locks.path not in self.locks
                 else {}
             )
         for name in request.replaces:

@@ -29,6 +29,7 @@ that begin with ``#`` are comments. A message takes 10 ms, a journal write 1 ms,
                                   a mark (K3)
     revive NODE TXN PUSH          create a branch at the object that the earlier push PUSH added,
                                   without sending a pack
+    lock NODE TXN                 lock a file (L11)
     delete|create NODE TXN        delete or create the repository
     spoil NODE                    corrupt the value in the node's memory by adding a branch that is
                                   not in the history
@@ -68,7 +69,15 @@ from tests.simulation.scenarios.disk import Disk, new_epoch
 from tests.simulation.scenarios.envelope import Envelope
 from tests.simulation.scenarios.links import Links
 from tests.simulation.scenarios.simulator import Simulator
-from tests.simulation.scenarios.values import REPOSITORY, bulky_updates, creation, oid, pack, update
+from tests.simulation.scenarios.values import (
+    REPOSITORY,
+    bulky_updates,
+    creation,
+    locking,
+    oid,
+    pack,
+    update,
+)
 
 
 @dataclass(slots=True)
@@ -272,6 +281,11 @@ class Script:
 
     def _do_revive(self, name: str, txn: str, push: str) -> None:
         self.sim.nodes[NodeId(name)].revive(TxnId(txn), push)
+
+    def _do_lock(self, node: str, txn: str) -> None:
+        self.sim.nodes[NodeId(node)].submit(
+            TxnId(txn), ChangeKind.LOCK, (), lfs=locking(TxnId(txn))
+        )
 
     def _do_delete(self, node: str, txn: str) -> None:
         self.sim.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.DELETE, ())

@@ -20,7 +20,7 @@ from node.protocol.model.ids import (
     RepoId,
     TxnId,
 )
-from node.protocol.model.lfs import LargeFile
+from node.protocol.model.lfs import LargeFile, LfsUpdate, Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.unset import UNSET
@@ -99,10 +99,21 @@ def is_copy(txn: str) -> bool:
 
 
 def with_key(submitted: Submitted) -> Submitted:
-    """Gives a copy its key. Its node searched history at the creation, and has stalled since."""
+    """Gives a copy the key of a push from git.
+    Its node searched history at the creation, and has stalled since."""
     if not is_copy(submitted.request.txn):
         return submitted
-    return replace(submitted, request=replace(submitted.request, key="k"), searched_to=1)
+    return replace(submitted, request=replace(submitted.request, key="push k"), searched_to=1)
+
+
+def saw_no_lock(txn: str) -> bool:
+    """Whether the request's node checked it before there was a lock, and has stalled since
+    (L11)."""
+    return txn.startswith("u")
+
+
+def locking(txn: TxnId) -> LfsUpdate:
+    return LfsUpdate(locks=Lock(txn, "a", "al", 0))
 
 
 def delegate(effect: DelegateToOwner, committed: Position) -> Delegate:
@@ -118,6 +129,7 @@ def delegate(effect: DelegateToOwner, committed: Position) -> Delegate:
         list_version=asked.list_version,
         in_round=effect.in_round,
         searched_to=asked.searched_to or UNSET,
+        judged_locks=asked.judged_locks or UNSET,
     )
 
 
@@ -133,6 +145,7 @@ def from_peer(message: Delegate, deadline_at: float, patient_until: float = 0.0)
         tries=message.tries,
         in_round=message.in_round or None,
         searched_to=message.searched_to or None,
+        judged_locks=message.judged_locks or None,
     )
 
 

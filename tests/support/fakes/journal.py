@@ -21,6 +21,7 @@ from node.ports.journal import (
     DatedPage,
     Held,
     Identity,
+    KeySearch,
     Loaded,
     TransactionRecord,
 )
@@ -380,11 +381,18 @@ class MemoryJournal:
             None,
         )
 
-    async def find_key(
-        self, repository: RepoId, key: str, *, flush: bool = True
-    ) -> HistoryEntry | None:
+    async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
+        self._read_history(repository)
+        return self._first_with(repository, key)
+
+    async def search_key(self, repository: RepoId, key: str, *, flush: bool) -> KeySearch:
         if flush:
             self._read_history(repository)
+        row = self._rows.get(repository) or Row()
+        found = self._first_with(repository, key) is not None
+        return KeySearch(found, row.record.committed.version, bool(row.skipped))
+
+    def _first_with(self, repository: RepoId, key: str) -> HistoryEntry | None:
         history = (
             entry for _, entry in sorted((self._rows.get(repository) or Row()).history.items())
         )

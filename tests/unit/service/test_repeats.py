@@ -1,5 +1,5 @@
 """The answer to a push is true whether it is a repeat or a deliberate identical push, on any node
-(D1–D5)."""
+(D1–D6)."""
 
 import asyncio
 from dataclasses import replace
@@ -7,14 +7,17 @@ from functools import partial
 
 import pytest
 
-from node.access.rules import Credential
+from node.access.rules import ANONYMOUS, Credential
 from node.catalog.repositories import Resolved
-from node.ports.errors import Busy, PreReceiveFailed
+from node.maintenance.repair.backfill import Backfill
+from node.ports.errors import Busy, PreReceiveFailed, ReadUnavailable
+from node.protocol.consensus import recent_keys
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Abort, Commit, Prepare, PushQuery, Vote
+from node.protocol.recovery import snapshot
 from node.replica import advertisements
 from node.service.read.reads import Consistency
-from node.service.write import identical_pushes, repeats
+from node.service.write import identical_pushes, push_copies
 from node.service.write.command import Arrival, Command
 from node.service.write.repeats import digest_of_client, key_of
 from tests.support.in_process.names import Client, committed
@@ -30,6 +33,7 @@ from tests.support.in_process.runtime import (
     push_to,
     simulated,
 )
+from tests.support.stalls import Stall
 from tests.support.waiting import until
 
 COMMITTED = OutcomeKind.COMMITTED
@@ -56,15 +60,21 @@ class Cluster(InProcessCluster):
         """Sends one POST. ``before`` runs in the place of the push's checks."""
         service = self[node].service
         client = digest_of_client(by)
-        arrival = replace(
-            Arrival(NAME, commands, client, key_of(client, commands, ()), from_git=True), **arrived
-        )
+        key = key_of(client, commands, ())
+        arrival = Arrival(NAME, commands, client, key, from_git=True, actor=ANONYMOUS.name)
+        arrival = replace(arrival, **arrived)
 
-        async def push():
+        async def push(search):
             if before:
                 await before()
             return await push_to(
-                service, arrival.name, commands, by=by, atomic=atomic, key=arrival.key
+                service,
+                arrival.name,
+                commands,
+                by=by,
+                atomic=atomic,
+                key=arrival.key,
+                search=search,
             )
 
         return await service.writes.repeats.once(arrival, push)
@@ -75,6 +85,14 @@ class Cluster(InProcessCluster):
     async def git_push(self, node, *commands, **options):
         await self.advertise(node, options.get("by", ADA))
         return await self.send(node, *commands, **options)
+
+    async def push_and_undo_without(self, node):
+        """Ada creates a branch and Bob deletes it, while the node is cut off."""
+        await self.read(node)
+        lose(self, lambda sender, to, _: node in (sender, to))
+        committed(await self.git_push(A, CREATE))
+        committed(await self.git_push(A, DELETE, by=BOB))
+        assert (await self[node].replica()).register.position.version == 2
 
     async def version(self):
         return (await self.read(C)).position.version
@@ -128,7 +146,7 @@ async def test_a_partly_refused_push_is_repeated_with_its_reasons():
         assert dict(repeat.rejections) == dict(first.rejections)
         await cluster[A].crash()
         assert set(dict((await cluster.send(B, *commands)).rejections).values()) == {
-            repeats.REFUSED_BEFORE
+            push_copies.REFUSED_BEFORE
         }
 
 
@@ -167,6 +185,105 @@ async def test_a_ref_that_was_moved_back_is_written_again_only_if_it_was_adverti
                 assert outcome.kind is UNKNOWN
                 assert f"version {version}, and {TOPIC} does not exist now" in outcome.reason
             assert TOPIC not in (await cluster.read(C)).refs
+
+
+@pytest.mark.parametrize("keys_max", [256, 1])
+@simulated
+async def test_a_node_that_has_missed_the_first_copy_does_not_write_the_repeat(
+    monkeypatch, keys_max
+):
+    monkeypatch.setattr(recent_keys, "KEYS_MAX", keys_max)
+    async with Cluster() as cluster:
+        await cluster.push_and_undo_without(C)
+        repeat = asyncio.create_task(cluster.send(C, CREATE))
+        await asyncio.sleep(0.3)
+        lose(cluster)
+        assert f"version 3, and {TOPIC} does not exist now" in (await repeat).reason
+        assert await cluster.version() == 4
+
+
+@simulated
+async def test_a_node_that_has_missed_many_pushes_still_writes_a_new_one(monkeypatch):
+    monkeypatch.setattr(recent_keys, "KEYS_MAX", 1)
+    async with Cluster() as cluster:
+        await cluster.push_and_undo_without(C)
+        lose(cluster)
+        assert (await cluster.send(C, ADVANCE)).position.version == 5
+
+
+@pytest.mark.parametrize("node", [A, B])
+@simulated
+async def test_a_copy_that_stalls_after_its_search_is_not_written_after_an_undo(node):
+    async with Cluster() as cluster:
+        stall = Stall()
+        late = asyncio.create_task(cluster.git_push(node, CREATE, before=stall.hold))
+        await stall.wait()
+        committed(await cluster.send(A, CREATE))
+        committed(await cluster.git_push(A, DELETE, by=BOB))
+        stall.resume.set()
+        assert (await late).kind is UNKNOWN
+        assert await cluster.version() == 4
+
+
+@pytest.mark.parametrize("undone_by", [BOB, ADA], ids=["another credential", "the same"])
+@simulated
+async def test_a_node_that_has_skipped_the_first_copy_does_not_write_the_repeat(
+    monkeypatch, undone_by
+):
+    monkeypatch.setattr(snapshot, "FAR", 0)
+    monkeypatch.setattr(Backfill, "run", lambda _: asyncio.sleep(3600))
+    async with Cluster() as cluster:
+        await cluster.read(C)
+        await cluster[C].crash()
+        committed(await cluster.git_push(A, CREATE))
+        committed(await cluster.push(A, 2, 1))
+        committed(await cluster.push(A, 1, 2))
+        await cluster[C].start()
+        await asyncio.sleep(10)
+        assert 3 in await cluster[C].journal.skipped(NAME.key)
+        committed(await cluster.git_push(A, DELETE, by=undone_by))
+
+        assert (await cluster.send(C, CREATE)).kind is UNKNOWN
+        assert await cluster.version() == 6
+        await cluster.advertise(A)
+        assert (await cluster.send(C, ADVANCE)).kind is COMMITTED
+
+
+@simulated
+async def test_the_advertisement_for_another_push_does_not_admit_a_repeat():
+    async with Cluster() as cluster:
+        committed(await cluster.git_push(A, CREATE))
+        committed(await cluster.git_push(A, DELETE))
+        committed(await cluster.git_push(A, ADVANCE))
+        for node in (A, B):
+            assert (await cluster.send(node, CREATE)).kind is UNKNOWN
+        assert await cluster.version() == 5
+
+
+@simulated
+async def test_a_repeat_is_not_written_if_the_read_for_its_search_has_failed(monkeypatch):
+    async def fail_once(*_):
+        monkeypatch.undo()
+        raise ReadUnavailable("no majority has answered")
+
+    async with Cluster() as cluster:
+        await cluster.git_push(A, CREATE)
+        await cluster.git_push(A, DELETE, by=BOB)
+        await cluster.read(B)
+        monkeypatch.setattr(cluster[B].service.reads, "read", fail_once)
+        assert (await cluster.send(B, CREATE)).kind is UNKNOWN
+        assert await cluster.version() == 4
+
+
+@simulated
+async def test_a_repeat_of_a_deliberate_push_is_not_written_however_late_it_arrives(monkeypatch):
+    monkeypatch.setattr(identical_pushes, "SEARCHED_MAX", 0)
+    async with Cluster() as cluster:
+        for _ in range(2):
+            committed(await cluster.git_push(A, CREATE))
+            committed(await cluster.git_push(A, DELETE, by=BOB))
+        assert (await cluster.send(B, CREATE)).kind is UNKNOWN
+        assert await cluster.version() == 6
 
 
 @pytest.mark.parametrize("case", ["not git", "long ago"])
@@ -310,7 +427,7 @@ async def test_a_repeat_finds_the_first_copy_in_history_whose_download_has_just_
             monkeypatch.undo()
             return range(0)
 
-        monkeypatch.setattr(journal, "find_key", lambda *_, **__: asyncio.sleep(0))
+        monkeypatch.setattr(journal, "find_key", lambda *_: asyncio.sleep(0))
         monkeypatch.setattr(journal, "skipped", end_download)
         assert same(await cluster.send(B, ADVANCE), first)
 
@@ -375,7 +492,7 @@ async def test_an_unknown_outcome_of_a_possible_repeat_warns_of_other_transactio
 
 
 @simulated
-async def test_a_ref_that_the_first_copy_wrote_is_not_refused_when_the_repeat_writes_another():
+async def test_a_repeat_does_not_write_a_ref_that_the_first_copy_was_refused():
     async def first_copy():
         await cluster.git_push(A, CREATE, later)
         await cluster.push(A, 2, 1)
@@ -383,12 +500,13 @@ async def test_a_ref_that_the_first_copy_wrote_is_not_refused_when_the_repeat_wr
     later = Command(MAIN, oid(2), oid(3))
     async with Cluster() as cluster:
         repeat = await cluster.send(B, CREATE, later, before=first_copy)
-        assert repeat.position.version == 5
-        assert repeat.rejections == ()
+        assert repeat.position.version == 3
+        assert list(dict(repeat.rejections)) == [MAIN]
+        assert await cluster.version() == 4
 
 
 @simulated
-async def test_a_ref_that_moved_since_the_first_copy_is_unknown_when_the_repeat_writes_another():
+async def test_a_ref_that_moved_since_the_first_copy_is_unknown_even_if_another_could_be_written():
     async def first_copy():
         await cluster.git_push(A, CREATE, later)
         await cluster.git_push(A, ADVANCE, Command(TOPIC, oid(7), oid(8)))
@@ -397,7 +515,8 @@ async def test_a_ref_that_moved_since_the_first_copy_is_unknown_when_the_repeat_
     async with Cluster() as cluster:
         repeat = await cluster.send(B, CREATE, later, before=first_copy)
         assert repeat.kind is UNKNOWN
-        assert "this copy wrote only some refs" in repeat.reason
+        assert "this copy wrote nothing" in repeat.reason
+        assert await cluster.version() == 4
 
 
 @simulated
@@ -416,7 +535,14 @@ async def test_with_an_outpost_only_a_refusal_by_a_rule_is_certain():
 @simulated
 async def test_a_copy_is_pending_while_its_node_searches_history(monkeypatch):
     async with Cluster() as cluster:
-        monkeypatch.setattr(cluster[A].journal, "find_key", lambda *_, **__: asyncio.sleep(1))
+        search_key = cluster[A].journal.search_key
+
+        async def search_slowly(*arguments, flush):
+            monkeypatch.undo()
+            await asyncio.sleep(1)
+            return await search_key(*arguments, flush=flush)
+
+        monkeypatch.setattr(cluster[A].journal, "search_key", search_slowly)
         first = asyncio.create_task(cluster.git_push(A, ADVANCE))
         await asyncio.sleep(0.1)
         repeat = await cluster.send(B, ADVANCE, before=partial(fail, Busy("too many pushes")))
@@ -452,7 +578,11 @@ async def test_a_repeat_is_not_written_to_the_next_holder_of_the_name(way):
         new = await client.resolve("acme/web")
         assert new.key != old.key
         assert (await cluster.send(B, CREATE, name=new)).kind is UNKNOWN
-        assert not (await cluster[C].service.reads.read(new, Consistency.LINEARIZABLE)).refs
+        committed(await client.push("acme/web", 1))
+        assert (await cluster.send(B, CREATE, name=new)).kind is UNKNOWN
+        assert (
+            TOPIC not in (await cluster[C].service.reads.read(new, Consistency.LINEARIZABLE)).refs
+        )
         await advertise(C, "acme/web")
         assert (await cluster.send(B, CREATE, name=new)).kind is COMMITTED
 

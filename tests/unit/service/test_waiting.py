@@ -212,7 +212,7 @@ async def test_a_voter_reports_a_push_as_pending_while_it_is_writing_it():
             Submitted(ChangeKind.UPDATE, request, cluster[A].clock.now() + 2)
         )
         assert not replica.in_doubt
-        assert replica.report(PushQuery(NAME.key, "push 1", "client")).pending
+        assert (await replica.report(PushQuery(NAME.key, "push 1", "client"))).pending
 
 
 @simulated

@@ -3,9 +3,12 @@
 import asyncio
 import json
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 
+from node.ports.errors import ReadUnavailable
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Commit, Pong, Prepare
 from node.protocol.model.names import RepositoryName
 from node.service.write import revalidation
@@ -14,11 +17,11 @@ from tests.support.github import file
 from tests.support.in_process import outposts, ssh_listener
 from tests.support.in_process.git_node import git
 from tests.support.in_process.outposts import MAIN, Clone
-from tests.support.in_process.runtime import OPERATOR, A, B, C, push_to, stream
+from tests.support.in_process.runtime import OPERATOR, A, B, C, push_to
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.pulls import WEB, team
-from tests.support.values.lfs import file_of, pointer
+from tests.support.stalls import Stall
 from tests.support.values.ssh import need
 
 NAME = RepositoryName.parse(WEB)
@@ -145,27 +148,66 @@ def _only_when_asked(sender, to, message):
     return None if to == C and isinstance(message, Prepare | Commit | Pong) else 0.001
 
 
-@pytest.mark.long
-async def test_a_node_that_has_missed_the_first_lock_enforces_it(tmp_path, monkeypatch):
-    """A load balancer has sent the client's read of the refs to another node."""
-    monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)
+@asynccontextmanager
+async def three_nodes(tmp_path):
+    """Yields a site, a function with which Ada locks a path, and one that pushes a logo to C."""
     async with site(tmp_path, (A, B, C), suspect_after_s=60) as web:
         ada = await web.service.access.credential((await web.account("ada")).token)
         await web.edit({"acme": {"kind": "group", "members": {"ada": "write"}}})
-        old = await web.create(WEB, {LOGO: pointer(b"a")})
-        register = await web.cluster.read(A, NAME)
-        await web.service.files.upload(register, file_of(b"a"), stream(b"a"), by=ada)
+        old = await web.create(WEB, {LOGO: "first"})
         new = await web.create("acme/draft", {LOGO: "second"})
         draft = web.client("acme/draft")
         pack = git("pack-objects", "--revs", "--stdout", cwd=draft, stdin=f"{new}\n".encode())
         await web.cluster.read(C, NAME)
-
-        web.cluster.network.rule = _only_when_asked
-        await web.service.locks.lock(NAME, LOGO, by=ada)
-        assert not (await web.cluster[C].replica(NAME)).register.locks
         commands = [Command(MAIN, old, new)]
-        outcome = await push_to(web.cluster[C].service, NAME, commands, pack, by=OPERATOR)
-        assert REFUSAL in dict(outcome.rejections)[MAIN]
+        push = partial(push_to, web.cluster[C].service, NAME, commands, pack, by=OPERATOR)
+        yield web, partial(web.service.locks.lock, NAME, by=ada), push
+
+
+async def test_a_node_that_has_missed_a_lock_enforces_it(tmp_path):
+    """A load balancer has sent the client's read of the refs to another node."""
+    async with three_nodes(tmp_path) as (web, take_lock, push):
+        web.cluster.network.rule = _only_when_asked
+        await take_lock(LOGO)
+        assert not (await web.cluster[C].replica(NAME)).register.locks
+        assert REFUSAL in dict((await push()).rejections)[MAIN]
+
+
+async def test_a_lock_stops_a_push_that_has_passed_the_check(tmp_path, monkeypatch):
+    async with three_nodes(tmp_path) as (web, take_lock, push):
+        stall = Stall()
+        stall.before(monkeypatch, web.cluster[C].service.writes, "submit")
+        pushing = asyncio.create_task(push())
+        await stall.wait()
+        await take_lock(LOGO)
+        stall.resume.set()
+        assert REFUSAL in dict((await pushing).rejections)[MAIN]
+
+
+async def test_locks_on_other_files_only_delay_a_push(tmp_path, monkeypatch):
+    async with three_nodes(tmp_path) as (web, take_lock, push):
+        writes = web.cluster[C].service.writes
+        submit_once = writes._submit_once
+        paths = [f"other-{number}.psd" for number in range(5)]
+
+        async def lock_first(*arguments, **options):
+            if paths:
+                await take_lock(paths.pop())
+            return await submit_once(*arguments, **options)
+
+        monkeypatch.setattr(writes, "_submit_once", lock_first)
+        assert (await push()).kind is OutcomeKind.COMMITTED
+        assert not paths
+
+
+async def test_a_push_is_refused_if_its_node_cannot_confirm_the_locks(tmp_path, monkeypatch):
+    async with three_nodes(tmp_path) as (web, take_lock, push):
+        await take_lock("other.psd")
+        await web.cluster.read(C, NAME)
+        monkeypatch.setattr(revalidation, "CATCH_UP_S", 0.1)
+        web.cluster.network.rule = lambda sender, to, _: None if C in (sender, to) else 0.001
+        with pytest.raises(ReadUnavailable, match="could not check whether it is up to date"):
+            await push()
 
 
 @pytest.mark.slow
