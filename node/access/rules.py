@@ -11,6 +11,7 @@ from datetime import date, datetime
 from enum import Enum, IntEnum
 from typing import NamedTuple
 
+from node.access import exemptions
 from node.access.actors import Actor
 from node.access.credentials import links
 from node.access.credentials.makers import Made
@@ -159,16 +160,19 @@ def _roles(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, 
             yield RIGHTS[role], "granted" if name == holder else f"member of {name}"
 
 
-def _closed(access: AccessState, holder: str, right: Right, on: Name) -> str:
+def _closed(access: AccessState, who: Who, right: Right, on: Name) -> str:
     """Returns why the request is refused regardless of the client's rights, or an empty string."""
     if right > Right.READ and on == ACCESS_REPOSITORY.key:
         return f"the repository {on} is reserved for the access records: the nodes maintain it"
-    if right > Right.READ and holder != CLUSTER:
+    if right > Right.READ and who.holder != CLUSTER:
         if on.startswith(f"{SYSTEM}/"):
             return f"the name {on} is reserved for the cluster's own use: ask an operator"
         if on in RESERVED:
             return f"the name {on} is reserved: choose another one"
     if right is Right.WRITE and access.named(on).archived:
+        is_exempt = exemptions.is_exempt(access.named(on), exemptions.ARCHIVED, who.exemption)
+        if is_exempt and right_to_record(access, who, on) >= Right.ADMIN:
+            return ""
         return (
             f"the repository {on} is archived, and accepts no pushes until an admin unarchives it"
         )
@@ -226,6 +230,8 @@ class Credential:
     only: tuple[RepoId, Right] | None = None
     """For a ticket, the only repository that it is valid for, and the highest right that it allows
     (``tickets.py``)."""
+    exemption: str = ""
+    """The digest of the secret that an import or a restore has sent (``exemptions.py``)."""
     session: Session | None = field(default=None, compare=False)
     """The browser session that has presented the credential."""
 
@@ -253,6 +259,8 @@ class Who:
     refs: tuple[str, ...] = ()
     """The only refs that the credential may write (``protect.py``).
     If empty, the credential may write any ref."""
+    exemption: str = ""
+    """As in ``Credential``."""
     expires_at: datetime | None = None
 
 
@@ -524,6 +532,8 @@ def decide(
     on = access.lists.subject(key)
 
     who = identify(access, credential, now, on, shown)
+    if credential.exemption and who is not ANONYMOUS:
+        who = replace(who, exemption=credential.exemption)
     if credential.only:
         repository, ticket_right = credential.only
         most = ticket_right if repository == access.lists.home_id(key) else Right.NONE
@@ -531,7 +541,7 @@ def decide(
             who = replace(who, may=most, noun="ticket of")
 
     has = _highest(access, who.holder, on)
-    closed = _closed(access, who.holder, right, on)
+    closed = _closed(access, who, right, on)
     if creates and has is Right.WRITE:
         group = access.records.get(on)
         if isinstance(group, Group) and group.writers_create:
