@@ -893,6 +893,8 @@ class PushReport:
     0."""
     committed: bool = False
     """Whether the node's history has a push with that key."""
+    advertised_for_s: float | None = None
+    """How long ago the node first advertised that version to that client."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,22 +6,30 @@ unknown, but never wrong.
 """
 
 from collections import OrderedDict
+from typing import NamedTuple
 
 CLIENTS_MAX = 256
 
 
+class Advertisement(NamedTuple):
+    """The highest version that a client was shown, and when it was first shown that version."""
+
+    version: int = 0
+    shown_at: float = 0.0
+
+
 class Advertisements:
-    """The highest version that each recent client was shown."""
+    """The latest advertisement to each recent client."""
 
     def __init__(self) -> None:
-        self._versions: OrderedDict[str, int] = OrderedDict()
+        self._latest: OrderedDict[str, Advertisement] = OrderedDict()
 
-    def note(self, client: str, version: int) -> None:
-        shown_before = self._versions.pop(client, 0)
-        self._versions[client] = max(version, shown_before)
-        if len(self._versions) > CLIENTS_MAX:
-            self._versions.popitem(last=False)
+    def note(self, client: str, version: int, now: float) -> None:
+        before = self._latest.pop(client, Advertisement())
+        self._latest[client] = Advertisement(version, now) if version > before.version else before
+        if len(self._latest) > CLIENTS_MAX:
+            self._latest.popitem(last=False)
 
-    def shown_to(self, client: str) -> int:
-        """Returns the highest version that the client was shown, or 0."""
-        return self._versions.get(client, 0)
+    def shown_to(self, client: str) -> Advertisement:
+        """The version is 0 if the client was shown none."""
+        return self._latest.get(client, Advertisement())

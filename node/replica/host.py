@@ -341,7 +341,8 @@ class ReplicaHost:
         # A flush could wait for a slow disk. The coordinator knows the keys of queued commits.
         search = await self._storage.journal.search_key(self.repository, key, flush=False)
         committed = search.found or key in self.coordinator.keys
-        return PushReport(pending, self.advertisements.shown_to(query.client), committed)
+        shown = self.advertisements.shown_to(query.client)
+        return PushReport(pending, shown.version, committed, self._env.clock.now() - shown.shown_at)
 
     def request(
         self, sender: NodeId, number: str, message: TransportRequest, obstacle: str = ""

@@ -18,6 +18,7 @@ from node.peers.clocks import ClusterClock
 from node.ports.errors import ReadUnavailable
 from node.ports.journal import Journal, KeySearch
 from node.protocol.consensus.outcome import Outcome
+from node.protocol.messages import PushReport
 from node.protocol.model.register import Register
 from node.replica.host import ReplicaHost
 from node.service.write.command import PUSH_KEY_PREFIX, Arrival
@@ -60,6 +61,7 @@ class RepeatSearch:
         self._copies = copies
         self._replica = replica
         self._arrival = arrival
+        self._arrived_at = clock.now()
         self._searched_to = 0
         self._is_outdated = False
 
@@ -123,16 +125,22 @@ class RepeatSearch:
         """Whether the client has asked for the refs anew (D3).
         ``is_known`` says that this node's history has an identical push."""
         arrival = self._arrival
-        shown = self._replica.advertisements.shown_to(arrival.client)
-        if await self._is_current(shown, register, must_be_unused=True):
+        own = self._replica.advertisements.shown_to(arrival.client)
+        is_earlier = own.shown_at <= self._arrived_at
+        if is_earlier and await self._is_current(own.version, register, must_be_unused=True):
             return True
 
+        waited_s = self._clock.now() - self._arrived_at
         reports, elsewhere = await asyncio.gather(
             self._copies.reports(arrival), self._copies.reports_of_other_ends(arrival)
         )
         is_known |= any(report and report.committed for report in reports)
         is_known |= any(report and (report.committed or report.pending) for report in elsewhere)
-        shown = max(report.advertised for report in reports if report)
+        answered = [report for report in reports if report]
+        if is_known:
+            # This copy cannot follow an advertisement that was made after it arrived.
+            answered = [each for each in answered if _is_older(each, waited_s)]
+        shown = max((report.advertised for report in answered), default=0)
         return await self._is_current(shown, register, must_be_unused=is_known)
 
     async def _is_current(self, shown: int, register: Register, *, must_be_unused: bool) -> bool:
@@ -170,7 +178,7 @@ class RepeatSearch:
         else:
             is_new = bool(listing.follows) and replica.register.position.version < NEW_VERSIONS
         client = under_this_name(arrival.client, listing)
-        if not is_new or replica.advertisements.shown_to(client):
+        if not is_new or replica.advertisements.shown_to(client).version:
             return False
 
         reports = await self._copies.reports(replace(arrival, client=client))
@@ -181,6 +189,10 @@ def under_this_name(client: str, listing: Listing) -> str:
     """Returns the key for the advertisements to this client since the latest change of name."""
     version = listing.last.version if listing.last else 0
     return f"{client} {version}"
+
+
+def _is_older(report: PushReport, age_s: float) -> bool:
+    return report.advertised_for_s is None or report.advertised_for_s >= age_s
 
 
 def _doubt(search: KeySearch, identical: IdenticalPushes | None, register: Register) -> str:

@@ -101,11 +101,13 @@ class Repeats:
         if replica is None:
             return
         client = digest_of_client(by)
-        replica.advertisements.note(client, register.position.version)
+        version = register.position.version
+        now = self._clock.now()
+        replica.advertisements.note(client, version, now)
         listing = self._catalog.get(register.repository)
         if listing and (listing.last or listing.follows):
             client_under_name = under_this_name(client, listing)
-            replica.advertisements.note(client_under_name, register.position.version)
+            replica.advertisements.note(client_under_name, version, now)
 
     async def once(self, arrival: Arrival, push: Callable[[Search], Awaitable[Outcome]]) -> Outcome:
         """Calls ``push`` unless that could write a push twice, and returns an outcome that is true

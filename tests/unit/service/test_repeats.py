@@ -220,6 +220,8 @@ async def test_a_copy_that_stalls_after_its_search_is_not_written_after_an_undo(
         await stall.wait()
         committed(await cluster.send(A, CREATE))
         committed(await cluster.git_push(A, DELETE, by=BOB))
+        await asyncio.sleep(1)
+        await cluster.advertise(A)  # Ada begins another push.
         stall.resume.set()
         assert (await late).kind is UNKNOWN
         assert await cluster.version() == 4
