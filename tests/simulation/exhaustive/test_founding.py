@@ -45,7 +45,7 @@ def test_wiped_nodes_form_a_second_cluster_if_no_membership_file_is_saved(monkey
 
 
 def test_nodes_with_read_only_keys_form_a_second_cluster_if_they_need_no_permit(monkeypatch):
-    bound = Bound("", writable=False, emptied=3, pushes=0)
+    bound = Bound("", writable=False, emptied=3, returned=1, pushes=0)
     Explorer(bound).run()
     always = property(lambda _: True, lambda *_: None)
     monkeypatch.setattr(founding._Folder, "may_found", always, raising=False)
