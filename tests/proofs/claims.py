@@ -66,6 +66,14 @@ PROTOCOL = [
         (r": complete, ", r"complete, ([\d,]+) states"),
     ),
     Proof(
+        "labels",
+        "No push commits after a reader has seen the repository deleted",
+        "simulation.exhaustive.labels",
+        1,
+        "No violation in {} complete bounds, with {} states",
+        (r": complete, ", r"complete, ([\d,]+) states"),
+    ),
+    Proof(
         "reconciliation",
         "Outposts converge, and lose no commit",
         "simulation.outposts",
