@@ -7,6 +7,7 @@ import os
 import random
 import re
 import tarfile
+import time
 
 from tests.compatibility import (
     checkout,
@@ -17,7 +18,9 @@ from tests.compatibility import (
     level_6,
     level_7,
     level_8,
+    level_9,
     other_hosts,
+    past_clock,
     receiver,
 )
 from tests.compatibility.fixtures import (
@@ -30,6 +33,7 @@ from tests.compatibility.fixtures import (
     unpack,
 )
 from tests.support.cluster.harness import Work, free_port_range, git, refs_of, run
+from tests.support.fakes.mail import MailSink
 from tests.support.waiting import wait
 
 ARCHIVE_BYTES_MAX = 1_000_000
@@ -43,6 +47,9 @@ MISSED_CHANGES = 270
 TRASH_DAYS = 3650
 """The maximum retention period.
 Deleted repositories in the fixtures are erased when this period ends."""
+AGE_S = 365 * 86_400
+"""A fixture that expires is recorded so long ago.
+A test that runs it on the real clock then fails at once, and not some days later."""
 
 
 def record(cluster, target):
@@ -63,6 +70,7 @@ def record_grown(cluster, target):
     work = _found(cluster, GROWN_BASE_PORT, 1)
     _grow(cluster, work)
     _outpost(cluster, work)
+    _combined_pushes(cluster, work)
     cluster.cli("backup", "backup")
     _describe(cluster)
     _stop(cluster)
@@ -112,6 +120,8 @@ def record_archived(cluster, target):
     with other_hosts.git_host(cluster.folder), other_hosts.bucket(cluster.folder):
         level_7.restore_again(cluster)
         level_7.fill(cluster)
+        # ``token revoke --all`` sends this too, but it would also revoke the fixture's tokens.
+        cluster.write(1, "PUT", "/-/restoration", {"credentials_revoked": True})
         _describe(cluster)
         _stop(cluster)
     _archive(cluster, target / "archived.tar.xz", *other_hosts.ARCHIVED)
@@ -125,6 +135,18 @@ def record_reviewed(cluster, target):
     _describe(cluster)
     _stop(cluster)
     _archive(cluster, target / "reviewed.tar.xz", "backup")
+
+
+def record_queued(cluster, target):
+    with MailSink() as sink:
+        clock = past_clock.starting_at(time.time() - AGE_S, cluster.folder)
+        cluster.settings = receiver.SETTINGS | sink.environment | clock
+        _start_empty(cluster)
+        level_9.fill(cluster, sink)
+        _describe(cluster)
+        _stop(cluster)
+    cluster.expected["stopped_at_s"] = int(time.time() - AGE_S)
+    _archive(cluster, target / "queued.tar.xz", "backup")
 
 
 def record_unfinalized(cluster, target):
@@ -388,11 +410,25 @@ def _outpost(cluster, work):
     cluster.expected["conflicts"] = cluster.read(1, "/repos/alice/far/conflicts")["conflicts"]
 
 
-def _push_while_home_is_down(cluster, work, branch):
+def _combined_pushes(cluster, work):
+    """Lets the outpost send the pushes of two accounts home as one."""
+    cluster.cli("repo", "grant", "alice/far", "bob", "write")
+    cluster.read(FAR_NODE, "/repos/alice/far/access")
+    cluster.cli("down")
+    first = _push_while_home_is_down(cluster, work, "shared")
+    commit = _push_while_home_is_down(cluster, work, "shared", first, cluster.expected["bob_token"])
+    cluster.cli("up")
+    cluster.wait_ready()
+    home = cluster.remote(1, "alice/far")
+    wait(lambda: commit in work.git("ls-remote", home).out, TIMEOUT_S, "the pushes are home", 1)
+    cluster.expected["combined_branch"] = "shared"
+
+
+def _push_while_home_is_down(cluster, work, branch, parent="main~", token=None):
     cluster.cli("start", str(FAR_NODE))
-    work.git("checkout", "--detach", "main~")
+    work.git("checkout", "--detach", parent)
     commit = work.commit("pushed to the outpost")
-    url = cluster.remote(FAR_NODE, "alice/far")
+    url = cluster.remote(FAR_NODE, "alice/far", token)
 
     def try_push():
         ran = work.git("push", url, f"HEAD:refs/heads/{branch}", ok=False)

@@ -20,6 +20,8 @@
                     only in archives. Includes the other hosts; see ``level_7.py``.
     reviewed.tar.xz From 0.9.0. Pull requests in every state, forks, a published repository,
                     credentials that accounts have made, and a backup; see ``level_8.py``.
+    queued.tar.xz   From 0.10.0. A merge queue with waiting entries, code owners, unsent mail, a
+                    session, tokens that other tokens have made, and a backup; see ``level_9.py``.
     unfinalized.tar.xz
                     From 0.9.0. A cluster of the previous release, which this one has used without
                     finalizing it.
@@ -61,6 +63,7 @@ RELEASES = (
     "066be479",
     "436b9e9b",
     "304b2fc5",
+    "face1754",
 )
 """The commits of all releases, oldest first."""
 LATEST = RELEASES[-1]
@@ -111,7 +114,8 @@ class Installation(Cluster):
         )
         arguments = ["-C", str(self.home), *arguments]
         environment = {**inherited, **self.settings, **(env or {})}
-        if python == sys.executable and not stdin:
+        # Only a new process loads the library of ``past_clock.py``.
+        if python == sys.executable and not stdin and "LD_PRELOAD" not in self.settings:
             return run_gitquorum(arguments, environment, self.folder, timeout_s, ok)
         command = [python, "-P", "-m", "node", *arguments]
         return run(command, environment, self.folder, timeout_s, ok, stdin)

@@ -20,6 +20,7 @@ import yaml
 from tests.compatibility import other_hosts, receiver
 from tests.compatibility.fixtures import FOLDER, TIMEOUT_S
 from tests.support.cluster.harness import Work, git, run
+from tests.support.fakes.mail import MailSink
 
 HERE = Path(__file__).parent
 CALLS = [
@@ -102,8 +103,10 @@ def observed(cluster, release, calls):
         receiver.receiving() as deliveries,
         other_hosts.git_host(cluster.folder),
         other_hosts.bucket(cluster.folder),
+        MailSink() as sink,
         closing(cluster),
     ):
+        cluster.settings |= sink.environment
         cluster.up()
         cluster.wait_ready()
         facts = set(_openapi(cluster.read(1, "/openapi.json")))
@@ -170,7 +173,7 @@ def _command(cluster, call, known):
     # .venv is activated.
     settings = {"login": {"GITQUORUM_TOKEN": cluster.token}, "env": {"PATH": os.defpath}}
     ran = cluster.cli(*arguments, ok=False, env=settings.get(words[1]), stdin=stdin.encode())
-    # An intended break of 0.10.0: a script must give its consent. The other facts must still hold.
+    # Some calls are older than the rule that a script must give its consent.
     if "to agree, add --yes" in ran.err:
         ran = cluster.cli(*arguments, "--yes", ok=False)
     (cluster.folder / "last-output").write_text(ran.out)

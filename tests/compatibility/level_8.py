@@ -8,12 +8,12 @@ Besides the usual keys, ``expected.json`` has these:
     answers      What GitHub's API showed of the pull requests, by path.
     draft        A draft release of ``APP``, and its asset.
     forks        The forks of ``APP``, and the objects that each holds although no ref reaches them.
+                 Only the forks of 0.9.0 hold any.
     published    A repository that was made public after a force-push, and what that push removed.
     set_up_by    The token, key and hook of ``APP`` that each of two accounts has made. One of the
                  accounts was disabled afterwards.
 """
 
-import json
 import os
 from dataclasses import replace
 
@@ -30,7 +30,6 @@ LONG_NAME = f"acme/{'long' * 25}"
 AUTHOR = "bob"
 REVIEWER = "carol"
 METHODS = ("merge", "squash", "rebase")
-BACKUP_FORMAT = 6
 _NOT_STORED = ("mergeable", "mergeable_state", "rebaseable", "unmet_requirements")
 """The fields of a pull request that a node computes whenever it is asked."""
 
@@ -52,13 +51,11 @@ def fill(cluster):
     _forks(cluster)
     _published(cluster)
     cluster.expected["set_up_by"] = {name: _set_up(cluster, name) for name in ("dave", "erin")}
-    cluster.cli("user", "disable", "erin", "--yes")
+    cluster.write(1, "PATCH", "/access?settle_later=true", {"erin": {"disabled": True}})
     cluster.expected["set_up_by"]["erin"]["disabled"] = True
     cluster.expected["answers"] = answers(cluster, 1)
     cluster.expected["metadata"] = {APP: None}
     cluster.cli("backup", "make", "backup")
-    (manifest,) = (cluster.folder / "backup" / "backups").iterdir()
-    assert json.loads(manifest.read_text())["format"] == BACKUP_FORMAT
 
 
 def answers(cluster, node):
@@ -148,7 +145,7 @@ def _swept(cluster, work):
     _review(cluster, pull, "COMMENT")
     _close(cluster, pull)
     _delete_branch(cluster, work, pull)
-    cluster.cli("repo", "sweep", SWEPT, "--now", "--yes")
+    cluster.cli("repo", "sweep", SWEPT, "--now", "--commit", pull["head"], "--yes")
     wait(lambda: pull["head"] not in _objects(cluster, SWEPT), TIMEOUT_S, "the head is gone", 1)
     cluster.expected["swept_pull"] = pull
 
@@ -236,7 +233,6 @@ def _forks(cluster):
         reached = git("rev-list", "--all", "--objects", "--no-object-names", cwd=copy).out.split()
         held = _objects(cluster, name)
         unreached = {oid: kind for oid, kind in held.items() if oid not in reached}
-        assert unreached
         forks[name] = {"parent": APP, "public": public, "unreached_objects": unreached}
 
 

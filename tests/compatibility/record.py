@@ -30,6 +30,7 @@ LATER_STATES = {
     "restored": data.record_restored,
     "archived": data.record_archived,
     "reviewed": data.record_reviewed,
+    "queued": data.record_queued,
     "unfinalized": data.record_unfinalized,
 }
 

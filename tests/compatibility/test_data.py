@@ -167,12 +167,15 @@ def test_a_list_on_disk_is_read_and_edited_before_and_after_the_cluster_is_final
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("state", ["unfinalized", "listless", "listing"])
+@pytest.mark.parametrize(
+    ("release", "state"),
+    [(each, state) for state in ("unfinalized", "listless", "listing") for each in having(state)],
+)
 @pytest.mark.xdist_group("webhook port")
-def test_a_cluster_of_0_9_0_that_cannot_be_upgraded_node_by_node_is_converted(state, tmp_path):
+def test_a_cluster_that_cannot_be_upgraded_node_by_node_is_converted(release, state, tmp_path):
     with (
         receiver.receiving() as deliveries,
-        closing(unpack("304b2fc5", state, tmp_path)) as cluster,
+        closing(unpack(release, state, tmp_path)) as cluster,
     ):
         cluster.settings = receiver.SETTINGS
         start_without_node_1(cluster)

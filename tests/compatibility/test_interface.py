@@ -22,29 +22,7 @@ from tests.compatibility.fixtures import (
 )
 from tests.support.values.ssh import need
 
-INTENDED_BREAKS = {
-    "With --revoke, a departing account's webhook is removed, so the successor's log lacks it.": [
-        f"log bob --since 2001-01-01T00:00 --until 2101-01-01T00:00 --json => $[].{side}.{field}"
-        for side in ("before", "after")
-        for field in ("by", "owned", "refs", "repos", "since", "url")
-    ],
-    "An import fails if it may not read the rules of the source's protected branches.": [
-        "$URL/alice copies --jobs 2 --json => exit 0",
-        "$URL/alice copies --jobs 2 --json => $.counts.imported",
-    ],
-    "`repo export` no longer has a second name, which was easily taken for `push-mirror`.": [
-        "gitquorum repo mirror",
-    ],
-    "A setting without an effect is no longer listed. A node still accepts it.": [
-        "setting plain_packs",
-    ],
-    "A webhook goes only through its proxy.": ["event hook proxy bypassed"],
-    "Each event is logged once, under one name.": ["event reply to … of … not sent: …"],
-    "Every cluster has its lists on disk, so two steps that could fail are gone.": [
-        "event access record not removed",
-        "event list not moved to disk",
-    ],
-}
+INTENDED_BREAKS = {}
 """Maps what users gain to the facts that are given up for it.
 
 A failing test prints one lost fact in each line. To give it up, copy the line, or a part of it. An
@@ -142,11 +120,7 @@ def test_the_commands_of_a_machine_answer_as_in_the_latest_release(tmp_path):
 
 def assert_unchanged(nodes_python=""):
     need("ssh-keygen", "git-lfs")
-    # The changelog tells scripts to use the other name of this command.
-    earlier = {
-        fact.replace("gitquorum repo mirror", "gitquorum repo export")
-        for fact in interface.recorded(LATEST, "observed")
-    }
+    earlier = interface.recorded(LATEST, "observed")
     made = {fact.partition(" => ")[0] for fact in earlier}
     calls = [call for call in interface.CALLS if call in made]
     # Avoids tmpfs, where a node cannot tell whether the disk is encrypted.

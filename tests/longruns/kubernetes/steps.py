@@ -23,8 +23,8 @@ from tests.support.waiting import wait
 
 ROOT = Path(__file__).parents[3]
 IMAGE = "registry.example.org/gitquorum"
-OLD_COMMIT = "304b2fc5"
-OLD_VERSION = "0.9.0"
+OLD_COMMIT = "face1754"
+OLD_VERSION = "0.10.0"
 HUB = "10.199.0.1"
 """This process's address in the network of ``cluster.sh``."""
 STEP_S = 900.0

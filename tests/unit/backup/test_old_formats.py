@@ -16,7 +16,17 @@ RELEASES = Path(__file__).parents[2] / "compatibility" / "releases"
 
 @pytest.mark.parametrize(
     "release",
-    ["bc91165", "0252c061", "9500abfe", "7146d9fd", "1097801f", "066be479", "436b9e9b", "304b2fc5"],
+    [
+        "bc91165",
+        "0252c061",
+        "9500abfe",
+        "7146d9fd",
+        "1097801f",
+        "066be479",
+        "436b9e9b",
+        "304b2fc5",
+        "face1754",
+    ],
 )
 def test_pruning_keeps_every_file_that_the_backup_of_a_release_needs(release, tmp_path):
     with tarfile.open(RELEASES / release / "clean.tar.xz") as archive:
