@@ -181,7 +181,7 @@ class Installation(Cluster):
         return self.url(node, name).replace("//", f"//git:{token}@" if token else "//")
 
     def finalize(self):
-        """A cluster that was converted is finalized already."""
+        """A cluster that was converted may have finalized itself already."""
         assert self.cli("upgrade", "finalize", "--yes", "--json").json()["state"] == "finalized"
 
     def ready(self):

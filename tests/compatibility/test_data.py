@@ -61,11 +61,12 @@ def test_a_stopped_cluster_has_all_its_data_before_and_after_it_is_finalized(rel
         cluster.settings = receiver.SETTINGS
         cluster.up()
         cluster.wait_ready()
-        assert levels(cluster) == {LOWEST if release == LATEST else HIGHEST}
         if release == LATEST:
+            assert levels(cluster) == {LOWEST}
             check_node(cluster, 1)
             write_metadata(cluster, "before")
             cluster.finalize()
+        wait_until_finalized(cluster)
 
         check_logins(cluster, 2)
         check_metadata(cluster, 2)
@@ -179,7 +180,7 @@ def test_a_cluster_that_cannot_be_upgraded_node_by_node_is_converted(release, st
     ):
         cluster.settings = receiver.SETTINGS
         start_without_node_1(cluster)
-        assert levels(cluster) == {HIGHEST}
+        wait_until_finalized(cluster)
         check_lists(cluster)
         check_webhooks(cluster, deliveries, push(cluster))
         check_proofs(cluster)
@@ -209,6 +210,7 @@ def test_a_grown_cluster_is_upgraded_and_finalized_without_data_loss(release, tm
         for node in (3, FAR_NODE):
             check_node(cluster, node)
         check_regions(cluster, "after")
+        check_combined_pushes(cluster)
         write_metadata(cluster, "after")
         check_webhooks(cluster, deliveries, push(cluster))
         check_undelete(cluster)
@@ -299,6 +301,11 @@ def check_restore(old, folder):
 
 def levels(cluster):
     return {cluster.read(node, "/health")["level"] for node in cluster.nodes}
+
+
+def wait_until_finalized(cluster):
+    """A converted cluster finalizes itself once all its nodes run."""
+    wait(lambda: levels(cluster) == {HIGHEST}, TIMEOUT_S, "the cluster is finalized", 0.2)
 
 
 def check_lists(cluster):
@@ -572,6 +579,21 @@ def check_regions(cluster, branch):
     refs[f"refs/heads/{branch}"] = work.commit()
     assert "taken by the outpost eu" in work.git("push", "origin", f"main:{branch}").err
     wait_until_home_has(cluster, refs)
+
+
+def check_combined_pushes(cluster):
+    """Checks that Alice cannot approve her push, which the outpost has sent home with Bob's."""
+    branch = cluster.expected.get("combined_branch")
+    if not branch:
+        return
+    api = "/api/v3/repos/alice/far"
+    clone(cluster, 1, "alice/far").git("push", "origin", f"origin/{branch}~2:refs/heads/base")
+    cluster.cli("repo", "protect", "alice/far", "base", "--approvals", "1")
+    bob = replace(cluster, token=cluster.expected["bob_token"])
+    bob.write(1, "POST", f"{api}/pulls", {"title": "Shared", "head": branch, "base": "base"})
+    cluster.write(1, "POST", f"{api}/pulls/1/reviews", {"event": "APPROVE"})
+    unmet = bob.read(1, f"{api}/pulls/1")["unmet_requirements"]
+    assert [each["kind"] for each in unmet] == ["approvals"]
 
 
 def wait_until_home_has(cluster, refs):

@@ -8,22 +8,25 @@ from contextlib import closing
 import pytest
 
 from node.migrations.first_journal import stored_format
-from node.migrations.old_disks import converted_levels
 from node.migrations.rolling_upgrade import obstacle
-from node.ports.errors import MembersChanged, NoAnswer, StorageError
-from node.protocol.levels import FINAL, INITIAL, Levels
-from node.protocol.messages import Pong
+from node.ports.errors import MembersChanged, StorageError
+from node.protocol.levels import INITIAL, LOWEST, Recorded
 from node.protocol.model.quorum import VoterSet
-from node.protocol.recovery.epochs import MemberRecord, MemberState
+from node.protocol.recovery.epochs import MemberState
 from node.storage.journal.journal import SqliteJournal
-from node.storage.journal.levels import format_of
+from node.storage.journal.levels import format_of, store_level
 from node.storage.journal.schema import has_its_tables
-from node.storage.journal.tables.rows import row_sum
-from tests.compatibility.fixtures import LATEST, RELEASES, extract
+from tests.compatibility.fixtures import LATEST, RELEASES, extract, having
 from tests.compatibility.migration.sample import JOURNAL, open_journal, preserved
 from tests.longruns.crash import watch
 
-OLDER = [(release, "clean") for release in RELEASES[:-1]] + [(LATEST, "unfinalized")]
+OLDER = [(release, "clean") for release in RELEASES[:-1]] + [
+    (release, state)
+    for state in ("unfinalized", "listless", "listing")
+    for release in having(state)
+]
+CONVERTED = (INITIAL, Recorded.CONVERSION, MemberState.MEMBER)
+"""Such a node takes a higher level only from its peers, or once they are all converted."""
 
 
 def data_of(release, state, folder):
@@ -32,10 +35,10 @@ def data_of(release, state, folder):
 
 
 async def reopened(data, **options):
-    """Returns the node's levels and its state as a member."""
+    """Returns the node's levels, what its journal knows about them, and its state as a member."""
     journal = SqliteJournal.open(data, node="node-1", cluster="gitquorum", **options)
     try:
-        return journal.levels.current, journal.epochs.member_record.state
+        return journal.levels.current, journal.levels.recorded, journal.epochs.member_record.state
     finally:
         await journal.close()
 
@@ -46,66 +49,40 @@ def read(data, query):
 
 
 @pytest.mark.parametrize(("release", "state"), OLDER)
-async def test_a_member_below_the_lowest_level_goes_to_the_highest(release, state, tmp_path):
+async def test_a_journal_below_the_lowest_level_is_converted(release, state, tmp_path):
     data = data_of(release, state, tmp_path)
     before = preserved(data / JOURNAL)
     assert "below level" in read(data, obstacle)
-    assert await reopened(data) == (FINAL, MemberState.MEMBER)
-    assert await reopened(data) == (FINAL, MemberState.MEMBER)
+    assert await reopened(data) == CONVERTED
+    assert await reopened(data) == CONVERTED
     assert read(data, has_its_tables)
     assert preserved(data / JOURNAL) == before
     assert read(data, obstacle) == ""
 
 
-@pytest.mark.parametrize("state", ["clean", "listless", "listing"])
-async def test_a_journal_of_the_lowest_level_stays_at_it(state, tmp_path):
-    """Only its peers know whether a node without lists has merely missed them."""
-    data = data_of(LATEST, state, tmp_path)
+async def test_a_journal_of_the_lowest_level_stays_at_it(tmp_path):
+    data = data_of(LATEST, "clean", tmp_path)
     before = read(data, format_of)
-    assert await reopened(data) == (INITIAL, MemberState.MEMBER)
+    assert await reopened(data) == (INITIAL, Recorded.LEVEL, MemberState.MEMBER)
     assert read(data, format_of) == before
-    assert bool(read(data, obstacle)) is (state != "clean")
+    assert read(data, obstacle) == ""
 
 
-async def test_a_node_that_stopped_halfway_through_finalizing_starts_at_the_lowest_level(tmp_path):
+async def test_a_node_that_stopped_halfway_through_finalizing_is_converted(tmp_path):
     data = data_of(LATEST, "clean", tmp_path)
     with closing(sqlite3.connect(data / JOURNAL)) as db, db:
-        db.execute("UPDATE level SET active = 7, sum = ?", (row_sum("level", 7),))
-    assert await reopened(data) == (INITIAL, MemberState.MEMBER)
+        store_level(db, LOWEST - 1)
+    assert "has not finished" in read(data, obstacle)
+    assert await reopened(data) == CONVERTED
 
 
 async def test_a_rejoining_node_does_not_choose_its_clusters_level(tmp_path):
     data = data_of(LATEST, "unfinalized", tmp_path)
-    assert await reopened(data, lost="a write is missing") == (INITIAL, MemberState.REJOINING)
+    levels, recorded, state = await reopened(data, lost="a write is missing")
+    assert levels == INITIAL
+    assert recorded is not Recorded.LEVEL
+    assert state is MemberState.REJOINING
     assert read(data, has_its_tables)
-
-
-@pytest.mark.parametrize(
-    ("state", "levels", "expected"),
-    [
-        (MemberState.MEMBER, Levels(), INITIAL),
-        (MemberState.MEMBER, INITIAL, INITIAL),
-        (MemberState.MEMBER, FINAL, FINAL),
-        (MemberState.MEMBER, Levels(8, 7, 7, 7), FINAL),
-        (MemberState.REJOINING, INITIAL, FINAL),
-    ],
-)
-async def test_an_old_disk_does_not_finalize_a_cluster_at_the_lowest_level(
-    state, levels, expected, tmp_path
-):
-    asked = []
-
-    async def ask(peer):
-        asked.append(peer)
-        if peer == "node-3":
-            raise NoAnswer("node-3 is down")
-        return Pong("journal", 1, 0, True, member_record=MemberRecord(state), levels=levels)
-
-    data = data_of(LATEST, "unfinalized", tmp_path)
-    chosen = await converted_levels(data, ["node-2", "node-3"], ask)
-    assert await reopened(data, converted_levels=chosen) == (expected, MemberState.MEMBER)
-    await converted_levels(data, ["node-2", "node-3"], ask)
-    assert asked == ["node-2", "node-3"]
 
 
 async def test_a_journal_that_is_refused_keeps_its_format(tmp_path):
@@ -149,7 +126,7 @@ def test_a_kill_or_a_full_disk_at_any_write_leaves_the_old_journal_or_the_new_on
             formats.add(format_of(db))
             assert has_its_tables(db), fault
         shutil.rmtree(tmp_path / "copy")
-        assert asyncio.run(reopened(data)) == (FINAL, MemberState.MEMBER), fault
+        assert asyncio.run(reopened(data)) == CONVERTED, fault
         assert preserved(data / JOURNAL) == before, fault
     assert formats == {10, read(data, format_of)}
     assert any("the journal was not converted" in each for each in refusals)
