@@ -29,7 +29,7 @@ def old_schema(number: int, base: Schema) -> Schema:
     return [row for row in base if _ADDED_IN.get(str(row[1]), 0) <= number]
 
 
-def convert(db: sqlite3.Connection, base: Schema, _levels: object = None) -> None:
+def convert(db: sqlite3.Connection, base: Schema) -> None:
     """Does nothing unless the journal has an old format. Raises ``StorageError``."""
     old = format_of(db)
     if old not in OLD_FORMATS:

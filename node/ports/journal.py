@@ -14,7 +14,7 @@ from node.ports.list_index import IncomingList
 from node.protocol.consensus.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.consensus.outcome import OutcomeKind, VoterReport
 from node.protocol.consensus.set_aside import SetAside
-from node.protocol.levels import FINAL, Levels
+from node.protocol.levels import FINAL, Levels, Recorded
 from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
@@ -39,6 +39,9 @@ class LevelStore(Protocol):
 
     @property
     def current(self) -> Levels: ...
+
+    @property
+    def recorded(self) -> Recorded: ...
 
     async def raise_to(self, levels: Levels) -> None:
         """Merge ``levels`` into ``current``, durably and atomically. Raises ``StorageError``."""

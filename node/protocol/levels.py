@@ -127,7 +127,8 @@ def report(own: Levels, recorded: Recorded, *, is_member: bool) -> Report:
     """What a node tells its peers (U6). A member whose journal was never converted has founded or
     joined a cluster at the lowest level or above."""
     is_known = recorded is Recorded.LEVEL or (is_member and recorded is Recorded.NOTHING)
-    return Report(own if is_known else WITHHELD, is_member)
+    levels = own if is_known else replace(WITHHELD, supported=own.supported)
+    return Report(levels, is_member)
 
 
 def learn(own: Levels, told: Report, peers: Collection[Report]) -> Levels | None:

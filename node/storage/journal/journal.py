@@ -55,7 +55,6 @@ from node.ports.journal import (
 )
 from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.consensus.set_aside import SetAside
-from node.protocol.levels import FINAL, Levels
 from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
@@ -194,15 +193,13 @@ class SqliteJournal:
         cluster: str,
         members: VoterSet | None = None,
         lost: str = "",
-        converted_levels: Levels = FINAL,
         waiting_max: int = WAITING_MAX,
         linger_s: float = LINGER_S,
         transactions_max: int = TRANSACTIONS_MAX,
     ) -> SqliteJournal:
         """Locks the data directory, and checks, converts or creates the journal. Blocking: call it
         in a thread. Pass a reason in ``lost`` if a write by this process is known to be missing.
-        The node must then rejoin, whatever the files contain. ``converted_levels`` are the levels
-        of a member whose journal is converted.
+        The node must then rejoin, whatever the files contain.
 
         Raises:
             DataDirectoryInUse: another process uses it.
@@ -221,7 +218,7 @@ class SqliteJournal:
             try:
                 if members is not None:
                     check_members(connection, members)
-                convert(connection, schema_of(BASE_FORMAT), converted_levels)
+                convert(connection, schema_of(BASE_FORMAT))
                 return cls(
                     data_dir,
                     identity,

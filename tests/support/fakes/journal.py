@@ -173,6 +173,7 @@ class MemoryJournal:
         other.damaged = dict(self.damaged)
         self.epochs.copy_to(other.epochs)
         other.levels.current = self.levels.current.restarted()
+        other.levels.recorded = self.levels.recorded
         return other
 
     def write(
