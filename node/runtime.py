@@ -1212,7 +1212,7 @@ def _client_service(
     commits: CommitsAdapter,
 ) -> Service:
     """Lists everything that the API calls."""
-    env, storage, _, _ = base.parts
+    env, _, _, _ = base.parts
     access = placement.access
     reading = ReadServices(base, replication, repairs, git)
     writing = WriteServices(base, replication, git, access, commits)
