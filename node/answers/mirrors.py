@@ -68,7 +68,8 @@ class MirrorShown(TypedDict):
     since: Time
     state: Annotated[
         Literal["current", "behind", "failing", "paused", "unknown"],
-        "It is unknown while too few nodes can tell whether anything waits.",
+        "It is current only if a comparison has found the targets equal. It is unknown while that "
+        "is running, or too few nodes answer.",
     ]
     waiting: Annotated[int, "The number of repositories that are behind, counted up to about 100."]
     lag_s: Annotated[float, "How long the nodes have known of the oldest change that waits."]

@@ -55,7 +55,7 @@ def _failing(code: str, found: list[tuple[MirrorShown, MirrorProblemShown]]) -> 
 def _waiting(state: str, found: list[MirrorShown]) -> Check:
     names = some([each["name"] for each in found])
     if state == "unknown":
-        return Check(CHECK, "note", f"too few nodes know the state of {names}")
+        return Check(CHECK, "note", f"the comparison with the target is incomplete for {names}")
     lag_s = max(each["lag_s"] for each in found)
     detail = f"still being sent after {duration(lag_s)}: {names}"
     if lag_s < LATE_S:

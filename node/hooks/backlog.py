@@ -11,7 +11,7 @@ then ends with the next push, so that the other refs do not wait.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import islice
 from math import inf
@@ -69,9 +69,19 @@ class Copy:
     """Whether the repository has moved to other nodes."""
 
 
+@dataclass(slots=True)
+class Comparison:
+    """Makes a mirror update a repository although it has not changed (``mirrors/comparisons.py``).
+    Only the node that has queued it knows of it."""
+
+    id: str
+    version: int
+    has_failed: bool = False
+
+
 @dataclass(slots=True, weakref_slot=True, eq=False)
 class Waiting:
-    """A repository with undelivered events."""
+    """A repository with undelivered events, or one that a mirror compares with its target."""
 
     version: int
     copy: Copy
@@ -79,6 +89,16 @@ class Waiting:
     failing: Failing | None = None
     paused_up_to: float = inf
     """A version above this one ends the pause of ``failing``."""
+    comparison: Comparison | None = None
+
+    @property
+    def is_unchanged(self) -> bool:
+        return self.comparison is not None and self.comparison.version == self.version
+
+    @property
+    def may_be_equal(self) -> bool:
+        """Whether it waits only for the first attempt of a comparison."""
+        return self.comparison is not None and self.is_unchanged and not self.comparison.has_failed
 
 
 class Backlog:
@@ -120,6 +140,14 @@ class Backlog:
         """Whether the receiver failed to accept the last event."""
         return self._failing is not None
 
+    @property
+    def is_comparing(self) -> bool:
+        return any(waiting.may_be_equal for waiting in self.waiting.values())
+
+    def behind(self) -> Iterator[RepoId]:
+        """Yields the repositories that have changed or failed, oldest first."""
+        return (key for key, waiting in self.waiting.items() if not waiting.may_be_equal)
+
     def is_idle(self, now: float) -> bool:
         """Whether nothing is waiting, and every repository may have its next event."""
         return not (
@@ -138,6 +166,8 @@ class Backlog:
 
     def moved(self, repository: RepoId, version: int, copy: Copy, now: float) -> None:
         waiting = self.waiting.setdefault(repository, Waiting(version, copy, now))
+        if waiting.may_be_equal:
+            waiting.since_at = now
         waiting.version = version
         waiting.copy = copy
 
@@ -145,7 +175,8 @@ class Backlog:
         """Records that some node has handled all events up to this version."""
         waiting = self.waiting.pop(repository, None)
         self.failures.pop(repository, None)
-        self.rest(repository, now)
+        if waiting is None or not waiting.may_be_equal:
+            self.rest(repository, now)
         if waiting is not None and waiting.version > version:
             self.waiting[repository] = Waiting(waiting.version, waiting.copy, now)
         if repository == self._troubled:
@@ -171,7 +202,8 @@ class Backlog:
         self, page: Iterable[RepoId], mine: Callable[[RepoId, VoterSet], bool], now: float
     ) -> list[tuple[RepoId, int]]:
         """Returns the repositories of ``page`` that are due for delivery by this node. Repositories
-        without a failure come first. The rest are ordered by their last failure, oldest first."""
+        without a failure come first. The rest are ordered by their last failure, oldest first, and
+        are followed by the comparisons."""
         self._resting = {
             repository: until for repository, until in self._resting.items() if until > now
         }
@@ -183,12 +215,17 @@ class Backlog:
         found = []
         for repository in page:
             waiting = self.waiting.get(repository)
-            if not waiting or repository in self._resting or repository in self.sending:
+            if not waiting or repository in self.sending:
+                continue
+            if waiting.may_be_equal:
+                found.append((inf, repository, waiting.version))
+                continue
+            if repository in self._resting:
                 continue
             failing = waiting.failing if waiting.version <= waiting.paused_up_to else None
             if failing and (paused or now < failing.again_at):
                 continue
-            if mine(repository, waiting.copy.voters):
+            if waiting.is_unchanged or mine(repository, waiting.copy.voters):
                 failed_at = failing.last_at if failing else -inf
                 found.append((failed_at, repository, waiting.version))
         found.sort(key=lambda each: each[0])
@@ -241,6 +278,8 @@ class Backlog:
         if waiting is None:  # another node has finished the update
             return
         self.failures[repository] = (failure, now)
+        if waiting.comparison:
+            waiting.comparison.has_failed = True
         if failure.concerns_repository:
             self.accepted()
             self.failed(repository, str(failure), now)

@@ -13,7 +13,7 @@ from weakref import WeakValueDictionary
 
 from node.access.hooks.hooks import Hook
 from node.access.state import AccessState
-from node.hooks.backlog import Backlog, Copy, Kind, id_of
+from node.hooks.backlog import Backlog, Comparison, Copy, Kind, Waiting, id_of
 from node.hooks.mail.hook import MAIL, mail_hook
 from node.protocol.messages import HookCursor
 from node.protocol.model.ids import RepoId
@@ -66,14 +66,34 @@ class Backlogs:
         copy.sequence = sequence
         return copy
 
+    def copy_of(self, repository: RepoId, voters: VoterSet, sequence: int) -> Copy:
+        """Like ``located``, but for a repository that has not changed."""
+        return self._copies.setdefault(repository, Copy(voters, frozenset(voters.nodes), sequence))
+
     def moved(
         self, name: str, hook: Hook, repository: RepoId, version: int, copy: Copy, now: float
     ) -> None:
+        self._touched(name, hook, now).moved(repository, version, copy, now)
+
+    def compare(
+        self,
+        name: str,
+        mirror: Hook,
+        repository: RepoId,
+        comparison: Comparison,
+        copy: Copy,
+        now: float,
+    ) -> None:
+        """Queues a comparison, unless the repository is waiting anyway."""
+        waiting = Waiting(comparison.version, copy, now, comparison=comparison)
+        self._touched(name, mirror, now).waiting.setdefault(repository, waiting)
+
+    def _touched(self, name: str, hook: Hook, now: float) -> Backlog:
         hook_id = id_of(name, hook)
         if hook_id not in self._all:
             self._all[hook_id] = Backlog(name, hook)
-        self._all[hook_id].moved(repository, version, copy, now)
         self._recent[hook_id] = now + RECENT_S
+        return self._all[hook_id]
 
     def seen(self, cursor: HookCursor, now: float) -> None:
         if backlog := self._all.get(cursor.hook):
@@ -119,7 +139,7 @@ class Backlogs:
     def oldest_s(self, now: float, kind: Kind = "webhook") -> float:
         """Returns the seconds since this node learned of the oldest undelivered event."""
         backlogs = (each for each in self if each.waiting and each.kind == kind)
-        firsts = (next(iter(backlog.waiting.values())) for backlog in backlogs)
+        firsts = (each.waiting[key] for each in backlogs for key in islice(each.behind(), 1))
         return max((now - waiting.since_at for waiting in firsts), default=0.0)
 
     def waiting(self, hook_ids: Iterable[str] | None) -> list[Backlog]:

@@ -87,6 +87,11 @@ class Follower:
         """Whether some repositories may not have been queued for their mirrors yet."""
         return self._needs_scan or self._scanned is not None
 
+    @property
+    def sequence(self) -> int:
+        """The last sequence number that was read."""
+        return self._sequence
+
     async def resume(self) -> None:
         """Continues from the stored checkpoint, unless it belongs to another journal or to a later
         state of this one."""

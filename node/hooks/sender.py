@@ -28,7 +28,7 @@ from node.access.terms import Term
 from node.catalog.restoration import held_back, holds_webhooks
 from node.common.fair_shares import FairShares
 from node.common.tasks import Tasks
-from node.hooks.backlog import Backlog, Kind, id_of
+from node.hooks.backlog import Backlog, Comparison, Kind, id_of
 from node.hooks.backlogs import Backlogs, hook_of, oldest_events
 from node.hooks.cursors import Cursors
 from node.hooks.delivery import AccessRecords, Delivery, Superseded
@@ -37,8 +37,9 @@ from node.hooks.follower import Follower
 from node.hooks.mail.delivery import MailDelivery
 from node.hooks.mail.hook import MAIL, is_mail, mail_hook
 from node.hooks.mail.mailer import Mailer
+from node.hooks.mirrors.comparisons import Comparisons
 from node.hooks.mirrors.delivery import MirrorDelivery
-from node.hooks.mirrors.reports import reports_of
+from node.hooks.mirrors.reports import reports_of, undecided
 from node.hooks.outboxes import Unfinished
 from node.hooks.pauses import Pauses
 from node.ports.errors import NodeError
@@ -95,6 +96,9 @@ class Sender:
         self.exchange = Exchange(env, cluster.peers, self._cursors, self.backlogs, self._pauses)
         self._follower = Follower(
             env, storage.journal, cluster, replicas, access, self._cursors, self.backlogs
+        )
+        self._comparisons = Comparisons(
+            env, storage.journal, cluster.catalog, access, self.backlogs
         )
         self._records_changed = records_changed
         self._env = env
@@ -174,8 +178,7 @@ class Sender:
     async def page(self, asked: HookCursors) -> HookCursorPage:
         """Answers a peer's query."""
         if asked.with_mirrors:
-            reports = await self._mirror_reports(asked.hook_ids)
-            return HookCursorPage(mirrors=UNSET if reports is None else reports)
+            return await self._mirror_page(asked)
         self._follower.asked(asked.events or ())
         return self._with_status(await self.exchange.page(asked), asked)
 
@@ -190,28 +193,51 @@ class Sender:
             return ()
         return await self.exchange.ask_all(HookCursors(with_waiting=True, hook_ids=tuple(hook_ids)))
 
-    async def mirror_reports(self, hook_ids: Sequence[str]) -> list[Sequence[MirrorReport]]:
-        """Returns the reports of each node that knows what these mirrors lack."""
-        question = HookCursors(hook_ids=tuple(hook_ids), with_mirrors=True)
-        own, pages = await asyncio.gather(self.page(question), self.exchange.ask_all(question))
-        return [page.mirrors for page in (own, *pages) if isinstance(page.mirrors, tuple)]
+    @property
+    def senders(self) -> frozenset[NodeId]:
+        """The nodes among which each repository's sender is chosen."""
+        unanswering = self._cluster.peers.heartbeats.unanswering
+        return (self.exchange.known_peers - unanswering) | {self._env.config.me}
 
-    async def _mirror_reports(self, hook_ids: Sequence[str]) -> tuple[MirrorReport, ...] | None:
+    async def mirror_pages(
+        self, hook_ids: Sequence[str], *, compare: bool = False
+    ) -> dict[NodeId, HookCursorPage]:
+        """Returns the answer of each node that knows what these mirrors lack. With ``compare``,
+        the nodes first begin to compare them with their targets."""
+        question = HookCursors(tuple(hook_ids), with_mirrors=True, compare=compare or UNSET)
+        live = self.exchange.known_peers - self._cluster.peers.silent
+        asking = self.exchange.ask(dict.fromkeys(live, question))
+        own, pages = await asyncio.gather(self.page(question), asking)
+        pages[self._env.config.me] = own
+        return {node: page for node, page in pages.items() if isinstance(page.mirrors, tuple)}
+
+    async def _mirror_page(self, asked: HookCursors) -> HookCursorPage:
         """Reads the newest records and changes first. Otherwise a mirror would look current for up
-        to a round after a push. Returns ``None`` if this node cannot tell."""
-        following = self._tasks.spawn(self._follow_newest())
+        to a round after a push. The page is empty if this node cannot tell."""
+        following = self._tasks.spawn(self._follow_newest(asked.hook_ids if asked.compare else ()))
         await asyncio.wait([following], timeout=REPORT_S)
-        if not following.done() or following.cancelled() or not following.result():
-            return None
-        return None if self._follower.is_scanning else self.known_mirror_reports(hook_ids)
+        is_informed = following.done() and not following.cancelled() and following.result()
+        if not is_informed or self._follower.is_scanning:
+            return HookCursorPage()
+        return HookCursorPage(
+            mirrors=self.known_mirror_reports(asked.hook_ids),
+            undecided=tuple(undecided(self.backlogs.waiting(asked.hook_ids))) or UNSET,
+        )
 
     def known_mirror_reports(self, hook_ids: Sequence[str]) -> tuple[MirrorReport, ...]:
         """Returns what these mirrors lacked in this node's last round."""
         return tuple(reports_of(self.backlogs.waiting(hook_ids), self._env.clock.now()))
 
-    async def _follow_newest(self) -> bool:
+    async def _follow_newest(self, compared: Sequence[str]) -> bool:
+        def is_mine(repository: RepoId, voters: VoterSet) -> bool:
+            me = self._env.config.me
+            return me in voters.nodes and preferred(repository, voters, self.senders) == me
+
         with suppress(NodeError):
-            return await self._access.try_refresh() and await self._follow()
+            if await self._access.try_refresh() and await self._follow():
+                for hook_id in compared:
+                    await self._comparisons.begin(hook_id, is_mine, self._follower.sequence)
+                return True
         return False
 
     async def copy_cursors(self, repository: RepoId, voters: Collection[NodeId]) -> bool:
@@ -450,13 +476,14 @@ class Sender:
 
     async def _send(self, backlog: Backlog, repository: RepoId, version: int) -> None:
         (cursor,) = (await self._cursors.of([(backlog.id, repository)])).values()
-        if cursor.seen >= version:
+        waiting = backlog.waiting.get(repository)
+        comparison = waiting.comparison if waiting else None
+        if cursor.seen >= version and not comparison:
             self.backlogs.seen(cursor, self._env.clock.now())
             return
         if backlog.hook.is_mirror:
-            await self._update_mirror(backlog, cursor, version)
+            await self._update_mirror(backlog, cursor, version, comparison)
             return
-        waiting = backlog.waiting.get(repository)
         if waiting is None:  # the repository has moved to other nodes
             return
         if backlog.kind == "mail":
@@ -506,11 +533,13 @@ class Sender:
         backlog.refused(repository, reception.summary, self._env.clock.now())
         self._pauses.refused(backlog.id, reception, self._now_ms())
 
-    async def _update_mirror(self, backlog: Backlog, cursor: HookCursor, version: int) -> None:
+    async def _update_mirror(
+        self, backlog: Backlog, cursor: HookCursor, version: int, comparison: Comparison | None
+    ) -> None:
         repository = cursor.repository
         mirror = backlog.hook
         try:
-            taken = await self.mirrors.deliver(backlog.name, mirror, cursor, version)
+            taken = await self.mirrors.deliver(backlog.name, mirror, cursor, version, comparison)
         except MirrorFailed as error:
             failure = error.with_traceback(None)
         except NodeError as error:
@@ -527,6 +556,10 @@ class Sender:
             failure = MirrorFailed(Cause.NODE_FAILED, f"{self._env.config.me} failed; see its log")
         else:
             backlog.accepted()
+            if comparison:  # its cursor may not advance
+                backlog.seen(repository, version, self._env.clock.now())
+                if not comparison.has_failed:
+                    self._comparisons.on_equal(backlog.name, mirror)
             await self.exchange.merge(
                 [HookCursor(backlog.id, repository, taken, max(taken, version))]
             )

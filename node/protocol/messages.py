@@ -974,6 +974,8 @@ class HookCursors:
     for)."""
     with_mirrors: bool | Unset = UNSET
     """Asks for ``HookCursorPage.mirrors``."""
+    compare: bool | Unset = UNSET
+    """Asks the receiver to begin comparing these mirrors with their targets."""
 
     def __post_init__(self) -> None:
         for _, repository, _ in self.events or ():
@@ -1066,6 +1068,8 @@ class HookCursorPage(Struct, frozen=True):
     For display only."""
     mirrors: tuple[MirrorReport, ...] | Unset = UNSET
     """Unset unless it was asked for, and the answering node knows what its mirrors lack."""
+    undecided: tuple[str, ...] | Unset = UNSET
+    """The mirrors that may lack more than that, for example because a comparison is running."""
     sends_mail: bool | Unset = UNSET
     """Whether the answering node has a mail server. Unset unless the question is about mail."""
 

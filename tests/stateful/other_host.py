@@ -23,11 +23,6 @@ class OtherHost(FakeHost):
         """The mirrors that may make requests. The others are paused or removed."""
         self.permits = set()
         """The values that an admin has said to overwrite, each as (mirror, ref, value)."""
-        self.foreign = {}
-        """Maps a URL and a ref to the value that somebody else has given it, or to ``None``."""
-        self.exact = {}
-        """Maps each URL whose refs have equaled a repository's to the number of that repository.
-        Other URLs may keep refs from an earlier repository, or from before a pause."""
         self.fast_forwards = set()
         """The pairs of an old and a new commit that git has found to be a fast-forward."""
         self.unchecked = []
@@ -96,5 +91,4 @@ class _Targets(FakeTargets):
         for write in writes:
             if write.ref not in refused:
                 self._host.unchecked.append((remote.mirror, remote.url, write))
-                self._host.foreign.pop((remote.url, write.ref), None)
         return refused

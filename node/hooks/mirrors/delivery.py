@@ -30,7 +30,7 @@ from node.access.rules import Ruling
 from node.catalog.restoration import awaits_takeover, held_back
 from node.common.tasks import cancel_all, offloaded
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret
-from node.hooks.backlog import id_of
+from node.hooks.backlog import Comparison, id_of
 from node.hooks.cursors import rank_of
 from node.hooks.delivery import WRITE_OUT_S, AccessRecords, Superseded
 from node.hooks.events import EventHistory
@@ -83,6 +83,11 @@ class Job:
     """The version at which the target was last complete."""
     shared: MirrorProgress = NO_PROGRESS
     """The progress in the cursor, which another sender or an earlier process may have made."""
+    comparison: Comparison | None = None
+
+    @property
+    def checks_all_files(self) -> bool:
+        return self.comparison is not None and not self.comparison.has_failed
 
     @property
     def repository(self) -> RepoId:
@@ -184,7 +189,14 @@ class MirrorDelivery:
     async def close(self) -> None:
         await self._edges.mirrors.targets.close()
 
-    async def deliver(self, name: str, mirror: Hook, cursor: HookCursor, version: int) -> int:
+    async def deliver(
+        self,
+        name: str,
+        mirror: Hook,
+        cursor: HookCursor,
+        version: int,
+        comparison: Comparison | None = None,
+    ) -> int:
         """Updates the target, which was last complete at ``cursor.taken``. Returns the version that
         it has now, which is that one if the mirror does not send this repository.
 
@@ -196,9 +208,9 @@ class MirrorDelivery:
         register = (await self._replicas.get(repository)).register
         if not (register.exists and self._covers(name, repository)):
             return taken
-        job = Job(name, mirror, register, taken, cursor.progress or NO_PROGRESS)
+        job = Job(name, mirror, register, taken, cursor.progress or NO_PROGRESS, comparison)
         self._check(job)
-        is_known = taken > register.deleted_at_version
+        is_known = taken > register.deleted_at_version and not comparison
         if is_known and not await self._history(mirror, register).has_news(taken, version):
             return version
 
@@ -219,7 +231,8 @@ class MirrorDelivery:
         for _ in range(PASSES_MAX):
             sent = await self._update(job)
             if sent:
-                self.results["ok"] += 1
+                if sent > job.taken:
+                    self.results["ok"] += 1
                 self._failures.pop((job.name, job.repository), None)
                 return sent
         raise Superseded
@@ -238,6 +251,8 @@ class MirrorDelivery:
 
         history = self._history(job.mirror, register)
         owed = await self._owed_files(register, plan, history, update.span)
+        if job.checks_all_files:
+            owed |= await self._all_files(register, plan)
         owed = await writer.send_files({**update.progress.owed, **writer.missing, **owed})
         for file in await history.optional([each for each in owed if each not in register.files]):
             del owed[file]
@@ -245,7 +260,7 @@ class MirrorDelivery:
             return None  # the default branch had failed, and has arrived by overtaking
 
         version = register.position.version
-        left = frozenset((*writer.left, *(each.ref for each in plan.conflicts)))
+        left = frozenset((*writer.left, *(each.ref for each in plan.conflicts), *plan.withheld))
         if not (left or owed):
             self._progress.pop(job.progress_key, None)
             return version
@@ -253,7 +268,7 @@ class MirrorDelivery:
         self._progress[job.progress_key] = progress
         shown = self._access.state.lists.shown(register)
         problems = Problems(update.remote.mirror, shown, register, failures)
-        error = problems.error(plan.conflicts, update.permits, owed)
+        error = problems.error(plan, update.permits, owed)
         error.has_more = writer.has_more
         error.progress = progress if _can_be_shared(progress) else None
         raise error
@@ -291,7 +306,8 @@ class MirrorDelivery:
         span = await history.span(
             max(start, register.deleted_at_version), version, theirs, progress
         )
-        permits = Permits(job.repository, job.taken, job.mirror.overwrite)
+        comparison_id = job.comparison.id if job.comparison else ""
+        permits = Permits(job.repository, job.taken, job.mirror.overwrite, comparison_id)
         _check_complete(remote, register, span, permits)
 
         is_new = job.taken <= register.deleted_at_version and not progress.version
@@ -364,6 +380,13 @@ class MirrorDelivery:
             paths = await outgoing.pointed_to(register, tips, ()) if tips else {}
             owed |= {file: paths[file] for file in late if file in paths}
         return owed
+
+    async def _all_files(self, register: Register, plan: Plan) -> dict[Digest, str]:
+        """Returns the large files that earlier updates have sent. The target may have lost them."""
+        if not (register.files and plan.known):
+            return {}
+        paths = await self._edges.mirrors.outgoing.pointed_to(register, plan.known, ())
+        return {file: path for file, path in paths.items() if file in register.files}
 
     def _history(self, mirror: Hook, register: Register) -> MirrorHistory:
         repository = register.repository

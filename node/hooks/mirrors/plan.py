@@ -8,7 +8,7 @@ A ref that differs at the target is written in these cases:
   reset.
 - An admin has said to overwrite exactly this value.
 
-Every other difference is a conflict. Refs that only the target has ever had are ignored.
+Every other difference is a conflict, including a ref that only the target has.
 """
 
 from collections.abc import Collection, Mapping
@@ -26,6 +26,8 @@ class Plan:
     if_ancestor: list[RefWrite] = field(default_factory=list)
     """These are written if they are fast-forwards, and are conflicts otherwise."""
     conflicts: list[RefWrite] = field(default_factory=list)
+    withheld: list[str] = field(default_factory=list)
+    """The refs that differ and are not sent, because they would hide a protected branch."""
     tips: set[Oid] = field(default_factory=set)
     """The values that the target already has, but perhaps without their large files."""
     known: set[Oid] = field(default_factory=set)
@@ -40,11 +42,14 @@ class Permits:
     repository: RepoId
     cursor: int
     given: Collection[str]
+    comparison: str = ""
 
     def id_of(self, conflict: RefWrite) -> str:
         """Identifies a conflict by its foreign value and by the cursor. The cursor stands still
-        while a conflict lasts, so a permit never applies to a later conflict."""
-        return digest_of(self.repository, str(self.cursor), conflict.ref, conflict.lease)[:20]
+        while a conflict lasts, so a permit never applies to a later conflict. Comparisons can
+        find several conflicts in turn at one cursor, so their IDs count too."""
+        occasion = f"{self.cursor}{self.comparison}"
+        return digest_of(self.repository, occasion, conflict.ref, conflict.lease)[:20]
 
     def id_of_restore(self, version: int) -> str:
         return digest_of(self.repository, "restored", str(version))[:20]
@@ -63,13 +68,17 @@ def plan_of(
     The refs in ``hiding`` would hide a protected branch. They are not sent. Nor are they deleted at
     the target, because a mirror in the other direction would then delete them here."""
     plan = Plan()
-    for ref in sorted({*filter(is_sent, ours), *span.before}.difference(hiding)):
+    plan.withheld = [ref for ref in hiding if is_sent(ref) and theirs.get(ref) != ours[ref].oid]
+    on_either_side = {*filter(is_sent, ours), *filter(is_sent, theirs), *span.before}
+    for ref in sorted(on_either_side.difference(hiding)):
         found = ours.get(RefName(ref))
         write = RefWrite(ref, theirs.get(ref, ZERO_OID), found.oid if found else ZERO_OID)
         is_due = is_unsent(ref) or ref in span.before
         if is_due and write.lease == write.new:
             plan.tips.add(write.new)
-        if not (is_unsent(ref) or write.lease == ZERO_OID):
+        # A target that was rolled back may lack the files of the values that it has lost.
+        is_foreign = write.lease != write.new and ref not in span.own
+        if not (is_unsent(ref) or write.lease == ZERO_OID or is_foreign):
             plan.known.add(span.before.get(ref, write.new))
 
         if write.lease == write.new:

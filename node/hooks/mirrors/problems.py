@@ -5,8 +5,9 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 
+from node.common.text.printable import printable
 from node.hooks.mirrors.failures import FailedRef, Failures
-from node.hooks.mirrors.plan import Permits
+from node.hooks.mirrors.plan import Permits, Plan
 from node.ports.mirrors import Cause, MirrorFailed, RefWrite
 from node.protocol.messages import MirrorConflict
 from node.protocol.model.ids import ZERO_OID, Digest
@@ -27,10 +28,10 @@ class Problems:
     register: Register
     failures: Failures
 
-    def error(
-        self, conflicts: Sequence[RefWrite], permits: Permits, unsent: Collection[Digest]
-    ) -> MirrorFailed:
-        """Describes conflicts, failures and missing large files. The first gives the cause."""
+    def error(self, plan: Plan, permits: Permits, unsent: Collection[Digest]) -> MirrorFailed:
+        """Describes conflicts, failures, missing large files and withheld refs.
+        The first gives the cause."""
+        conflicts = plan.conflicts
         problems = [self._of_conflicts(conflicts)] if conflicts else []
         failed = [*self._of_refs(), *self._of_files(unsent)][:REASONS_MAX]
         problems += failed
@@ -40,6 +41,8 @@ class Problems:
                 f"see: gitquorum lfs missing {self.repository}"
             )
             problems.append((Cause.FILES_MISSING, text))
+        if plan.withheld:
+            problems.append(self._of_withheld(plan.withheld))
 
         texts = [text for _, text in problems]
         if failed:
@@ -48,7 +51,7 @@ class Problems:
             problems[0][0],
             "; ".join(texts),
             conflicts=[
-                MirrorConflict(permits.id_of(each), each.ref, each.lease)
+                MirrorConflict(permits.id_of(each), printable(each.ref), each.lease)
                 for each in conflicts[:CONFLICTS_MAX]
             ],
         )
@@ -56,11 +59,22 @@ class Problems:
         return error
 
     def _of_conflicts(self, conflicts: Sequence[RefWrite]) -> Problem:
-        verb = "deleted" if conflicts[0].lease == ZERO_OID else "changed"
+        first = conflicts[0]
+        refs = _and_more(printable(first.ref), len(conflicts))
+        if first.new == ZERO_OID:
+            problem = f"only the target has {refs}: push it here"
+        else:
+            verb = "deleted" if first.lease == ZERO_OID else "changed"
+            problem = f"somebody else has {verb} {refs} at the target: merge their change here"
         return Cause.CONFLICT, (
-            f"somebody else has {verb} {_and_more(conflicts[0].ref, len(conflicts))} at the "
-            "target: merge their change here, or discard it with: "
+            f"{problem}, or discard it with: "
             f"gitquorum push-mirror overwrite {self.mirror} {self.repository}"
+        )
+
+    def _of_withheld(self, refs: Sequence[str]) -> Problem:
+        return Cause.REFS_WITHHELD, (
+            f"the mirror does not send {_and_more(min(refs), len(refs))}, "
+            "which would hide a protected branch: rename or delete it here"
         )
 
     def _of_refs(self) -> Iterator[Problem]:

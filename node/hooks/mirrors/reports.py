@@ -22,13 +22,24 @@ def revision_of(mirror: Hook) -> str:
     return digest_of(encode(mirror).decode())[:16]
 
 
+def undecided(backlogs: Sequence[Backlog]) -> Iterator[str]:
+    """Yields the mirrors of which a repository may differ from its target without being
+    reported."""
+    count = _reports_each(backlogs)
+    return (each.id for each in backlogs if len(each.waiting) > count or each.is_comparing)
+
+
+def _reports_each(backlogs: Sequence[Backlog]) -> int:
+    return max(2, min(REPORTS_EACH_MAX, REPORTS_MAX // (len(backlogs) or 1)))
+
+
 def reports_of(backlogs: Sequence[Backlog], now: float) -> Iterator[MirrorReport]:
     """Reports the repository of each mirror that has waited longest, then those that fail, and then
     others."""
-    count = max(2, min(REPORTS_EACH_MAX, REPORTS_MAX // (len(backlogs) or 1)))
+    count = _reports_each(backlogs)
     room = CONFLICTS_MAX
     for backlog in backlogs:
-        oldest = list(islice(backlog.waiting, count))
+        oldest = list(islice(backlog.behind(), count))
         chosen = dict.fromkeys(chain(oldest[:1], islice(backlog.failures, count), oldest))
         for repository in islice(chosen, count):
             waited_s = now - backlog.waiting[repository].since_at

@@ -1,7 +1,7 @@
 """Describes the state of push mirrors, from the records and from what the nodes report."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal
@@ -40,7 +40,7 @@ class MirrorState:
     lag_s: float = 0.0
     problems: Sequence[MirrorProblem] = ()
     is_known: bool = True
-    """Whether enough nodes have reported to be sure that nothing else waits."""
+    """Whether the nodes are sure that the other repositories equal their targets."""
 
     @property
     def state(self) -> State:
@@ -62,7 +62,10 @@ class MirrorStates(list[MirrorState]):
 class MirrorReports:
     """The nodes' reports on some mirrors."""
 
-    def __init__(self, reports: Iterable[MirrorReport], *, is_complete: bool) -> None:
+    def __init__(
+        self, reports: Iterable[MirrorReport], *, is_complete: bool, undecided: Collection[str] = ()
+    ) -> None:
+        self._undecided = undecided
         self._is_complete = is_complete
         self._reports = defaultdict[str, list[MirrorReport]](list)
         for report in reports:
@@ -98,7 +101,7 @@ class MirrorReports:
             len(waited_s),
             max(waited_s.values(), default=0.0),
             [MirrorProblem("", hold.cause.value, str(hold))] if hold else problems,
-            self._is_complete,
+            self._is_complete and id_of(name, shown) not in self._undecided,
         )
 
 

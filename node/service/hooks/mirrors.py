@@ -3,7 +3,7 @@ decides who may do that. ``node/hooks/mirrors`` updates the targets."""
 
 import asyncio
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import islice
 
 from msgspec.structs import replace
@@ -16,18 +16,23 @@ from node.access.rules import SELF, Credential, Right
 from node.access.terms import Term
 from node.catalog.restoration import awaits_takeover, held_back
 from node.hooks.backlog import id_of
+from node.hooks.mirrors import comparisons
 from node.hooks.sender import Sender
 from node.ports.errors import ReadUnavailable
 from node.ports.mirrors import Cause, MirrorFailed, Remote
 from node.protocol.consensus.outcome import Outcome
+from node.protocol.messages import HookCursorPage
+from node.protocol.model.ids import NodeId
 from node.protocol.model.times import UNDECIDED
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
-from node.service.hooks.mirror_states import MirrorReports, MirrorState, MirrorStates
+from node.service.hooks.mirror_states import MirrorReports, MirrorState, MirrorStates, State
 from node.service.hooks.webhooks import START_DOUBT_MS_MAX, HookService
 
 PAGE = 100
 """The number of mirrors in one query to the peers."""
+POLL_S = 0.2
+"""How often a listing asks whether a comparison has ended."""
 SAMPLES_MAX = 5
 """The number of targets with which a new token is tried."""
 
@@ -151,7 +156,7 @@ class MirrorService:
             for name, hook in hooks.items()
             if hook and hook.is_mirror and not hook.ended
         ]
-        own = self._sender.known_mirror_reports([id_of(*each) for each in mirrors])
+        own = self._sender.known_mirror_reports(_ids(mirrors))
         return self._described(mirrors, MirrorReports(own, is_complete=False))
 
     async def state(self, by: Credential, name: str) -> MirrorState:
@@ -160,14 +165,50 @@ class MirrorService:
         return state
 
     async def _states(self, mirrors: Sequence[Named]) -> list[MirrorState]:
-        answers = await self._sender.mirror_reports([id_of(*each) for each in mirrors])
-        # A push is on a majority of its voters, so one of three nodes may be missing.
-        nodes = len(self._peers.others) + 1
-        is_complete = nodes - len(answers) < min(2, nodes)
+        """A mirror that has nothing to send is current only if a comparison then confirms it."""
+        pages = await self._sender.mirror_pages(_ids(mirrors))
+        states = dict(zip(_ids(mirrors), self._from_pages(mirrors, pages), strict=True))
+        if not self._are_enough(pages):
+            return list(states.values())
+
+        def among(*wanted: State) -> list[Named]:
+            return [each for each in mirrors if states[id_of(*each)].state in wanted]
+
+        idle = among("current", "unknown")
+        comparing = self._sender.senders
+        give_up_at = self._peers.clock.now() + comparisons.WAIT_S
+        is_begun = False
+        while idle:
+            pages = await self._sender.mirror_pages(_ids(idle), compare=not is_begun)
+            # Each repository is compared by one node, so all of them must have answered.
+            is_heard = comparing <= pages.keys()
+            found = self._from_pages(idle, pages, is_heard=is_heard)
+            states.update(zip(_ids(idle), found, strict=True))
+            is_begun |= is_heard
+            idle = among("unknown")
+            if self._peers.clock.now() >= give_up_at:
+                break
+            await asyncio.sleep(POLL_S if idle else 0)
+        return list(states.values())
+
+    def _from_pages(
+        self,
+        mirrors: Sequence[Named],
+        pages: Mapping[NodeId, HookCursorPage],
+        *,
+        is_heard: bool = True,
+    ) -> list[MirrorState]:
         reports = MirrorReports(
-            (report for answer in answers for report in answer), is_complete=is_complete
+            (report for page in pages.values() for report in page.mirrors or ()),
+            is_complete=is_heard and self._are_enough(pages),
+            undecided={hook for page in pages.values() for hook in page.undecided or ()},
         )
         return self._described(mirrors, reports)
+
+    def _are_enough(self, pages: Mapping[NodeId, HookCursorPage]) -> bool:
+        """A push is on a majority of its voters, so one of three nodes may be missing."""
+        nodes = len(self._peers.others) + 1
+        return nodes - len(pages) < min(2, nodes)
 
     def _described(self, mirrors: Sequence[Named], reports: MirrorReports) -> list[MirrorState]:
         access = self._access.state
@@ -227,6 +268,10 @@ class MirrorService:
                 names = (name for name, _ in self._catalog.names(prefix, SAMPLES_MAX))
                 found += (name for name in names if name.startswith(prefix))
         return [name for name in found if not name.startswith(f"{SYSTEM}/")][:SAMPLES_MAX]
+
+
+def _ids(mirrors: Sequence[Named]) -> list[str]:
+    return [id_of(*each) for each in mirrors]
 
 
 def _with_permits(mirror: Hook, ids: Sequence[str]) -> Hook:

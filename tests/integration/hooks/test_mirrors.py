@@ -306,9 +306,54 @@ async def test_a_tag_that_would_hide_a_protected_branch_is_not_sent(tmp_path, ca
         await here.push("acme/web")
         await here.edit({"acme/web": {"protect": {"refs/heads/stable": {"push": ["admin"]}}}})
 
-        assert "copy is current" in (await both.add()).out
+        assert "does not send refs/tags/stable" in (await both.add(code=1)).err
         assert set((await register(both.there)).refs) == {"refs/heads/main", "refs/heads/stable"}
 
         await here.edit({"acme/web": {"protect": None}})
         await here.commit("acme/web", {"three": "3"})
         await both.assert_equal()
+
+
+@pytest.mark.long
+async def test_a_tag_that_the_target_withholds_is_deleted_there(tmp_path, capsys, monkeypatch):
+    async with pair(tmp_path, capsys, monkeypatch) as both:
+        client = both.here.client("acme/web")
+        first = await both.here.commit("acme/web", {"one": "1"})
+        await both.here.commit("acme/web", {"two": "2"}, branch="stable")
+        git("tag", "stable", first, cwd=client)
+        await both.here.push("acme/web")
+        await both.add()
+        rules = {"refs/heads/stable": {"push": ["admin"]}}
+        await both.there.edit({"acme/web": {"protect": rules}})
+        await both.assert_equal()
+
+        remote = both.shell.remote("acme/web", both.shell.token)
+        await asyncio.to_thread(git, "push", remote, ":refs/tags/stable", cwd=client)
+        await both.assert_equal()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("loss", ["files", "rollback"])
+async def test_large_files_that_the_target_has_lost_are_sent_again(
+    tmp_path, capsys, monkeypatch, loss
+):
+    async with pair(tmp_path, capsys, monkeypatch) as both:
+        here, other = both.here, both.other
+        first = await here.commit("acme/web", {"a": "1"})
+        last = await here.commit("acme/web", {"logo.psd": await upload(here, b"logo")})
+        await both.add()
+
+        async def set_main(oid):
+            push = ("push", "-f", "-o", "missing-files", other.remote("acme/web", other.token))
+            cwd = here.client("acme/web")
+            await asyncio.to_thread(git, *push, f"{oid}:refs/heads/main", cwd=cwd)
+
+        await set_main(first)
+        await other.run("repo sweep acme/web --now --yes")
+        assert not (await register(both.there)).files
+        if loss == "files":
+            await set_main(last)
+            assert "current" in (await both.shell.run("push-mirror list")).out
+        else:
+            await both.shell.run("push-mirror overwrite copy acme/web main")
+        assert (await register(both.there)).files.keys() == (await register(here)).files.keys()

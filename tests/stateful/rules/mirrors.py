@@ -119,9 +119,9 @@ def move_a_ref_at_the_target(s):
     else:
         value = None
         host.repositories[url].pop(ref, None)
-    host.foreign[url, ref] = value
     s.cluster.record(f"somebody sets {ref} of {url} to {value}")
-    _push(s)
+    if s.chance(0.5):
+        _push(s)
     _await_conflict(s, mirror, ref, value)
     return mirror
 
@@ -220,12 +220,6 @@ def restore_a_mirrored_repository(s):
 def check_mirrors(s):
     host = s.cluster.other_host
     host.check(s.model.replaced)
-    sources = {
-        url: s.model.live[name].number
-        for mirror in _mirrors(s)
-        for name, url in _targets(s, mirror).items()
-    }
-    host.exact = dict(host.exact.items() & sources.items())
     for mirror in _mirrors(s):
         shown = s.read(f"{MIRRORS}/{mirror}")
         require(
@@ -237,22 +231,13 @@ def check_mirrors(s):
 
 
 def _check_targets(s, mirror):
-    """A mirror notices somebody else's write only at the next push, so such refs are left out."""
     host = s.cluster.other_host
     for name, url in _targets(s, mirror).items():
         repository = s.model.live[name]
         sent = _sent(s, mirror, repository)
         ours = {ref: target.oid for ref, target in sent.items()}
         theirs = host.repositories.get(url, {})
-        if ours == theirs:
-            host.exact[url] = repository.number
-        compared = {*ours, *theirs} if url in host.exact else {*ours}
-        compared -= {ref for at, ref in host.foreign if at == url}
-        require_equal(
-            {ref: theirs.get(ref) for ref in compared},
-            {ref: ours.get(ref) for ref in compared},
-            f"{mirror} is current, but at {url}",
-        )
+        require_equal(_selected(s, mirror, theirs), ours, f"{mirror} is current, but at {url}")
         commits = {commit for target in sent.values() for commit in target.commit.history}
         lacking = [
             each for each in commits if each.is_large and each.content not in host.files[url]
@@ -312,7 +297,6 @@ def _resume(s, mirror):
         if not was_running:
             host.running.remove(mirror)
         raise
-    host.exact = {url: each for url, each in host.exact.items() if f"/{mirror}/" not in url}
 
 
 def _replace_token(s, mirror):
@@ -373,10 +357,14 @@ def _targets(s, mirror):
 
 
 def _sent(s, mirror, repository):
+    return _selected(s, mirror, repository.refs)
+
+
+def _selected(s, mirror, values):
     patterns = s.model.hooks[mirror].get("refs", ("refs/heads/*", "refs/tags/*"))
     return {
         ref: target
-        for ref, target in repository.refs.items()
+        for ref, target in values.items()
         if any(fnmatchcase(ref, pattern) for pattern in patterns)
     }
 

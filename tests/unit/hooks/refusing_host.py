@@ -13,7 +13,7 @@ from node.access.hooks.hooks import Hook
 from node.hooks.backlog import Backlog
 from node.hooks.mirrors.failures import Failures
 from node.hooks.mirrors.history import Span
-from node.hooks.mirrors.plan import Permits, plan_of
+from node.hooks.mirrors.plan import Permits, Plan, plan_of
 from node.hooks.mirrors.problems import Problems
 from node.hooks.mirrors.writer import Writer
 from node.ports.errors import PackRefused
@@ -246,7 +246,7 @@ class Mirrored:
         await writer.send_refs(writes)
         if writer.left:
             problems = Problems("copy", REPOSITORY, self._register, self._failures)
-            self.error = problems.error((), PERMITS, ())
+            self.error = problems.error(Plan(), PERMITS, ())
             self.error.has_more = writer.has_more
             self._backlog.mirror_failed(REPOSITORY, version, self.error, host.now)
         else:

@@ -58,6 +58,9 @@ class MirrorCluster(HookCluster):
         outcome = await push_to(self.service, resolved, [command], by=ADA)
         assert outcome.position, outcome
 
+    async def state(self):
+        return (await self.service.mirrors.state(BOB, "copy")).state
+
     async def reaches(self, state, within_s=10):
         async with asyncio.timeout(within_s):
             while (found := await self.service.mirrors.state(BOB, "copy")).state != state:  # noqa: ASYNC110
@@ -116,9 +119,88 @@ async def test_an_idle_mirror_and_a_push_to_other_refs_cause_no_request():
         requests = cluster.other_host.requests.total()
         await cluster.put(TOPIC, 2)
         await asyncio.sleep(65)
-        await cluster.reaches("current")
         assert cluster.other_host.requests.total() == requests
+        assert await cluster.state() == "current"
+        assert cluster.other_host.requests.total() == requests + 1
         assert cluster.theirs == {MAIN: oid(1)}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [{MAIN: FOREIGN}, {MAIN: oid(1)}, {TOPIC: None}, {"refs/tags/theirs": FOREIGN}],
+    ids=["commit", "rollback", "deletion", "creation"],
+)
+@simulated
+async def test_an_idle_mirror_is_not_current_after_a_change_at_its_target(change):
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=2, topic=2)
+        equal = dict(cluster.theirs)
+        changed = {ref: value for ref, value in (equal | change).items() if value}
+        for _ in range(2):  # the first permit does not cover the same change when it is repeated
+            cluster.theirs.clear()
+            cluster.theirs.update(changed)
+            (problem,) = (await cluster.service.mirrors.state(BOB, "copy")).problems
+            await asyncio.sleep(30)
+            assert cluster.theirs == changed
+            assert cluster.highest("mirrors_failing", "conflict") == 1
+            await cluster.service.mirrors.overwrite(BOB, "copy", [problem.conflicts[0].id])
+            await asyncio.sleep(3)
+            assert cluster.theirs == equal
+            assert await cluster.state() == "current"
+
+
+@simulated
+async def test_an_emptied_target_is_filled_again_before_the_mirror_is_current():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=2)
+        cluster.theirs.clear()
+        assert await cluster.state() == "current"
+        assert cluster.theirs == {MAIN: oid(2)}
+
+
+@simulated
+async def test_an_idle_mirror_is_not_current_without_an_answer_from_its_target():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=2)
+        cluster.other_host.away = True
+        assert await cluster.state() == "unknown"
+        await cluster.fails_with("target-unreachable", 60)
+        cluster.other_host.away = False
+        await cluster.reaches("current", 60)
+
+
+@simulated
+async def test_every_repository_of_an_owner_is_compared():
+    async with MirrorCluster() as cluster:
+        for name in "abc":
+            cluster.other_host.repositories[f"{ORIGIN}/copies/{name}.git"] = {}
+            await cluster.make(f"bob/{name}")
+        await cluster.mirror("bob/*")
+        await cluster.reaches("current")
+        for refs in cluster.other_host.repositories.values():
+            refs[TOPIC] = FOREIGN
+        await cluster.state()
+        await asyncio.sleep(3)
+        assert len((await cluster.reaches("failing")).problems) == 4
+
+
+@simulated
+async def test_a_slow_comparison_is_not_repeated_at_once(monkeypatch):
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=2)
+        refs_for = cluster.other_host.refs_for
+
+        async def slowly(*arguments):
+            await asyncio.sleep(15)
+            return await refs_for(*arguments)
+
+        monkeypatch.setattr(cluster.other_host, "refs_for", slowly)
+        assert await cluster.state() == "unknown"
+        assert cluster.highest("mirrors_failing", "target-unreachable") == 0
+        await asyncio.sleep(60)
+        assert await cluster.state() == "current"
+        await asyncio.sleep(400)
+        assert await cluster.state() == "unknown"
 
 
 @simulated
@@ -146,7 +228,6 @@ async def test_a_ref_that_somebody_else_has_moved_is_left_alone_until_it_is_over
         cluster.theirs[TOPIC] = foreign
         if foreign is None:
             del cluster.theirs[TOPIC]
-        cluster.theirs["refs/heads/only-theirs"] = FOREIGN
         await cluster.put(MAIN, 2)
         (conflict,) = (await cluster.fails_with("conflict")).conflicts
         assert conflict.ref == TOPIC
@@ -158,7 +239,7 @@ async def test_a_ref_that_somebody_else_has_moved_is_left_alone_until_it_is_over
 
         await cluster.service.mirrors.overwrite(BOB, "copy", [conflict.id])
         await cluster.reaches("current", 4)
-        assert cluster.theirs == {MAIN: oid(3), TOPIC: oid(2), "refs/heads/only-theirs": FOREIGN}
+        assert cluster.theirs == {MAIN: oid(3), TOPIC: oid(2)}
 
 
 @simulated
