@@ -26,7 +26,7 @@ from node.ports.errors import AccessRefused
 from node.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import Base, OutcomeKind, VoterReport
 from node.protocol.model.ids import TxnId
-from node.protocol.model.names import RepositoryName, check_txn_id, is_garbled_txn
+from node.protocol.model.names import RepositoryName, check_txn_id
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency
 
@@ -115,7 +115,7 @@ async def find(
         base = replace(base, repository=judged_by.lists.id_of(name))
 
     record = await service.outcomes.transaction(txn, by=by, earlier=admin)
-    if record is None and is_garbled_txn(txn):
+    if record is None and service.outcomes.is_mistyped(txn):
         return None  # the lookup below would call it aborted, because it has never committed
     if base is not None:
         open_there = record is None or (

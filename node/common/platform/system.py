@@ -5,7 +5,7 @@ import time
 from random import SystemRandom
 
 from node import __version__
-from node.protocol.model.ids import TxnId
+from node.protocol.model.ids import TxnId, with_checksum
 from node.protocol.reads.staleness import Instant
 
 VERSION = __version__
@@ -36,6 +36,6 @@ class SystemEntropy:
         return self._random.random() * upper
 
     def txn_id(self) -> TxnId:
-        """Returns a date followed by 80 random bits, so that ids sort roughly by time and never
-        repeat."""
-        return TxnId(f"{time.strftime('%Y%m%d', time.gmtime())}-{secrets.token_hex(10)}")
+        """Returns a date followed by 72 random bits, so that ids sort roughly by time and never
+        repeat. It ends with a checksum."""
+        return with_checksum(f"{time.strftime('%Y%m%d', time.gmtime())}-{secrets.token_hex(9)}")

@@ -37,6 +37,7 @@ ZERO_OID = Oid("0" * 40)
 It is the old value of a new ref, and the new value of a deleted ref."""
 
 _FORWARDED = "ffff"
+_CHECKSUM_PRIME = 251
 
 ROUNDS_PER_SET = 10**12
 """Voter set n starts at round ``n * ROUNDS_PER_SET``.
@@ -110,11 +111,23 @@ def digest_of(*lines: str) -> Digest:
     return Digest(sha256("\n".join(lines).encode("utf-8", "surrogatepass")).hexdigest())
 
 
+def with_checksum(stem: str) -> TxnId:
+    """Appends two hexadecimal digits that reveal any one wrong character, any swap of two
+    neighbors, and most other mistakes."""
+    return TxnId(f"{stem}{int.from_bytes(stem.encode()) % _CHECKSUM_PRIME:02x}")
+
+
+def has_checksum(txn: TxnId) -> bool:
+    """An ID from before cluster level 10 has one only by chance."""
+    first_attempt = txn.partition(".")[0]
+    return with_checksum(first_attempt[:-2]) == first_attempt
+
+
 def as_forwarded(txn: TxnId) -> TxnId:
     """Marks the ID that a forwarding node chooses. Its client may look it up although later
-    attempts have other IDs (C6). The ID keeps its form, and 64 random bits."""
+    attempts have other IDs (C6). The ID keeps its form, and 56 random bits."""
     day, _, digits = txn.partition("-")
-    return TxnId(f"{day}-{_FORWARDED}{digits[-16:]}")
+    return with_checksum(f"{day}-{_FORWARDED}{digits[:14]}")
 
 
 def is_forwarded(txn: TxnId) -> bool:

@@ -12,6 +12,9 @@ after it. A "no change" counts only if this node proposed it after the query arr
 majority had promised the transaction's round, so a blocking set can accept the "no change" only at
 a higher ballot. Committing an empty change would be simpler, but would let a ``GET`` write history.
 
+The client may have mistyped the base, so an earlier base alone proves no abort. The latest version
+is settled too, and the caller then searches the index of history.
+
 A delegated request may commit at any later version while the owner's round lasts. Its base is
 marked with ``DELEGATED``. This node ends all rounds, and then looks for the ID in the index of its
 history (C12).
@@ -30,7 +33,8 @@ from node.ports.errors import ReadUnavailable, VersionNotReached
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import DELEGATED, OutcomeKind
 from node.protocol.messages import Status
-from node.protocol.model.ids import Ballot, NodeId, Position, RepoId, TxnId
+from node.protocol.model.ids import Ballot, NodeId, Position, RepoId, TxnId, has_checksum
+from node.protocol.model.names import looks_like_txn
 from node.protocol.model.quorum import VoterSet
 from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment
@@ -43,6 +47,7 @@ Each proposal costs an fsync per voter."""
 REPOSITORIES_MAX = 4096
 PAUSE_S = 0.1
 """The pause between two queries of the voters."""
+MISTYPED_DIGITS_MAX = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +89,10 @@ class Settling:
             ):
                 if delegated:
                     return await self._delegated_fate(replica, txn, base, may_settle)
-                return await self._fate(replica, txn, base, may_settle)
+                fate = await self._fate(replica, txn, base, may_settle)
+                if fate.kind is OutcomeKind.ABORTED:
+                    await self._settle_later_base(replica, txn, base, may_settle)
+                return fate
         except VersionNotReached:
             raise
         except ReadUnavailable as error:
@@ -123,6 +131,15 @@ class Settling:
             self._throttled(replica, partial(replica.settle, base))
             await replica.wait_applied(base + 1, PAUSE_S)
         return await self._from_history(replica, txn, base)
+
+    async def _settle_later_base(
+        self, replica: ReplicaHost, txn: TxnId, base: int, may_settle: bool
+    ) -> None:
+        """Makes sure that the transaction is decided even if its true base is the latest version.
+        For a client that may not settle, a read decides what a majority has seen."""
+        latest = (await self._reader.linearizable(replica)).position.version
+        if may_settle and latest > base:
+            await self._fate(replica, txn, latest, may_settle)
 
     async def _delegated_fate(
         self, replica: ReplicaHost, txn: TxnId, base: int, may_settle: bool
@@ -200,4 +217,18 @@ class Settling:
         change = entries[0].change
         if first_try(txn) in map(first_try, change.txns):
             return Fate(OutcomeKind.COMMITTED, "found in history", change.position)
+        if any(_is_misspelling(txn, each) for each in change.txns):
+            return Fate(
+                OutcomeKind.UNKNOWN,
+                f"version {base + 1} has almost this ID; check it for a typing error",
+            )
         return Fate(OutcomeKind.ABORTED, f"another change took its place at version {base + 1}")
+
+
+def _is_misspelling(typed: TxnId, other: TxnId) -> bool:
+    """Recognizes a mistyped ID while IDs may lack a checksum. Two generated IDs are never
+    this close by chance."""
+    if has_checksum(typed) or not (looks_like_txn(typed) and looks_like_txn(other)):
+        return False
+    pairs = zip(first_try(typed), first_try(other), strict=True)
+    return sum(one != another for one, another in pairs) <= MISTYPED_DIGITS_MAX

@@ -18,14 +18,18 @@ from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.ports.errors import AccessRefused
 from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import Base, OutcomeKind
-from node.protocol.model.ids import NodeId, Position, TxnId
+from node.protocol.model.ids import NodeId, Position, TxnId, has_checksum
+from node.protocol.model.names import is_garbled_txn, looks_like_txn
 from node.replica.parts import ClusterView, Environment
 from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records, Shown
-from node.replica.transactions.recorder import from_history
+from node.replica.transactions.recorder import first_try, from_history
 from node.replica.transactions.settling import Fate, Settling
 from node.service.access.authorizer import Access
 from node.service.routing import require_local
+
+CHECKSUM_LEVEL = 10
+"""From this cluster level on, every node issues transaction IDs with a checksum."""
 
 
 class Outcomes:
@@ -61,6 +65,12 @@ class Outcomes:
         if record is not None:
             await require_local(record.repository)
         return record
+
+    def is_mistyped(self, txn: TxnId) -> bool:
+        """Whether no node can have issued this ID. Call this if no node has a record of it."""
+        if not looks_like_txn(txn):
+            return is_garbled_txn(txn)
+        return self._journal.levels.current.active >= CHECKSUM_LEVEL and not has_checksum(txn)
 
     async def require_searchable(self, txn: TxnId) -> None:
         """Call this before answering that a transaction does not exist."""
@@ -113,6 +123,9 @@ class Outcomes:
                 replica = await self._replicas.get(base.repository)
                 may_settle = await self._may_write(by, on)
                 fate = await self._settling.fate(replica, txn, base.version, may_settle=may_settle)
+                if known is None and fate.kind is OutcomeKind.ABORTED:
+                    # The repository may be mistyped, and the true one may be on other nodes.
+                    await self._records.require_searchable(txn)
                 return await self._checked(txn, base, fate, counts)
 
         if known.repository != base.repository:
@@ -135,8 +148,10 @@ class Outcomes:
         this checks the history."""
         if fate.kind is OutcomeKind.UNKNOWN:
             return _bare(txn, base, fate.kind, reason=fate.reason)
-        found = await self._journal.find(txn) if fate.kind is OutcomeKind.ABORTED else None
-        if found is not None and await counts(from_history(txn, *found)):
+        found = None
+        if fate.kind is OutcomeKind.ABORTED:
+            found = await self._journal.find(first_try(txn), retries=True)
+        if found is not None and await counts(from_history(first_try(txn), *found)):
             repository, entry = found
             if repository != base.repository:
                 return None

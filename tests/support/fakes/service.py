@@ -457,6 +457,9 @@ class FakeService:
             else None
         )
 
+    def is_mistyped(self, txn: TxnId) -> bool:
+        return False
+
     async def require_searchable(self, txn: TxnId) -> None:
         pass
 

@@ -55,7 +55,7 @@ async def test_settling_a_transaction_requires_write_access(
             TxnId("lost"), base, by=Credential.of(secret) if secret else Credential()
         )
         assert (record and record.outcome) is told
-        assert bool(cluster.network.sent[B, "Claim"]) == (told is ABORTED and base.version > 0)
+        assert bool(cluster.network.sent[B, "Claim"]) == (told is ABORTED and "read" not in secret)
 
 
 @simulated

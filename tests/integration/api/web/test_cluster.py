@@ -15,7 +15,7 @@ from node.access.rules import Credential
 from node.catalog.backup_schedules import Plan
 from node.ports.errors import BeingRepaired, ReadUnavailable, StorageError
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.model.ids import Oid
+from node.protocol.model.ids import Oid, with_checksum
 from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command
 from node.service.write.request import always
@@ -25,7 +25,7 @@ from tests.support.in_process.site import Visitor, WebSite, site
 from tests.support.waiting import until
 
 WEB = RepositoryName.parse("ada/Web")
-ABSENT = "/-/push/20260101-00000000000000000000"
+ABSENT = f"/-/push/{with_checksum('20260101-000000000000000000')}"
 
 
 @pytest.fixture
@@ -189,6 +189,8 @@ async def test_a_transaction_url_shows_the_outcome_even_if_no_node_recorded_it(
     await here.create("ada/Web", {"a": "1"})
     assert "✗ not committed" in await ada.reads(f"{ABSENT}?repo=ada/web&base=1")
     assert (await ada.get(f"{ABSENT[:-1]}?repo=ada/web&base=1")).status == 404
+    mistyped = ABSENT.replace("-000", "-001")
+    assert (await ada.get(f"{mistyped}?repo=ada/web&base=1")).status == 404
     assert "repo and base" in await ada.reads(f"{ABSENT}?repo=ada/web&base=x", 422)
 
 
