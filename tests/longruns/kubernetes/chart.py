@@ -62,7 +62,7 @@ class Release:
             yaml.safe_dump_all(d for d in documents if "istio" not in d["apiVersion"])
         )
         sys.stdout.write(run("kubernetes-validate", "--strict", self.folder / "all.yaml"))
-        self.kinds = {document["kind"]: document for document in documents}
+        self.kinds = {each["kind"]: each for each in documents if each["metadata"]["name"] == "git"}
         self.template = self.kinds["StatefulSet"]["spec"]["template"]
 
     def local(self, text, pod):
