@@ -620,6 +620,10 @@ def check_webhooks(cluster, deliveries, commit):
         # Its creator has lost her role, so the hook has stopped.
         cluster.cli("hook", "adopt", "site")
         work = clone(cluster, 1, "works/site")
+        work.commit()
+        work.git("push")
+        # The first event may sum up what the hook has missed, and then names no commit.
+        wait(lambda: "site" in [hook for hook, _, _ in deliveries], TIMEOUT_S, "the hook resumes")
         bypassing = work.commit()
         work.git("push")
         headers, body = receiver.announcement(deliveries, "site", bypassing)

@@ -92,6 +92,7 @@ def test_the_conversations_show_the_events_of_stored_pull_requests(release, tmp_
         cluster.wait_ready()
         cluster.write(2, "PATCH", "/access", {APP: {"public": True}})
         guest = replace(cluster, token="")
+        wait(lambda: guest.served(2, API).status == 200, TIMEOUT_S, "guests are admitted", 0.1)
         found = {}
         for label, pull in cluster.expected["pulls"].items():
             page = guest.read(2, f"/{APP}/pull/{pull['number']}", {"Accept": "text/html"}).decode()
