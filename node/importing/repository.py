@@ -216,10 +216,14 @@ class _Import:
         selection = select(listing, skip_invalid=self._job.skip_invalid_refs)
         here = self._existing_refs(selection, None)
         there = self._download_checked(selection, here)
+        selection.withhold(self._source_rules().withheld)
         steps = plan(
             there, here, prune=True, is_imported=selection.accepts, is_ancestor=self._is_ancestor
         )
         return steps.losses(here, self._is_ancestor)
+
+    def _source_rules(self) -> SourceRules:
+        return self._job.rules or rules_at(self._source, self._reporter)
 
     def _review_events(self, selection: Selection) -> None:
         hooks = hooks_of(self._url, self._name)
@@ -300,6 +304,8 @@ class _Import:
             before_marking=self._record.write,
         )
         self._sender = sender
+        source_rules = self._source_rules()
+        selection.withhold(source_rules.withheld)
         steps = plan(
             there,
             sender.refs,
@@ -311,7 +317,6 @@ class _Import:
             announce_losses(steps.losses(sender.refs, self._is_ancestor), self._reporter)
         # The files are checked after the push. A node would also refuse a malformed pointer.
         sender.missing_files = True
-        source_rules = job.rules or rules_at(self._source, self._reporter)
         settings, rules = self._copiers(translate(source_rules, there, head))
         present_head = get(self._url, self._path).body_as(Repository).get("head", head)
         moves_head = head not in (None, present_head) and self._may_move_head(

@@ -1,6 +1,7 @@
 """Decides from ``git ls-remote`` which refs an import copies, before anything is downloaded."""
 
 from collections import Counter
+from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from node.client.errors import CommandError
@@ -30,6 +31,7 @@ class Selection:
     exclusions: list[str] = field(default_factory=list)
     """Refspecs that exclude refs with invalid names from a fetch."""
     left_out: list[str] = field(default_factory=list)
+    withheld: set[str] = field(default_factory=set)
 
     @property
     def object_format(self) -> ObjectFormat | None:
@@ -38,7 +40,14 @@ class Selection:
 
     def accepts(self, ref: str) -> bool:
         """Whether to import this ref. The ref may have been created after the source was listed."""
-        return not _refusal(ref)
+        return ref not in self.withheld and not _refusal(ref)
+
+    def withhold(self, refs: Collection[str]) -> None:
+        """Notes refs that the source has but does not list, so that they are reported, and never
+        pruned."""
+        self.withheld.update(refs)
+        reason = "the source withholds it, because it would hide a protected branch"
+        self.left_out += (f"{_readable(ref)}: {reason}" for ref in sorted(refs))
 
     @property
     def patterns(self) -> list[str]:

@@ -16,6 +16,17 @@ class _Rules(Struct):
     rules: list[dict[str, Any]]
 
 
+class _Repository(Struct):
+    withheld: dict[str, str] = {}
+
+
+def withheld_in(answer: Response) -> list[str]:
+    """Reads a node's answer to ``GET /repos/…``. Raises ``CommandError``."""
+    if answer.status != 200:
+        raise CommandError(str(answer.refusal()))
+    return list(answer.decoded(_Repository, "a repository").withheld)
+
+
 def rules_in(answer: Response) -> SourceRules | None:
     """Returns ``None`` unless this is a node's answer to ``GET …/protection``."""
     try:

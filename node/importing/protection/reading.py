@@ -8,6 +8,7 @@ another host.
 import re
 import threading
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 from urllib.parse import quote, unquote, urlsplit
 
@@ -80,7 +81,11 @@ def _of_gitquorum(api: SourceApi, host: Host, path: str) -> SourceRules | None:
     """Gitquorum serves GitHub's API too, but that shows only some of its rules."""
     if host.api != f"{host.web}/api/v3":
         return None
-    return gitquorum.rules_in(api.get_moved(f"{host.web}/repos/{quote(path)}/protection"))
+    url = f"{host.web}/repos/{quote(path)}"
+    found = gitquorum.rules_in(api.get_moved(f"{url}/protection"))
+    if found is None or not found.rules:
+        return found
+    return replace(found, withheld=gitquorum.withheld_in(api.get_moved(url)))
 
 
 def _clients(source: Remote, url: str, reporter: Reporter) -> Iterator[SourceApi]:

@@ -50,6 +50,8 @@ class SourceRules:
     """Why rules that probably exist are unknown. They fail the import."""
     warnings: list[str] = field(default_factory=list)
     """Why further rules cannot be ruled out."""
+    withheld: Collection[str] = ()
+    """The refs that another cluster hides from fetches because of these rules."""
 
 
 @dataclass(frozen=True, slots=True)

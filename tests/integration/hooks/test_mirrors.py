@@ -357,3 +357,21 @@ async def test_large_files_that_the_target_has_lost_are_sent_again(
         else:
             await both.shell.run("push-mirror overwrite copy acme/web main")
         assert (await register(both.there)).files.keys() == (await register(here)).files.keys()
+
+
+@pytest.mark.long
+async def test_an_import_names_a_withheld_tag_and_does_not_prune_it(tmp_path, capsys, monkeypatch):
+    async with pair(tmp_path, capsys, monkeypatch) as both:
+        here = both.here
+        first = await here.commit("acme/web", {"one": "1"})
+        await here.commit("acme/web", {"two": "2"}, branch="stable")
+        git("tag", "stable", first, cwd=here.client("acme/web"))
+        await here.push("acme/web")
+        source = both.shell.remote("acme/web", both.shell.token)
+        await both.other.run(f"repo import {source} acme/copy")
+        await here.edit({"acme/web": {"protect": {"refs/heads/stable": {"push": ["admin"]}}}})
+
+        updated = await both.other.run(f"repo import {source} acme/copy --update --prune --json")
+        report = json.loads(updated.out)
+        assert report["deleted"] == 0
+        assert "refs/tags/stable: the source withholds it" in report["left_out"][0]
