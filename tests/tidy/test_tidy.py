@@ -36,6 +36,7 @@ def test_only_the_table_of_features_names_cluster_levels() -> None:
     sources = [
         path for folder in ("node", "api", "broker") for path in (ROOT / folder).rglob("*.py")
     ]
+    sources.remove(ROOT / "node/protocol/levels.py")  # it defines the levels
     assert [str(path.relative_to(ROOT)) for path in sources if level.search(path.read_text())] == []
 
 
