@@ -236,13 +236,29 @@ def adds_unique(access: AccessState, changed: Changed) -> bool:
 def authority(access: AccessState, changed: Changed, caller: str) -> dict[RefName, bytes]:
     """Returns the caller's own record if the change is to another cluster admin, who may be locking
     the caller out at the same moment. Writing that record back unchanged lets only one of the two
-    succeed. Other admins cannot revoke each other through different records."""
+    succeed. Other admins cannot revoke each other through different records.
+
+    The same holds for a change that creates a credential or a hook. It is then never stored after
+    the revocation of its parent, which would have missed it."""
     if not access.user(caller) or caller in changed:
         return {}
-    if not any(user and user.admin for user in map(access.user, changed)):
+    concerns_admin = any(user and user.admin for user in map(access.user, changed))
+    creates = (_creates(*parts.excerpts(access.record(name), new)) for name, new in changed.items())
+    if not (concerns_admin or any(creates)):
         return {}
     found = access.stored(tag_of(caller))
     return {tag_of(caller): found.blob} if found else {}
+
+
+def _creates(before: Record | None, after: Record | None) -> bool:
+    def made(record: Record | None) -> set[object]:
+        if isinstance(record, Hook):
+            return {(record.origin, record.url)}
+        jobs = record.jobs if isinstance(record, RepositoryRecord) else {}
+        hashes = (token.sha256 for token in tokens_of(record).values())
+        return {*hashes, *fingerprints_of(record), *map(_identity, jobs.values())}
+
+    return not made(after) <= made(before)
 
 
 def _unique(record: Record | None) -> set[object]:

@@ -23,6 +23,7 @@ from node.access.hooks.hooks import PREFIX, Hook, HookName, hook_name, short_nam
 from node.access.protection.ref_patterns import check_pattern
 from node.access.unfinished import UnfinishedRun
 from node.access.visibility import Visibility
+from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId, RefName, RepoId
 from node.protocol.model.names import (
     NameRefused,
@@ -396,6 +397,9 @@ def check_name(text: str) -> Name:
 
 def check_level(record: Record | None, level: int) -> None:
     """Raises ``RecordRefused`` if nodes at this cluster level could not read the record."""
+    refusal = Feature.MADE_WITH.refusal("recording what a hook was made with", level)
+    if refusal and isinstance(record, Hook) and record.made_with:
+        raise RecordRefused(refusal)
 
 
 _REPOSITORY = msgspec.json.Decoder(RepositoryRecord)

@@ -18,6 +18,7 @@ from enum import StrEnum, unique
 from hashlib import sha256
 from unicodedata import normalize
 
+from node.access.credentials.makers import parents_of
 from node.access.credentials.ssh_keys import Key
 from node.access.credentials.tokens import Token
 from node.access.entries import PART_PREFIX, Dropped, PartEntry, decode_part_tag
@@ -111,6 +112,11 @@ class Term(StrEnum):
     The text is that account."""
     MAKER_ENTRY = "CE"
     """Like ``MAKER``, for the tokens in parts. Each is named ``PART/TOKEN``."""
+    PARENT = "CP"
+    """The hooks, and the records with a token, key or CI job, that were made with an account's
+    credential. The text is that account. Each is named ``LABEL/RECORD``, after the credential."""
+    PARENT_ENTRY = "CQ"
+    """Like ``PARENT``, for the tokens in parts. Each is named ``LABEL/PART/TOKEN``."""
     HOOK_PATTERN = "HP"
     """Webhooks. The text is one of the hook's patterns: ``acme/web``, ``acme/*`` or ``*``. It may
     also be the key of a deleted repository."""
@@ -188,6 +194,8 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
         *getattr(value, "jobs", {}).values(),
     )
     yield from ((Term.MAKER, maker, name) for maker in set(map(maker_of, held)) - {"", name})
+    for by in {each.by for each in held}:
+        yield from _parent_terms(Term.PARENT, by, name)
     match value:
         case Removed(renamed_to=present) if present:
             yield from ((Term.RENAMED, text, name) for text in ("", present))
@@ -213,6 +221,7 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
             yield from ((Term.HOOK_PATTERN, each.key, name) for each in value.deleted)
             yield from ((Term.HOOK_OWNER, scope.partition("/")[0], name) for scope in value.scopes)
             yield Term.HOOK_MAKER, value.by, name
+            yield from _parent_terms(Term.PARENT, value.origin, name)
             erased = any(each.erased_ms for each in value.deleted)
             states = {
                 "unmigrated": value.owned is None,
@@ -234,6 +243,7 @@ def _terms_in_part(entry: PartEntry | Dropped) -> Iterator[tuple[Term, str, str]
         maker = maker_of(token)
         if maker:
             yield Term.MAKER_ENTRY, maker, f"{entry.part}/{entry.key}"
+        yield from _parent_terms(Term.PARENT_ENTRY, token.by, f"{entry.part}/{entry.key}")
         if token.expires_at:
             yield Term.EXPIRY, entry.part, f"{max(0, int(token.expires_at.timestamp())):012}"
         return
@@ -241,6 +251,13 @@ def _terms_in_part(entry: PartEntry | Dropped) -> Iterator[tuple[Term, str, str]
     yield Term.IN_PART, in_part_text(kind, entry.key), entry.part
     if entry.value == "admin":
         yield Term.ADMIN_ENTRY, entry.part, entry.key
+
+
+def _parent_terms(kind: Term, by: str, place: str) -> Iterator[tuple[Term, str, str]]:
+    for parent in parents_of(by):
+        # An imported record may have any text here.
+        if _PLAIN.fullmatch(parent.label):
+            yield kind, parent.holder, f"{parent.label}/{place}"
 
 
 def in_part_text(kind: Term, text: str) -> str:

@@ -113,6 +113,7 @@ class ShownRecord(TypedDict, total=False):
     url: str
     repos: list[str]
     by: str
+    made_with: Annotated[str, "The credential with which its creator chose the URL, if known."]
     since: int
     format: str
     secret: str

@@ -118,9 +118,16 @@ class Schedule(_Record, frozen=True):
     """Whether the schedule comes from a backup of another cluster, and so waits for a takeover."""
     by: str = ""
     """The account that has set the schedule. It is empty for an operator, or if it is unknown."""
+    made_with: str = ""
+    """The credential with which it did so (``access/credentials/makers.py``), from level 10 on."""
     running: ScheduledRun | None = None
     backup: Results = Results()
     verification: Results = Results()
+
+    @property
+    def origin(self) -> str:
+        """Names the schedule's parents, as the field ``by`` of a token does."""
+        return self.made_with or self.by
 
     @property
     def all_secrets(self) -> tuple[str, ...]:

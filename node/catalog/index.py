@@ -17,8 +17,8 @@ from enum import StrEnum
 from math import isqrt
 from typing import Protocol
 
+from node.access.credentials.makers import parents_of
 from node.access.records import RepositoryRecord
-from node.access.terms import maker_of
 from node.catalog.repositories import Entry
 from node.protocol.model.ids import RepoId
 from node.protocol.model.table import SMALL_MAX
@@ -240,9 +240,8 @@ def terms_of(key: str, entry: Entry) -> list[str]:
 
 
 def _credential_terms(key: str, saved: RepositoryRecord) -> list[str]:
-    makers = {
-        maker_of(each) for held in (saved.tokens, saved.keys, saved.jobs) for each in held.values()
-    }
+    origins = {each.by for held in (saved.tokens, saved.keys, saved.jobs) for each in held.values()}
+    makers = {parent.holder for by in origins for parent in parents_of(by)}
     terms = [
         f"{Kind.TRASH_MAKER}{maker} {key}" for maker in sorted(makers) if _ACCOUNT.fullmatch(maker)
     ]

@@ -11,6 +11,8 @@ from enum import Enum
 class Feature(Enum):
     """Each member has the lowest level that allows it, and a description."""
 
+    MADE_WITH = 10, "recording the credential with which a hook or a backup schedule was made"
+
     def __init__(self, level: int, description: str) -> None:
         self.level = level
         self.description = description

@@ -25,7 +25,7 @@ from node.protocol.model.ids import Digest, Oid, Position
 from node.storage.journal.errors import is_full, primary_code
 
 FOLDER = ".list"
-FORMAT = 4
+FORMAT = 5
 """Increase this whenever the tables or the terms (``catalog/index.py``, ``access/terms.py``)
 change. A file in another format is rebuilt."""
 OPEN_MAX = 2

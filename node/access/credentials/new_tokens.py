@@ -8,7 +8,7 @@ from itertools import islice
 from typing import Literal
 
 from node.access.credentials.expiry import WARNING_DAYS
-from node.access.credentials.makers import rotated_by
+from node.access.credentials.makers import parents_of, rotated_by, with_parents
 from node.access.credentials.tokens import Token
 from node.access.edit import Changed, TokenExists, edited
 from node.access.records import RecordRefused
@@ -68,6 +68,9 @@ def new_token(
         ends = _kept_end(wish.name, replaced, now)
     if replaced and "/" in wish.holder:
         maker = rotated_by(maker, replaced)
+    elif old and maker.partition("/")[0] == wish.holder:
+        # Otherwise a token could outlive its parent by replacing itself.
+        maker = with_parents(maker, parents_of(old.by))
     may = wish.may or (replaced.may if replaced else "write")
     refs = replaced.refs if replaced and wish.refs is None and may != "read" else wish.refs or ()
     try:

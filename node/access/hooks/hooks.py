@@ -131,6 +131,9 @@ class Hook(
     overwrite: Annotated[tuple[ConflictId, ...], msgspec.Meta(max_length=OVERWRITES_MAX)] = ()
     """The conflicts of a mirror whose foreign values an admin has given up, and the restores of its
     repositories after which an admin has resumed it."""
+    made_with: Annotated[str, msgspec.Meta(max_length=4096)] = ""
+    """The credential with which ``by`` chose the URL (``credentials/makers.py``).
+    It is empty for an operator, and for a hook that was made below level 10."""
 
     def __post_init__(self) -> None:
         if self.is_mirror:
@@ -155,6 +158,11 @@ class Hook(
     @property
     def is_mirror(self) -> bool:
         return self.format == "mirror"
+
+    @property
+    def origin(self) -> str:
+        """Names the hook's parents, as the field ``by`` of a token does."""
+        return self.made_with or self.by
 
     @property
     def events(self) -> list[str]:

@@ -5,6 +5,7 @@ The schedule does not stop with its maker, because backups must not end unnotice
 
 from msgspec.structs import replace
 
+from node.access.credentials.makers import handed_over, made_with
 from node.access.offboarding.effects import Effect
 from node.access.state import AccessState
 from node.catalog.backup_schedules import BUCKET_KEY, Schedule, encode, schedules_in
@@ -45,10 +46,15 @@ def bucket_effects(access: AccessState, account: str) -> list[Effect]:
     return [Effect("survives", "setting", "", "backups", text)]
 
 
-def settled_schedule(seen: Schedule, successor: str, lists: Lists) -> dict[str, bytes | None]:
+def settled_schedule(
+    seen: Schedule, successor: str, level: int, lists: Lists
+) -> dict[str, bytes | None]:
     """Returns the cluster records that hand the schedule over, or remove it if there is no
     successor. A schedule that another account has set meanwhile stays."""
     schedule = schedules_in(lists).get(BUCKET_KEY)
     if schedule is None or schedule.by != seen.by:
         return {}
-    return {BUCKET_KEY: encode(replace(schedule, by=successor)) if successor else None}
+    if not successor:
+        return {BUCKET_KEY: None}
+    origin = made_with(handed_over(schedule.origin, schedule.by, successor), level)
+    return {BUCKET_KEY: encode(replace(schedule, by=successor, made_with=origin))}

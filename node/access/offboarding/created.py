@@ -10,7 +10,7 @@ from datetime import datetime
 from itertools import islice
 from shlex import quote
 
-from node.access.credentials.makers import Made, handed_over
+from node.access.credentials.makers import Made, handed_over, made_with
 from node.access.credentials.ssh_keys import Key
 from node.access.credentials.tokens import Token
 from node.access.hooks import hook_rights
@@ -65,7 +65,7 @@ class Created:
         if self._has_lapsed(held):
             return [replace(effect, text=f"{effect.text}; it has stopped already")]
         _, field, noun = _CREDENTIALS[type(held.credential)]
-        heir = {"by": handed_over(held.credential, self.name, self.successor)}
+        heir = {"by": handed_over(held.credential.by, self.name, self.successor)}
         is_live = held.trashed is None
         obstacle = ""
         if is_live and "/" in held.holder:
@@ -172,7 +172,9 @@ class Created:
         handover: Patch | None = None
         if not self._hook_has_lapsed(hook):
             if serves_others and (is_maker or stopped - own):
-                handover = {name: {"by": self.successor, "owned": True}}
+                heir = handed_over(hook.origin, self.name, self.successor)
+                origin = made_with(heir, self.access.level)
+                handover = {name: {"by": self.successor, "owned": True, "made_with": origin}}
         elif hook.is_mirror:
             text += "; it has stopped already"
         else:

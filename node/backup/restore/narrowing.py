@@ -160,6 +160,9 @@ class _Narrowing:
         hook |= {field: later[field] for field in _REPLACED if field in later}
         hook |= {field: False for field in ("active", "pushes") if later.get(field) is False}
         hook["by"] = self._maker(saved["by"], later["by"])
+        origin = self._maker(hook.pop("made_with", ""), later.get("made_with", ""))
+        if origin:
+            hook["made_with"] = origin
 
         hook["repos"] = [each for each in saved["repos"] if self._is_covered(each, later["repos"])]
         if saved.get("refs") or later.get("refs"):

@@ -9,6 +9,7 @@ import structlog
 from msgspec.structs import replace
 
 from node.access.basis import BasisChanged
+from node.access.credentials.makers import made_with
 from node.access.hooks.hooks import OPERATOR
 from node.access.records import RecordRefused
 from node.answers.backups import BucketLocation, ScheduledBackup
@@ -81,19 +82,21 @@ class BackupSchedules:
         self.check(plan)
         box = secrets and encrypt_secret(secrets, await self._keys())
         now_ms = self._env.clock.wall_ms()
-        maker = actor.partition("/")[0]
-        if maker == OPERATOR:
-            maker = ""
 
         def edit(earlier: Schedule | None) -> Schedule:
             present = earlier.plan if earlier else None
             # An earlier attempt of this request may have stored the plan.
             if basis and basis != basis_of_plan(present) and present != plan:
                 raise BasisChanged
-            return replace(planned(earlier, plan, box, now_ms, is_empty=is_empty), by=maker)
+            return self._set_by(actor, planned(earlier, plan, box, now_ms, is_empty=is_empty))
 
         await self.change(actor, plan.key, edit)
         log.info("backup scheduled", destination=plan.destination, account=actor)
+
+    def _set_by(self, actor: str, schedule: Schedule) -> Schedule:
+        maker = actor.partition("/")[0]
+        origin = made_with(actor, self._levels.current.active)
+        return replace(schedule, by="" if maker == OPERATOR else maker, made_with=origin)
 
     async def restore(self, actor: str, plan: Plan, *saved: str, given: str = "") -> None:
         """Adopts a schedule from a backup, unless this cluster has one in use. It will try the
@@ -114,6 +117,7 @@ class BackupSchedules:
             fallbacks=tuple(fallbacks[:FALLBACKS_MAX]),
             restored=True,
         )
+        restored = self._set_by(actor, restored)
         await self.change(
             actor, plan.key, lambda own: own if own and not self.is_held(own) else restored
         )

@@ -12,6 +12,7 @@ from itertools import islice
 import msgspec
 
 from node.access.addresses import is_address
+from node.access.credentials.makers import made_with
 from node.access.edit import Changed, HookAbsent, new_hook
 from node.access.hooks import hook_listing
 from node.access.hooks.hook_events import EVENTS, PUSH, fields_for
@@ -157,7 +158,7 @@ class HookService:
                 now_ms=now.earliest_ms,
                 format_=format_,
             )
-            hook = msgspec.structs.replace(hook, owned=True)
+            hook = self._chosen_by(who, hook)
             _check_room(access, hook)
             made[:] = [completed(hook)]
             return {record: made[0]}
@@ -197,9 +198,9 @@ class HookService:
 
         def edit(hook: Hook, who: Who) -> Hook:
             changed = self._with_fields(hook, fields)
-            if hook.owned and changed.url != hook.url:
-                changed = msgspec.structs.replace(changed, by=_maker(who))
-            return changed
+            if changed.url == hook.url:
+                return changed
+            return self._chosen_by(who, changed) if hook.owned else self._made_with(who, changed)
 
         return await self.change(by, name, edit)
 
@@ -230,10 +231,18 @@ class HookService:
             hook = _same(access, record, found)
             if not all(administers(access, who, scope) for scope in hook.scopes):
                 raise _shared(name)
-            adopted = msgspec.structs.replace(hook, owned=True, by=_maker(who))
+            adopted = self._chosen_by(who, hook)
             return {} if adopted == hook else {record: adopted}
 
         return await self._edits.change(by, _admin_of(found.scopes), wished)
+
+    def _chosen_by(self, who: Who, hook: Hook) -> Hook:
+        """Makes the caller the hook's creator."""
+        return msgspec.structs.replace(self._made_with(who, hook), owned=True, by=_maker(who))
+
+    def _made_with(self, who: Who, hook: Hook) -> Hook:
+        origin = made_with(who.name, self._access.state.level)
+        return msgspec.structs.replace(hook, made_with=origin)
 
     def _with_fields(self, hook: Hook, fields: Mapping[str, object]) -> Hook:
         """Returns the hook with these fields applied, and encrypts any new secret. The URL or

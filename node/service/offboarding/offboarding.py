@@ -149,7 +149,7 @@ class Offboarding:
             if effect.schedule and departure.settles:
                 heir = "" if departure.revoke else departure.successor
                 await self._writer.update(
-                    who.name, partial(settled_schedule, effect.schedule, heir)
+                    who.name, partial(settled_schedule, effect.schedule, heir, survey.access.level)
                 )
         for repository, lock in (
             effect.lock for effect in page.effects if effect.lock and departure.revoke

@@ -76,7 +76,7 @@ def test_earlier_makers_stay_known_after_rotations_and_handovers():
     rotated = token(makers.rotated_by("operator/node-1", token("bob/all")))
     assert makers.makers_of(rotated) == ("bob",)
     rotated = token(makers.rotated_by("carol/laptop", rotated))
-    handed = token(makers.handed_over(rotated, "carol", "dave"))
-    handed = token(makers.handed_over(handed, "dave", "erin"))
+    handed = token(makers.handed_over(rotated.by, "carol", "dave"))
+    handed = token(makers.handed_over(handed.by, "dave", "erin"))
     assert maker_of(handed) == "erin"
     assert makers.makers_of(handed) == ("erin", "dave", "carol", "bob")
