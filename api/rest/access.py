@@ -1,7 +1,7 @@
 """``/whoami``, ``/access``, ``/tokens``: accounts, groups, tokens and rights over REST."""
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import datetime
 from itertools import islice
 from typing import Annotated, Any, Literal
@@ -41,6 +41,7 @@ from api.rest.router import RestRouter
 from node.access import changes
 from node.access.credentials.tokens import MINUTES_MAX
 from node.access.log import RecordChange, concerns
+from node.access.offboarding import effects
 from node.access.protection.ref_patterns import LIMIT_PATTERNS_MAX
 from node.access.reach import editable
 from node.access.records import ACCESS_REPOSITORY, check_name, for_logs
@@ -57,6 +58,7 @@ from node.answers.access import (
     TokenMade,
     WhoAmI,
 )
+from node.answers.effects import Effect
 from node.answers.outcomes import Unsettled
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.common.period import Period
@@ -67,6 +69,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import FULL_NAME_LENGTH_MAX, RESTORE_KEY_PREFIX, check_owner
 from node.service.read.reads import Consistency
 from node.service.records.access_edits import TokenRequest
+from node.service.records.settlement import Choice
 from node.service.routing import to_first_voter
 
 Account = Annotated[
@@ -110,6 +113,18 @@ SettleLater = Annotated[
             "are revoked or handed over with POST /-/departures/{owner}. Those stop meanwhile."
         )
     ),
+]
+Revoke = Annotated[
+    bool,
+    Query(
+        description=(
+            "Also revoke what was made with the tokens, logins and admin roles that the patch "
+            "ends. If others may depend on it, the patch needs this or hand_over."
+        )
+    ),
+]
+HandOver = Annotated[
+    str, Query(max_length=64, description="Keep those things working in this account's name.")
 ]
 EntryLimit = Annotated[
     int | None,
@@ -251,7 +266,7 @@ class AccessRoutes:
             self.change,
             "changeAccess",
             changed,
-            query=["dry_run", "wikis", "settle_later", "reuse_name"],
+            query=["dry_run", "wikis", "settle_later", "reuse_name", "revoke", "hand_over"],
             body=PATCH_BODY,
         )
         add("POST", "/tokens", self.create_token, "createToken", token, body=TOKEN_BODY)
@@ -405,6 +420,8 @@ class AccessRoutes:
         wikis: Wikis = True,
         settle_later: SettleLater = False,
         reuse_name: ReuseName = False,
+        revoke: Revoke = False,
+        hand_over: HandOver = "",
         if_match: IfMatch = "",
     ) -> Response:
         """Change accounts, groups, tokens and rights.
@@ -420,9 +437,11 @@ class AccessRoutes:
             restores=restores,
             settles_later=settle_later,
             reuse_name=reuse_name,
+            choice=Choice(revoke, hand_over and check_owner(hand_over)),
         )
         note(request, done.outcome)
-        return changed_answer(done.outcome, done.changes, done.basis)
+        settled = [shown_effect(each, "" if dry_run else remedy) for each, remedy in done.effects]
+        return changed_answer(done.outcome, done.changes, done.basis, settled)
 
     async def create_token(self, request: Request, if_match: IfMatch = "") -> Response:
         """Create a token. Its secret is shown only in this response."""
@@ -475,36 +494,55 @@ def shown_changes(found: Iterable[changes.SettingChange]) -> list[SettingChange]
     return [shown_change(each) for each in found]
 
 
+def shown_effect(effect: effects.Effect, done: str | None = None) -> Effect:
+    return Effect(
+        fate=effect.fate,
+        kind=effect.kind,
+        record=effect.record,
+        name=effect.name,
+        text=effect.text,
+        command=effect.command,
+        revocable=effect.revocable,
+        transferable=effect.transferable,
+        needs_choice=effect.needs_choice,
+        exposure=effect.exposure if effect.transferable else "",
+        done=done or "",
+    )
+
+
 def changed_answer(
-    outcome: Outcome | None, found: Iterable[changes.SettingChange] = (), basis: str = ""
+    outcome: Outcome | None,
+    found: Iterable[changes.SettingChange] = (),
+    basis: str = "",
+    settled: Sequence[Effect] = (),
 ) -> Response:
     """Builds the response to a change of records.
     ``outcome`` is ``None`` if nothing needed to change."""
     if outcome is None:
-        return answer(
-            AccessChanged(
-                changed=False,
-                version=0,
-                transaction_id="",
-                committed_on=[],
-                quorum=0,
-                changes=shown_changes(found),
-                basis=basis,
-            )
+        shown = AccessChanged(
+            changed=False,
+            version=0,
+            transaction_id="",
+            committed_on=[],
+            quorum=0,
+            changes=shown_changes(found),
+            basis=basis,
+            effects=list(settled),
         )
-    refused = not_committed(outcome)
-    if refused:
+    elif refused := not_committed(outcome):
         return refused
-    shown = AccessChanged(
-        changed=True,
-        version=outcome.position.version if outcome.position else 0,
-        transaction_id=outcome.txn,
-        committed_on=[*outcome.committed_on],
-        quorum=outcome.quorum,
-        changes=shown_changes(found),
-        **noted(outcome),
-        basis=basis,
-    )
+    else:
+        shown = AccessChanged(
+            changed=True,
+            version=outcome.position.version if outcome.position else 0,
+            transaction_id=outcome.txn,
+            committed_on=[*outcome.committed_on],
+            quorum=outcome.quorum,
+            changes=shown_changes(found),
+            **noted(outcome),
+            basis=basis,
+            effects=list(settled),
+        )
     return answer(shown)
 
 

@@ -9,17 +9,16 @@ from fastapi import Path, Query, Request, Response
 
 from api.authorization import by
 from api.freshness import refresh_records
-from api.rest.access import shown_changes
+from api.rest.access import shown_changes, shown_effect
 from api.rest.answers import TaggedRoute, answer, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import CURSOR_LENGTH_MAX, Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.access.offboarding import effects
+from node.access.rules import has_left
 from node.answers.offboarding import (
     LEFTOVERS_SHOWN,
     DeparturePage,
-    Effect,
     Leftover,
     LeftoverPage,
     TrashRevocations,
@@ -205,8 +204,8 @@ class OffboardingRoutes:
         return answer(TrashRevocations(changes=shown_changes(changes), next=following))
 
     async def leftovers(self, request: Request, cursor: Cursor = None) -> Response:
-        """List the removed names and the disabled accounts that have left something to revoke or
-        hand over."""
+        """List the removed names, disabled accounts and former cluster admins that have left
+        something to revoke or hand over."""
         found, after = await self._service.offboarding.leftovers(by(request), read_cursor(cursor))
         access = self._service.access.state
         admin = ""
@@ -221,21 +220,26 @@ class OffboardingRoutes:
                 name=name,
                 count=len(left),
                 cluster_admin=admin,
-                effects=list(map(_effect, left[:LEFTOVERS_SHOWN])),
+                effects=list(map(shown_effect, left[:LEFTOVERS_SHOWN])),
             )
             for name, left in found.items()
         ]
         removed = [each for each in shown if not access.user(each["name"])]
-        disabled = [each for each in shown if access.user(each["name"])]
+        disabled = [
+            each for each in shown if each not in removed and has_left(access, each["name"])
+        ]
+        demoted = [each for each in shown if not has_left(access, each["name"])]
         following = after and write_cursor(after)
         return answer(
-            LeftoverPage(removed=removed, disabled=disabled, next=following),
+            LeftoverPage(removed=removed, disabled=disabled, demoted=demoted, next=following),
             headers=link_next(request, cursor=following) if following else None,
         )
 
 
 def _shown(name: str, page: EffectPage, settled: OffboardingRequest | None = None) -> DeparturePage:
-    found = [_effect(each, remedy_of(settled)(each) if settled else None) for each in page.effects]
+    found = [
+        shown_effect(each, remedy_of(settled)(each) if settled else None) for each in page.effects
+    ]
     following = page.next and write_cursor(page.next)
     return DeparturePage(
         name=name,
@@ -243,20 +247,4 @@ def _shown(name: str, page: EffectPage, settled: OffboardingRequest | None = Non
         effects=found,
         changes=shown_changes(page.changes),
         next=following,
-    )
-
-
-def _effect(effect: effects.Effect, done: str | None = None) -> Effect:
-    return Effect(
-        fate=effect.fate,
-        kind=effect.kind,
-        record=effect.record,
-        name=effect.name,
-        text=effect.text,
-        command=effect.command,
-        revocable=effect.revocable,
-        transferable=effect.transferable,
-        needs_choice=effect.needs_choice,
-        exposure=effect.exposure if effect.transferable else "",
-        done=done or "",
     )

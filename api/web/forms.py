@@ -31,6 +31,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import NameRefused, RepositoryName, check_writable_ref
 from node.service.records.notes import notes_of
+from node.service.records.settlement import NO_CHOICE, Choice
 
 ROWS_MAX = 200
 LABEL_LENGTH_MAX = 64
@@ -135,7 +136,10 @@ def record_of(req: PageRequest) -> str:
 
 
 async def edit(
-    req: PageRequest, patch: object, expect: Callable[[Record | None], None] = lambda record: None
+    req: PageRequest,
+    patch: object,
+    expect: Callable[[Record | None], None] = lambda record: None,
+    choice: Choice = NO_CHOICE,
 ) -> None:
     """Applies a merge patch to the access record that the page manages. A patch that depends on the
     record is given as a function of it. ``expect`` gets the record too, and may raise."""
@@ -146,7 +150,8 @@ async def edit(
             raise RecordRefused(f"{name} has just been renamed or deleted")
         expect(access.record(name))
 
-    check(req, await req.service.edits.edit(req.by, {name: patch}, require_shown))
+    done = await req.service.edits.apply(req.by, {name: patch}, require_shown, choice=choice)
+    check(req, done.outcome)
 
 
 def note_lost_access(req: PageRequest, to: str) -> Response:

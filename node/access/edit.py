@@ -219,6 +219,22 @@ def stamped(
     return changed
 
 
+def with_issuer(access: AccessState, changed: Changed, by: str) -> Changed:
+    """Sets the maker of each new token that the patch gives by its hash, and without a maker."""
+    result = dict(changed)
+    for name, after in changed.items():
+        old, new = map(tokens_of, parts.excerpts(access.record(name), after))
+        known = {token.sha256 for token in old.values()}
+        issued = {
+            label: msgspec.structs.replace(token, by=by)
+            for label, token in new.items()
+            if not token.by and token.sha256 not in known
+        }
+        if after and issued:
+            result[name] = with_fields(after, {"tokens": parts.changed(tokens_of(after), issued)})
+    return result
+
+
 def _identity(credential: Job | Key) -> object:
     if isinstance(credential, Key):
         return credential.fingerprint

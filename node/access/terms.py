@@ -107,6 +107,8 @@ class Term(StrEnum):
     RULE_NAME = "GR"
     """The records whose protection rules name an account or a group.
     The text is that account or group."""
+    CODE_OWNERS = "GO"
+    """The records with a rule that requires the approval of code owners."""
     MAKER = "C"
     """The records with a token, key or CI job that another account has created.
     The text is that account."""
@@ -114,9 +116,8 @@ class Term(StrEnum):
     """Like ``MAKER``, for the tokens in parts. Each is named ``PART/TOKEN``."""
     PARENT = "CP"
     """The hooks, and the records with a token, key or CI job, that were made with an account's
-    credential. The text is that account. Each is named ``LABEL/RECORD``, after the credential."""
-    PARENT_ENTRY = "CQ"
-    """Like ``PARENT``, for the tokens in parts. Each is named ``LABEL/PART/TOKEN``."""
+    credential. The text is that account. Each is named ``LABEL/RECORD``, after the credential.
+    A token in a part is named ``LABEL/PART=TOKEN``."""
     HOOK_PATTERN = "HP"
     """Webhooks. The text is one of the hook's patterns: ``acme/web``, ``acme/*`` or ``*``. It may
     also be the key of a deleted repository."""
@@ -150,6 +151,8 @@ class Term(StrEnum):
 
 
 IN_PARTS = frozenset({Term.MEMBER, Term.GRANTEE})
+IN_PART_MARK = "="
+"""No record has this character in its name."""
 
 
 def value_of(tag: RefName, blob: bytes) -> tuple[str, Value]:
@@ -188,6 +191,8 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
         for rule in protect_of(value).values()
         for each in rule.names.difference(ROLES)
     )
+    if any(rule.code_owners for rule in protect_of(value).values()):
+        yield Term.CODE_OWNERS, "", name
     held: tuple[Token | Key | Job, ...] = (
         *tokens_of(value).values(),
         *keys_of(value).values(),
@@ -195,7 +200,7 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
     )
     yield from ((Term.MAKER, maker, name) for maker in set(map(maker_of, held)) - {"", name})
     for by in {each.by for each in held}:
-        yield from _parent_terms(Term.PARENT, by, name)
+        yield from _parent_terms(by, name)
     match value:
         case Removed(renamed_to=present) if present:
             yield from ((Term.RENAMED, text, name) for text in ("", present))
@@ -221,7 +226,7 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
             yield from ((Term.HOOK_PATTERN, each.key, name) for each in value.deleted)
             yield from ((Term.HOOK_OWNER, scope.partition("/")[0], name) for scope in value.scopes)
             yield Term.HOOK_MAKER, value.by, name
-            yield from _parent_terms(Term.PARENT, value.origin, name)
+            yield from _parent_terms(value.origin, name)
             erased = any(each.erased_ms for each in value.deleted)
             states = {
                 "unmigrated": value.owned is None,
@@ -243,7 +248,7 @@ def _terms_in_part(entry: PartEntry | Dropped) -> Iterator[tuple[Term, str, str]
         maker = maker_of(token)
         if maker:
             yield Term.MAKER_ENTRY, maker, f"{entry.part}/{entry.key}"
-        yield from _parent_terms(Term.PARENT_ENTRY, token.by, f"{entry.part}/{entry.key}")
+        yield from _parent_terms(token.by, entry.part + IN_PART_MARK + entry.key)
         if token.expires_at:
             yield Term.EXPIRY, entry.part, f"{max(0, int(token.expires_at.timestamp())):012}"
         return
@@ -253,11 +258,11 @@ def _terms_in_part(entry: PartEntry | Dropped) -> Iterator[tuple[Term, str, str]
         yield Term.ADMIN_ENTRY, entry.part, entry.key
 
 
-def _parent_terms(kind: Term, by: str, place: str) -> Iterator[tuple[Term, str, str]]:
+def _parent_terms(by: str, place: str) -> Iterator[tuple[Term, str, str]]:
     for parent in parents_of(by):
         # An imported record may have any text here.
         if _PLAIN.fullmatch(parent.label):
-            yield kind, parent.holder, f"{parent.label}/{place}"
+            yield Term.PARENT, parent.holder, f"{parent.label}/{place}"
 
 
 def in_part_text(kind: Term, text: str) -> str:

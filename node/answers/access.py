@@ -3,6 +3,7 @@
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from node.answers.common import EXAMPLES, TIME, TXN, Day, Default, Notes, Time, example
+from node.answers.effects import Effect
 from node.answers.records import ShownRecord
 
 CHANGE = {
@@ -140,6 +141,13 @@ class AccessChanged(TypedDict):
     changes: NotRequired[
         Annotated[
             list[SettingChange], Default([]), "What PATCH /access has changed, or would change."
+        ]
+    ]
+    effects: NotRequired[
+        Annotated[
+            list[Effect],
+            Default([]),
+            "What was made with the tokens, logins and admin roles that PATCH /access ends.",
         ]
     ]
     notes: NotRequired[Notes]

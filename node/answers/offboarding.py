@@ -1,70 +1,16 @@
 """What disabling or removing an account or a group affects."""
 
-from typing import Annotated, Literal, NotRequired, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from node.answers.access import CHANGE, SettingChange
 from node.answers.common import example
+from node.answers.effects import EFFECT, Effect
 
 LEFTOVERS_SHOWN = 10
 
 
-Fate = Literal["unusable", "survives", "stops", "unknown"]
-Kind = Literal[
-    "token",
-    "key",
-    "login",
-    "job",
-    "hook",
-    "membership",
-    "grant",
-    "rule",
-    "group",
-    "repository",
-    "lock",
-    "cluster",
-    "setting",
-]
-
-_EFFECT = {
-    "fate": "stops",
-    "kind": "token",
-    "record": "alice/project",
-    "name": "ci",
-    "text": "the token ci of alice/project, which bob created",
-    "command": "gitquorum token revoke ci --repo alice/project",
-    "revocable": True,
-    "transferable": True,
-    "needs_choice": True,
-    "exposure": "bob may still use the token ci of alice/project",
-    "done": "",
-}
-
-
-@example(_EFFECT)
-class Effect(TypedDict):
-    """Something that stops, survives or becomes unusable."""
-
-    fate: Annotated[Fate, "unknown marks something that could not be checked."]
-    kind: Kind
-    record: Annotated[str, "The account, group, repository or hook. Empty for the whole cluster."]
-    name: Annotated[
-        str, "The credential, the rule's pattern or the locked path. Empty for the record itself."
-    ]
-    text: str
-    command: Annotated[str, "The command that revokes only this item, if there is one."]
-    revocable: bool
-    transferable: bool
-    needs_choice: NotRequired[
-        Annotated[bool, "Whether the departure is refused until this is revoked or handed over."]
-    ]
-    exposure: NotRequired[
-        Annotated[str, "The access that a handover leaves to its creator. Empty if there is none."]
-    ]
-    done: Annotated[str, "What this request did: revoked, handed over, or nothing."]
-
-
 @example(
-    {"name": "bob", "kind": "user", "effects": [_EFFECT], "changes": [CHANGE], "next": "MSBjaQ"}
+    {"name": "bob", "kind": "user", "effects": [EFFECT], "changes": [CHANGE], "next": "MSBjaQ"}
 )
 class DeparturePage(TypedDict):
     """A page of effects. It may be empty although more follow."""
@@ -80,7 +26,7 @@ class DeparturePage(TypedDict):
     next: Annotated[str | None, "Cursor of the next page."]
 
 
-@example({"name": "bob", "count": 1, "cluster_admin": "alice", "effects": [_EFFECT]})
+@example({"name": "bob", "count": 1, "cluster_admin": "alice", "effects": [EFFECT]})
 class Leftover(TypedDict):
     """What an account or a group has left to revoke or hand over."""
 
@@ -94,8 +40,9 @@ class Leftover(TypedDict):
 
 @example(
     {
-        "removed": [{"name": "bob", "count": 1, "cluster_admin": "alice", "effects": [_EFFECT]}],
+        "removed": [{"name": "bob", "count": 1, "cluster_admin": "alice", "effects": [EFFECT]}],
         "disabled": [],
+        "demoted": [],
         "next": "Ym9i",
     }
 )
@@ -107,6 +54,9 @@ class LeftoverPage(TypedDict):
         Annotated[
             list[Leftover], "Disabled accounts that have left something to revoke or hand over."
         ]
+    ]
+    demoted: NotRequired[
+        Annotated[list[Leftover], "Former cluster admins whose issued credentials still work."]
     ]
     next: Annotated[str | None, "Cursor of the next page; the Link header has it too."]
 

@@ -1,11 +1,45 @@
-"""Describes what it costs to revoke the things that a departing account has created."""
+"""Describes the effects of a departure or a revocation, and what each remedy costs."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 
-from node.access.offboarding.effects import revocation_costs
-from node.answers.offboarding import Effect
+from node.access.offboarding.effects import HEADINGS, revocation_costs
+from node.answers.effects import Effect
+from node.common.text.printable import printable
 
 CREDENTIAL_KINDS = ("token", "key", "job")
+
+
+@dataclass(frozen=True, slots=True)
+class Choices:
+    dry_run: bool = False
+    revoke: bool = False
+    successor: str = ""
+
+    @property
+    def settles(self) -> bool:
+        return self.revoke or bool(self.successor)
+
+
+NO_CHOICES = Choices()
+
+
+def effect_lines(effects: Sequence[Effect]) -> list[str]:
+    lines = []
+    for fate, heading in HEADINGS.items():
+        listed = [effect for effect in effects if effect["fate"] == fate]
+        if listed:
+            lines.append(f"{heading}:")
+        for effect in listed:
+            lines.append(f"  {printable(effect['text'])}")
+            if effect["command"]:
+                lines.append(f"      {printable(effect['command'])}")
+    return lines
+
+
+def exposures(heading: str, effects: Iterable[Effect]) -> list[str]:
+    lines = [f"  {printable(each['exposure'])}" for each in effects if each.get("exposure")]
+    return [heading, *lines] if lines else []
 
 
 def costs_of(heading: str, effects: Iterable[Effect]) -> list[str]:

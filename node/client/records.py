@@ -14,7 +14,7 @@ from node.answers.records import ShownJob, ShownKey, ShownRecord, ShownToken
 from node.client.errors import CommandError, Exit
 from node.client.progress import request_reporter
 from node.client.repositories import each_listed, parsed_name, repository_name
-from node.client.rest import NodeSilent, get, get_pages, linearizable_reads
+from node.client.rest import get, get_pages, linearizable_reads
 from node.client.writes import Ask, Outdated, redone, settled, write
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import check_owner
@@ -195,19 +195,9 @@ class Kept(NamedTuple):
             "repository" if "/" in self.holder else "account": self.holder,
         }
 
-    @property
-    def command(self) -> str:
-        """The command that revokes it."""
-        if self.field == "jobs":
-            return f"gitquorum repo job {self.holder} {self.label} --off"
-        verb = "token revoke" if self.field == "tokens" else "key remove"
-        option = "--repo" if "/" in self.holder else "--user"
-        return f"gitquorum {verb} {self.label} {option} {self.holder}"
-
 
 def created_by(everything: Mapping[str, ShownRecord], who: str) -> list[Kept]:
-    """Returns the tokens, keys and CI jobs that an account or a token has created, except for the
-    account's own."""
+    """Returns the tokens, keys and CI jobs that an account has created for others."""
     renames = renames_in(everything)
     return [
         Kept(name, field, label)
@@ -219,26 +209,12 @@ def created_by(everything: Mapping[str, ShownRecord], who: str) -> list[Kept]:
     ]
 
 
-def made_by(url: str, who: str) -> tuple[list[dict[str, str]], list[str]]:
-    """Looks up ``created_by``, and also returns lines that describe the credentials. If the lookup
-    fails, the lines report the error, so that a revocation can go ahead."""
-    try:
-        found = created_by(records(url), who)
-    except (CommandError, NodeSilent) as error:
-        return [], [f"cannot list the tokens that {who} created for others: {error}"]
-    if not found:
-        return [], []
-    heading = f"{who} created these credentials, which are still valid; to revoke them:"
-    return [each.shown for each in found], [heading, *(f"  {each.command}" for each in found)]
-
-
 def _is_by(held: ShownToken | ShownKey | ShownJob, who: str, renames: Mapping[str, str]) -> bool:
     """A credential has the name that its creator had at the time
     (``access/credentials/makers.py``)."""
     actor = held.get("by", "").partition("+")[0]
-    account, _, label = actor.rpartition("/")
-    present = renames.get(account, account)
-    return who in (present, f"{present}/{label}")
+    account = actor.rpartition("/")[0]
+    return renames.get(account, account) == who
 
 
 def renames_in(records: Mapping[str, ShownRecord]) -> dict[str, str]:
@@ -284,6 +260,7 @@ def change_record(
     failed: str,
     *,
     check_with: str,
+    choice: str = "",
 ) -> tuple[ShownRecord, AccessChanged]:
     """Reads a record, and applies the patch that is computed from it. Starts over if the entries
     that the patch depends on have changed in between. Returns the record that was changed, and the
@@ -293,7 +270,7 @@ def change_record(
         found = read()
         patch = {name: patch_of(found)}
         basis = basis_of(patch, lambda _: found)
-        answer = applied(url, patch, failed, check_with=check_with, basis=basis)
+        answer = applied(url, patch, failed, check_with=check_with, basis=basis, choice=choice)
         return found, answer
 
     return redone(attempt)
@@ -309,15 +286,19 @@ def applied(
     basis: str = "",
     key: str = "",
     settles_later: bool = False,
+    choice: str = "",
     consent: Ask | None = None,
 ) -> AccessChanged:
     """Like ``change``, but returns the answer. With ``settles_later``, an account is disabled or
-    removed although others may depend on what it has created.
+    removed although others may depend on what it has created. ``choice`` is the parameter that
+    revokes or hands over what was made with the tokens, logins and roles that the patch ends.
 
     The answer lacks ``changes`` if the outcome had to be looked up."""
     options = [] if wikis else ["wikis=false"]
     if settles_later:
         options.append("settle_later=true")
+    if choice:
+        options.append(choice)
     try:
         answer = write(
             url,

@@ -5,7 +5,7 @@ from typing import Literal
 
 from starlette.responses import Response
 
-from api.web import autolinks, forms, paging, shown
+from api.web import autolinks, forms, offspring, paging, shown
 from api.web.account import keys, mail, sign_in
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
@@ -130,8 +130,8 @@ async def _revoke(req: PageRequest, fields: Fields) -> Response | None:
         token = tokens_of(record).get(name)
         shown.require_same(fields, "token", token and token.sha256[:8])
 
-    forms.confirm(req, fields, f"Revoke {name}", message)
-    await forms.edit(req, {"tokens": {name: None, f"{name}~": None}}, require_shown)
+    patch = {"tokens": {name: None, f"{name}~": None}}
+    await offspring.edit(req, fields, f"Revoke {name}", message, patch, require_shown)
     return await sign_in.end(req) if own else None
 
 

@@ -11,7 +11,7 @@ from typing import Any
 from starlette.responses import RedirectResponse, Response
 
 from api.problems import problem
-from api.web import autolinks, forms, paging
+from api.web import autolinks, forms, offspring, paging
 from api.web.account import account, mail
 from api.web.admin import offboarding
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
@@ -220,8 +220,7 @@ async def _set_flag(req: PageRequest, fields: Fields) -> Response | None:
     locks_out = name == req.who.holder and not opens
     if locks_out:
         message += " This is your own account, so you will lose access to this page."
-    forms.confirm(req, fields, title.format(name), message, opens=opens)
-    await forms.edit(req, patch)
+    await offspring.edit(req, fields, title.format(name), message, patch, opens=opens)
     return forms.note_lost_access(req, "/") if locks_out else None
 
 
@@ -242,11 +241,10 @@ async def _unlink(req: PageRequest, fields: Fields) -> None:
     label = fields.get("issuer", "")
     issuer = check_token_name(links.issuer_of(label))
     opens = any(each.name == issuer and each.create_accounts for each in req.config.issuers)
-    message = "The sessions of this login end. The account keeps its tokens and keys."
+    message = "The sessions of this login end."
     message += (
         " The person can then get a new account by signing in under another name." if opens else ""
     )
-    forms.confirm(req, fields, f"Unlink {req.parts['name']} from {issuer}", message, opens=opens)
 
     def patch_of(user: Record | None) -> object:
         linked = links.at(_links(user), issuer)
@@ -257,7 +255,8 @@ async def _unlink(req: PageRequest, fields: Fields) -> None:
         ]
         return {"links": links.removing(linked, issuer, subjects[0]) if subjects else {}}
 
-    await forms.edit(req, patch_of)
+    title = f"Unlink {req.parts['name']} from {issuer}"
+    await offspring.edit(req, fields, title, message, patch_of, opens=opens)
 
 
 def _links(user: Record | None) -> links.Links:

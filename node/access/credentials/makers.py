@@ -97,9 +97,3 @@ def without_parents(by: str, is_dropped: Callable[[Actor], bool]) -> str:
 
 def _joined(actor: str, earlier: Iterable[str]) -> str:
     return "+".join([actor, *earlier][: 1 + EARLIER_MAX])
-
-
-def making_label(credential: Made) -> str:
-    """Returns the label of the credential with which the maker has created this one."""
-    actor = credential.by.partition("+")[0]
-    return actor.partition("/")[2].removesuffix("~")

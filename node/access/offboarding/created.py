@@ -4,35 +4,27 @@ These stop with their maker (``rules.allowed_by``, ``hook_rights.py``). A *deriv
 created with such a token. It has another maker, so it survives until it is revoked.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from datetime import datetime
 from itertools import islice
-from shlex import quote
 
-from node.access.credentials.makers import Made, handed_over, made_with
+from node.access.credentials.makers import Made, handed_over, made_with, parents_of, without_parents
 from node.access.credentials.ssh_keys import Key
 from node.access.credentials.tokens import Token
 from node.access.hooks import hook_rights
 from node.access.hooks.hooks import OPERATOR, Hook, short_name
-from node.access.offboarding.credentials import Creations, Held, TrashSearch
+from node.access.offboarding.credentials import Held, TrashSearch
 from node.access.offboarding.effects import Effect, Patch
+from node.access.offboarding.lineage import CREDENTIALS, Child, Lineage
 from node.access.records import Job
 from node.access.rules import RIGHTS, Right, allowed_by, rights
 from node.access.state import AccessState
 from node.access.terms import maker_of
-from node.answers.offboarding import Kind
 from node.protocol.model.ids import RepoId
 
 TOKENS_MAX = 100
 """The number of a repository's tokens that ``weakened`` examines."""
-
-_CREDENTIALS: Mapping[type, tuple[Kind, str, str]] = {
-    Token: ("token", "tokens", "token"),
-    Key: ("key", "keys", "SSH key"),
-    Job: ("job", "jobs", "CI job"),
-}
-"""The kind, the record's field and the noun of each type of credential."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,14 +49,14 @@ class Created:
         created them, so they must be revoked before it."""
         if held.holder == self.name:
             return []
-        derived = list(self._derived(held))
+        derived = list(self._derived(Child(*held)))
         if self._has_ended(held) and not derived:
             return []
 
-        effect = self._revocable(held, f"which {self.name} created")
+        effect = Child(*held).revocable(f"which {self.name} created")
         if self._has_lapsed(held):
             return [replace(effect, text=f"{effect.text}; it has stopped already")]
-        _, field, noun = _CREDENTIALS[type(held.credential)]
+        _, field, noun = CREDENTIALS[type(held.credential)]
         heir = {"by": handed_over(held.credential.by, self.name, self.successor)}
         is_live = held.trashed is None
         obstacle = ""
@@ -79,51 +71,42 @@ class Created:
         )
         return [*derived, effect]
 
-    def _derived(self, root: Held) -> Iterator[Effect]:
-        """Yields what was created with a token, directly or not, with the last generation first."""
-        found = [root]
-        seen = {f"{root.holder}/{root.label}", self.caller}
-        created: dict[str, dict[str, list[Held]]] = {}
-        for parent in found:
-            if parent.credential.may != "all":
-                continue
-            if parent.holder not in created:
-                creations = Creations(self.access, parent.holder, self.trash)
-                created[parent.holder] = creations.by_token()
-            for child in created[parent.holder].get(parent.label.removesuffix("~"), ()):
-                place = f"{child.trashed or child.holder}/{child.label}"
-                if place not in seen and child.holder != self.name:
-                    seen.add(place)
-                    found.append(child)
-        for each in reversed(found[1:]):
-            if not self._has_ended(each):
-                origin = f"which derives from the token {root.label} of {root.holder}"
-                yield replace(self._revocable(each, origin), fate="survives")
-
-    def _revocable(self, held: Held, origin: str) -> Effect:
-        holder, label, credential, trashed = held
-        kind, field, noun = _CREDENTIALS[type(credential)]
-        option = f"--{'repo' if '/' in holder else 'user'} {holder}"
-        command = {
-            "token": f"gitquorum token revoke {quote(label)} {option}",
-            "key": f"gitquorum key remove {label} {option}",
-            "job": f"gitquorum repo job {holder} {label} --off",
-        }[kind]
-        text = f"the {noun} {label} of {holder}, {origin}"
-        if trashed:
-            command = ""
-            text += "; the repository is in the trash"
-            text += "" if trashed == holder else f", with the ID {trashed}"
-        return Effect(
-            fate="stops",
-            kind=kind,
-            record=holder,
-            name=label,
-            text=text,
-            command=command,
-            revocation={trashed or holder: {field: {label: None}}},
-            trashed=trashed,
+    def rotated(self, child: Child) -> list[Effect]:
+        """Describes what has the account only among its earlier parents, such as a token that it
+        has issued and that was rotated since. The account may have rotated it itself."""
+        names = self.access.names_of(self.name)
+        if child.record == self.name or parents_of(child.origin)[0].holder in names:
+            return []
+        if not isinstance(child.value, Token | Key | Job) or child.has_ended(self.now):
+            return []
+        origin = without_parents(child.origin, lambda parent: parent.holder in names)
+        effect = replace(
+            child.revocable(f"which derives from a credential that {self.name} created"),
+            fate="survives",
+            handover=child.patch({"by": origin}),
+            needs_choice=not child.trashed,
+            exposure=f"{self.name} may still use {child.title}",
         )
+        if child.place == self.caller:
+            text = f"{child.title}, because you are signed in with it"
+            return [replace(effect, text=text, command="", revocation=None, is_kept=True)]
+        return [*self._derived(child), effect]
+
+    def _derived(self, root: Child) -> Iterator[Effect]:
+        """Yields what was created with a token, directly or not, with the last generation first."""
+        token = root.as_parent
+        if token is None:
+            return
+        lineage = Lineage(self.access, self.trash)
+        found = lineage.with_descendants(
+            lineage.children(*token),
+            lambda child: child.record != self.name,
+            {root.place, self.caller},
+        )
+        for child, _ in filter(None, found):
+            if not child.has_ended(self.now):
+                effect = child.revocable(f"which derives from {root.title}")
+                yield replace(effect, fate="survives")
 
     def _has_ended(self, held: Held) -> bool:
         return not isinstance(held.credential, Job) and held.credential.ended(self.now)
@@ -225,7 +208,7 @@ def weakened(
         if not isinstance(each, Job) and each.ended(now):
             continue
         if allowed_by(after, repository, each)[0] < allowed_by(before, repository, each)[0]:
-            kind, _, noun = _CREDENTIALS[type(each)]
+            kind, _, noun = CREDENTIALS[type(each)]
             maker = after.present_owner(maker_of(each))
             text = f"the {noun} {label} of {repository}, which {maker} created"
             yield Effect("stops", kind, repository, label, text)

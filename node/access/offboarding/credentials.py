@@ -1,12 +1,11 @@
 """Finds the tokens, keys and CI jobs that an account has created, through the index."""
 
-from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import groupby
 from typing import NamedTuple
 
-from node.access.credentials.makers import Made, making_label
+from node.access.credentials.makers import Made
 from node.access.entries import inline
 from node.access.offboarding.effects import Patch
 from node.access.records import Record, RepositoryRecord, keys_of, tokens_of
@@ -48,27 +47,27 @@ class Creations:
 
     def in_trash(self, after: str = "") -> Found:
         for key in self._trash(Kind.TRASH_MAKER, self._names, after):
-            name = self._access.lists.name_of(key).lower()
-            yield key, self._own(held_by(name, saved_settings(self._access, key), key))
+            yield key, self._own(self._in_trash(key))
 
     def in_parts(self, after: str = "") -> Found:
         """Finds the tokens of holders that have many, also in the trash."""
         for position in self._indexed(Term.MAKER_ENTRY, after):
             part, _, label = position.partition("/")
-            yield position, self._own(self._in_part(part, label))
+            yield position, self._own(self.in_part(part, label))
 
-    def by_token(self) -> dict[str, list[Held]]:
-        """Groups all of them, and those of the account itself, by the label of the token with which
-        they were created."""
-        own = self._own(held_by(self._account, self._access.record(self._account)))
-        searches = (self.in_records(), self.in_trash(), self.in_parts())
-        others = [each for search in searches for _, found in search for each in found]
-        groups = defaultdict[str, list[Held]](list)
-        for each in (*others, *own):
-            groups[making_label(each.credential)].append(each)
-        return groups
+    def candidates_in_trash(self) -> Iterator[Held]:
+        """Yields all credentials of the repositories in the trash in which the account is the maker
+        or a parent of one, without the tokens in parts."""
+        after = ""
+        while keys := list(self._trash(Kind.TRASH_MAKER, self._names, after)):
+            yield from (each for key in keys for each in self._in_trash(key))
+            after = keys[-1]
 
-    def _in_part(self, part: str, label: str) -> Iterator[Held]:
+    def _in_trash(self, key: RepoId) -> list[Held]:
+        name = self._access.lists.name_of(key).lower()
+        return held_by(name, saved_settings(self._access, key), key)
+
+    def in_part(self, part: str, label: str) -> Iterator[Held]:
         access = self._access
         holder = access.holder_of(part)
         if holder:

@@ -9,7 +9,7 @@ from node.access.changes import SettingChange
 from node.access.edit import Changed
 from node.access.hooks import hook_rights
 from node.access.hooks.hooks import short_name
-from node.access.offboarding.bucket import bucket_effects, scheduled_by
+from node.access.offboarding.bucket import bucket_effects
 from node.access.offboarding.created import weakened
 from node.access.offboarding.survey import Survey
 from node.access.records import Record, RecordRefused, Removed, RepositoryRecord, User
@@ -24,8 +24,8 @@ SEARCHED_MAX = 50
 """The number of changes, of repositories and of hooks that ``stopped_notes`` examines."""
 NAMED_MAX = 5
 
-_ROLES = ("admin", "grants", "members")
-"""The settings that give an account a role."""
+_ROLES = ("grants", "members")
+"""The settings that give an account a role in a repository or a group."""
 
 
 class ChoiceNeeded(RecordRefused):
@@ -59,7 +59,8 @@ def require_settled(access: AccessState, changed: Changed, now: datetime) -> Non
     for name in makers:
         removing = isinstance(changed[name], Removed)
         survey = Survey(rest, name, now, removing=removing)
-        positions = chain(survey.created(""), survey.hooks(""), survey.created_in_parts(""))
+        sections = (survey.created, survey.hooks, survey.created_in_parts)
+        positions = chain.from_iterable(section("") for section in (*sections, survey.rotated))
         for number, (_, effects) in enumerate(positions):
             if number >= EXAMINED_MAX:
                 raise ChoiceNeeded(name, f"what {name} created", removing=removing)
@@ -118,33 +119,6 @@ def stopped_notes(
     ]
 
 
-def demotion_notes(access: AccessState, changed: Changed) -> Iterator[str]:
-    """Tells the caller what a former cluster admin keeps. It goes on working, because others would
-    otherwise be locked out."""
-    for name, after in changed.items():
-        before = access.user(name)
-        if not (before and before.admin and isinstance(after, User)) or after.admin:
-            continue
-        holders = (
-            holder
-            for former in access.names_of(name)
-            for holder in islice(access.names(Term.MAKER, former), EXAMINED_MAX)
-        )
-        accounts = [holder for holder in holders if "/" not in holder and holder != name]
-        if accounts:
-            yield (
-                f"{name} may still know the credentials that {name} issued to {_some(accounts)}. "
-                f"To list them: gitquorum user disable {name} --dry-run. To replace one: "
-                "gitquorum token rotate NAME --user ACCOUNT"
-            )
-        schedule = scheduled_by(access, name)
-        if schedule:
-            yield (
-                f"the backups keep sending all code to {schedule.plan.destination}, which {name} "
-                "chose. To replace that bucket: gitquorum schedule-backup URL"
-            )
-
-
 def _some(texts: Sequence[str], separator: str = ", ") -> str:
     rest = [f"{len(texts) - NAMED_MAX} more"] if len(texts) > NAMED_MAX else []
     return separator.join([*texts[:NAMED_MAX], *rest])
@@ -158,7 +132,7 @@ def _departs(before: User | None, after: Record | None) -> bool:
 
 
 def _has_created(access: AccessState, account: str) -> bool:
-    kinds = (Term.MAKER, Term.MAKER_ENTRY, Term.HOOK_MAKER)
+    kinds = (Term.MAKER, Term.MAKER_ENTRY, Term.HOOK_MAKER, Term.PARENT)
     return any(any(access.names(kind, name)) for kind in kinds for name in access.names_of(account))
 
 

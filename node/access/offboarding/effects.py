@@ -7,7 +7,7 @@ from shlex import quote
 from typing import Any, Literal
 
 from node.access.state import AccessState
-from node.answers.offboarding import Fate, Kind
+from node.answers.effects import Fate, Kind
 from node.catalog.backup_schedules import Schedule
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import Lock
@@ -52,6 +52,8 @@ class Effect:
     """The access that a handover leaves to the person who has created this."""
     obstacle: str = ""
     """What the successor lacks to keep this working."""
+    is_kept: bool = False
+    """Whether this is the caller's credential, which is handed over to its holder in any case."""
 
     @property
     def revocable(self) -> bool:
@@ -68,6 +70,8 @@ class Effect:
 
     def remedy(self, *, revoke: bool, hand_over: bool) -> Literal["revoked", "handed over"] | None:
         """Chooses the remedy. If both are wanted, only what cannot be revoked is handed over."""
+        if self.is_kept and (revoke or hand_over):
+            return "handed over"
         if revoke and self.revocable:
             return "revoked"
         return "handed over" if hand_over and self.transferable else None

@@ -20,6 +20,7 @@ from node.access.hooks import hook_rights
 from node.access.offboarding.created import Created, weakened
 from node.access.offboarding.credentials import Creations, Found, TrashSearch, no_trash
 from node.access.offboarding.effects import Effect
+from node.access.offboarding.lineage import Lineage
 from node.access.offboarding.remaining import Remaining
 from node.access.protection.protect import ALWAYS
 from node.access.protection.ref_patterns import lookup
@@ -39,7 +40,7 @@ from node.access.records import (
 from node.access.rules import Right
 from node.access.state import AccessState
 from node.access.terms import Term
-from node.answers.offboarding import Kind
+from node.answers.effects import Kind
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import Lock
 
@@ -82,6 +83,7 @@ class Survey:
         self.names = tuple(access.names_of(name))
         """Its present and former names, by which other records and locks may refer to it."""
         self._creations = Creations(access, name, trash)
+        self._lineage = Lineage(access, trash)
         self._created = Created(
             access=access,
             after=self._after,
@@ -151,6 +153,11 @@ class Survey:
     def created_in_parts(self, after: str) -> Section:
         """Like ``created``, for the holders of many tokens."""
         return self._of_credentials(self._creations.in_parts(after))
+
+    def rotated(self, after: str) -> Section:
+        """What has the account only among its earlier parents."""
+        for position, children in self._lineage.by_record(self.name, after):
+            yield position, [effect for each in children for effect in self._created.rotated(each)]
 
     def _of_credentials(self, found: Found) -> Section:
         for position, held in found:
@@ -384,6 +391,20 @@ class Survey:
         if "/" in record and self._loses_last_admin(record):
             return Right.ADMIN
         return self._remaining.right(self._successor, record)
+
+    def owned_paths(self, after: str) -> Section:
+        """The records whose rules need code owners, if the account or group may be one. The files
+        ``CODEOWNERS`` are not read, because other nodes may store them."""
+        for name in self.access.names(Term.CODE_OWNERS, "", after):
+            text = (
+                f"the paths in {name if '/' in name else f'{name}/*'} that only {self.name} owns: "
+                "they need an admin's approval until CODEOWNERS is changed"
+            )
+            # In an owner's repositories, and for a group's members, any grant may give the role.
+            is_certain = "/" in name and isinstance(self.record, User)
+            writes = Remaining(self.access).right(self.name, name) >= Right.WRITE
+            effect = Effect("unknown", "rule", name, "CODEOWNERS", text)
+            yield name, [effect] if writes or not is_certain else []
 
     # ------------------------------------------------------------ outside the records
 

@@ -9,8 +9,10 @@ import typer
 from node.access.credentials import links
 from node.access.removals import removed_by
 from node.answers.records import ShownRecord
+from node.client.departures import NO_CHOICES
 from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change_record, owner_name, record
+from node.command.access.offspring import Chosen, Offspring
 from node.command.options import Confirm, Consent, NodeUrl, never_ask
 from node.command.output import Output
 from node.command.previews import review
@@ -36,17 +38,22 @@ def link(
         bool, typer.Option("--add", description="Keep the account's other links at this issuer.")
     ] = False,
     consent: Consent = never_ask,
+    choices: Chosen = NO_CHOICES,
 ) -> None:
     """Link an account to a single sign-on (OIDC) identity.
     Without --add, this replaces its links at the issuer."""
     account = owner_name(name)
     patch_of = links.adding if add else links.replacing
+    command = links.command(f"user link {account} {issuer}", subject)
+    offspring = Offspring(url, command, choices, output)
     before, changed = _change(
         url,
         account,
         issuer,
         lambda linked: patch_of(linked, issuer, subject),
         output,
+        offspring,
+        consent,
         consent,
         hint="to add a login beside the others, use --add",
     )
@@ -64,7 +71,7 @@ def link(
         "changed": changed,
         "replaced": replaced,
     }
-    output.result(result, "\n".join(lines))
+    offspring.report(result, "\n".join(lines))
 
 
 def unlink(
@@ -77,8 +84,12 @@ def unlink(
         typer.Argument(description="Only this subject. Default: all links at the issuer."),
     ] = None,
     confirm: Confirm = never_ask,
+    consent: Consent = never_ask,
+    choices: Chosen = NO_CHOICES,
 ) -> None:
-    """Unlink a single sign-on identity. Keeps the account and its tokens."""
+    """Unlink a single sign-on identity. Keeps the account.
+
+    If tokens, keys or hooks were made with this login, add --revoke or --hand-over."""
     account = owner_name(name)
 
     def patch_of(linked: links.Links) -> links.LinksPatch:
@@ -101,8 +112,11 @@ def unlink(
             return f"{account} can still sign in with {issuer} as {left}"
         return f"{account} can no longer sign in with {issuer}"
 
-    before, changed = _change(url, account, issuer, patch_of, output, confirm)
-    output.result(
+    words = f"user unlink {account} {issuer}"
+    command = links.command(words, subject) if subject else f"gitquorum {words}"
+    offspring = Offspring(url, command, choices, output)
+    before, changed = _change(url, account, issuer, patch_of, output, offspring, confirm, consent)
+    offspring.report(
         {"account": account, "issuer": issuer, "subject": subject, "changed": changed},
         state(before),
     )
@@ -114,7 +128,9 @@ def _change(
     issuer: str,
     patch_of: Callable[[links.Links], links.LinksPatch],
     output: Output,
+    offspring: Offspring,
     confirm: Confirm,
+    consent: Consent,
     hint: str = "",
 ) -> tuple[links.Links, bool]:
     """Returns the links that the account had, and whether they have changed."""
@@ -131,11 +147,21 @@ def _change(
 
     def patch(found: ShownRecord) -> Patch:
         wanted = {"links": patch_of(found.get("links", {}))}
-        review(removed_by(account, found, wanted), output, confirm, hint)
+        removals = list(removed_by(account, found, wanted))
+        if removals or None in wanted["links"].values():
+            offspring.prepare({account: wanted}, failed, consent)
+        review(removals, output, never_ask if is_dry_run else confirm, hint)
         return wanted
 
     failed = f"the login of {account} at {issuer} is unchanged"
+    is_dry_run = offspring.choices.dry_run
+    if is_dry_run:
+        found = read()
+        patch(found)
+        return found.get("links", {}), False
+    check_with = f"gitquorum access log {account}"
     found, answer = change_record(
-        url, account, read, patch, failed, check_with=f"gitquorum access log {account}"
+        url, account, read, patch, failed, check_with=check_with, choice=offspring.query
     )
+    offspring.record(answer)
     return found.get("links", {}), bool(answer.get("changed"))

@@ -2,17 +2,17 @@
 affects, as the node computes it (``/-/departures``), and can revoke or hand over what is left."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from itertools import islice
 from typing import Annotated, Any
 from urllib.parse import quote
 
 import typer
 
-from node.access.offboarding.effects import HEADINGS, replacement_advice
+from node.access.offboarding.effects import replacement_advice
 from node.answers.access import SettingChange, WhoAmI
-from node.answers.offboarding import DeparturePage, Effect
-from node.client.departures import CREDENTIAL_KINDS, costs_of
+from node.answers.effects import Effect
+from node.answers.offboarding import DeparturePage
+from node.client.departures import CREDENTIAL_KINDS, Choices, costs_of, effect_lines, exposures
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress
 from node.client.records import Patch, applied, owned_by, owner_name
@@ -32,17 +32,6 @@ SETTLE_TIMEOUT_S = 120.0
 
 Account = Annotated[str, typer.Argument(description="Name of the account.", metavar="NAME")]
 GroupName = Annotated[str, typer.Argument(description="Name of the group.", metavar="GROUP")]
-
-
-@dataclass(frozen=True, slots=True)
-class Choices:
-    dry_run: bool = False
-    revoke: bool = False
-    successor: str = ""
-
-    @property
-    def settles(self) -> bool:
-        return self.revoke or bool(self.successor)
 
 
 def _choices(
@@ -218,20 +207,12 @@ class _Departure:
     def show(self, pages: Sequence[DeparturePage]) -> None:
         effects = [effect for page in pages for effect in page["effects"]]
         self._effects |= {effect["text"]: effect for effect in effects}
-        lines = []
-        for fate, heading in HEADINGS.items():
-            listed = [effect for effect in effects if effect["fate"] == fate]
-            if listed:
-                lines.append(f"{heading}:")
-            for effect in listed:
-                lines.append(f"  {printable(effect['text'])}")
-                if effect["command"]:
-                    lines.append(f"      {printable(effect['command'])}")
+        lines = effect_lines(effects)
         if self.choices.revoke:
             lines += costs_of("After revoking:", effects)
         if self.choices.successor:
             kept = (each for each in effects if not (self.choices.revoke and each["revocable"]))
-            lines += _exposures("After the handover:", kept)
+            lines += exposures("After the handover:", kept)
         if not effects:
             lines.append(f"nothing depends on {self.name}")
         planned = _by_text(each for page in pages for each in page["changes"])
@@ -253,7 +234,7 @@ class _Departure:
             f"  {command} --revoke",
             f"  {command} --hand-over ACCOUNT",
             *costs_of("After revoking:", self._effects.values()),
-            *_exposures("After a handover:", effects),
+            *exposures("After a handover:", effects),
         ]
         caller = get(self.url, "/whoami").body_as(WhoAmI).get("name", "")
         if any(f"{each['record']}/{each['name']}" == caller for each in effects):
@@ -350,7 +331,7 @@ class _Departure:
         ]
         for done, words in (
             ("revoked", "revoked"),
-            ("handed over", f"handed over to {self.choices.successor}"),
+            ("handed over", f"handed over to {self.choices.successor or 'you'}"),
         ):
             count = sum(effect["done"] == done for effect in effects)
             if count:
@@ -373,11 +354,6 @@ class _Departure:
         self._output.result(
             result | more | {"dry_run": self.choices.dry_run, "effects": effects}, "\n".join(lines)
         )
-
-
-def _exposures(heading: str, effects: Iterable[Effect]) -> list[str]:
-    lines = [f"  {printable(each['exposure'])}" for each in effects if each.get("exposure")]
-    return [heading, *lines] if lines else []
 
 
 def _by_text(changes: Iterable[SettingChange]) -> dict[str, SettingChange]:

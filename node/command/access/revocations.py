@@ -6,16 +6,18 @@ The caller's own credentials are revoked last, because the command uses one of t
 from collections.abc import Mapping
 
 from node.access.credentials import links
-from node.access.offboarding.effects import revocation_costs
 from node.answers.access import WhoAmI
 from node.answers.offboarding import TrashRevocations
 from node.answers.records import ShownRecord
 from node.client import token_warning
+from node.client.departures import NO_CHOICES, Choices, costs_of
 from node.client.errors import CommandError
-from node.client.records import Kept, Patch, change, created_by, portions, record, records
+from node.client.records import Kept, Patch, created_by, portions, record, records
 from node.client.rest import get, linearizable_reads
 from node.client.restoration import record_revocation
+from node.client.tokens import Holder
 from node.client.writes import settled, write
+from node.command.access.offspring import Offspring, credentials_in
 from node.command.options import Consent
 from node.command.output import Output
 from node.common.text.printable import printable
@@ -23,51 +25,70 @@ from node.common.text.printable import printable
 FIELDS = ("tokens", "keys", "jobs", "links")
 """The fields of a record that hold credentials."""
 TRASH_TIMEOUT_S = 120.0
+_SENDERS = ("hook", "setting")
+"""The kinds of effects that are no credentials, so that revoking them needs a choice."""
 
 
 @linearizable_reads()
-def revoke_all(url: str, holder: str, output: Output, consent: Consent) -> None:
-    """Also revokes what an account has created for others whom the caller administers."""
+def revoke_all(
+    url: str, holder: str, output: Output, consent: Consent, choices: Choices = NO_CHOICES
+) -> None:
+    """Also revokes what was made with those credentials, unless that is handed over."""
     who = get(url, "/whoami").require("nothing was done", WhoAmI)
     held = record(url, holder, entries=False)
-    is_account = "/" not in holder
-    everything = records(url) if is_account else {}
-    created = created_by(everything, holder)
-    if created:
-        listed = (f"  the {each.kind} {each.label} of {each.holder}" for each in created)
-        accounts = (each.holder for each in created if "/" not in each.holder)
-        costs = revocation_costs(accounts, ends_backups=False)
-        output.progress("\n".join((f"{holder} created these for others:", *listed, *costs)))
+    own = {holder: _revocation(holder)}
+    failed = f"the credentials of {holder} still work"
+    offspring = Offspring(
+        url, f"gitquorum token revoke --all{Holder(holder).option}", choices, output
+    )
+    offspring.look_up(own, failed)
+    offspring.show()
+    if choices.dry_run:
+        offspring.report({"revoked": None, "created": [], "left": []}, "")
+        return
+    offspring.require_choice(failed, _SENDERS)
+    if offspring.revokes_for_others:
+        for line in [] if choices.revoke else costs_of("After revoking:", offspring.effects):
+            output.progress(line)
         consent("Revoke these too?")
 
-    own = {holder: _revocation(holder)}
-    is_caller = who.get("account") == holder
-    if not is_caller:
-        _revoke(url, own, everything)
-        # The account may have created more until now.
-        everything = records(url) if is_account else {}
-        created = created_by(everything, holder)
-    if is_account and who.get("cluster_admin"):
-        _revoke_in_trash(url, holder)
-    # The holder may have created the caller's token.
-    created.sort(key=lambda each: each.holder == who.get("account"))
-    _revoke(url, _patch_of(created), everything)
-    if is_caller:
-        _revoke(url, own, everything)
+    # The node spares the caller's token, even if the holder has created it.
+    is_spared = any(each["fate"] == "survives" for each in offspring.effects)
+    issued = created_by(records(url), holder) if is_spared and not choices.successor else []
+    callers = [each for each in issued if f"{each.holder}/{each.label}" == who.get("name")]
+    if callers:
+        consent(f"{holder} also created the token {who['name']}, which you use. Revoke it too?")
+    _revoke(offspring, own, {})
+    _revoke(offspring, _patch_of(callers), {})
+    if callers or who.get("account") == holder:
         token_warning.forget()
 
     _show_links({holder: held}, output)
-    result = {"revoked": holder, "created": [each.shown for each in created], "left": []}
-    output.result(result, f"all credentials of {holder} are revoked")
+    revoked = (each for each in offspring.effects if each["done"] == "revoked")
+    created = [*credentials_in(revoked), *(each.shown for each in callers)]
+    left = credentials_in(offspring.effects) if choices.successor else []
+    result = {"revoked": holder, "created": created, "left": left}
+    offspring.report(result, f"all credentials of {holder} are revoked")
 
 
 @linearizable_reads()
-def revoke_everybodys(url: str, output: Output, consent: Consent) -> None:
+def revoke_everybodys(
+    url: str, output: Output, consent: Consent, choices: Choices = NO_CHOICES
+) -> None:
     who = get(url, "/whoami").require("nothing was done", WhoAmI)
     if not who.get("cluster_admin"):
         raise CommandError("only a cluster admin can revoke everybody's credentials")
     before = records(url)
     holders = _holders(before)
+    offspring = Offspring(url, "gitquorum token revoke --all --everybody", choices, output)
+    accounts = {name: _revocation(name) for name in holders if "/" not in name}
+    for portion in portions(accounts, before):
+        offspring.look_up(portion, "nothing was done")
+    offspring.show(_SENDERS)
+    if choices.dry_run:
+        offspring.report({"revoked": []}, "")
+        return
+    offspring.require_choice("nothing was done", _SENDERS)
     consent(
         f"Revoke all tokens, SSH keys, company logins and CI jobs of {len(holders)} accounts and "
         "repositories, and of those in the trash? Everybody will need new ones."
@@ -75,8 +96,8 @@ def revoke_everybodys(url: str, output: Output, consent: Consent) -> None:
 
     record_revocation(url)
     caller = who.get("account", "")
-    _revoke(url, {name: _revocation(name) for name in holders if name != caller}, before)
-    _revoke_in_trash(url, None)
+    _revoke(offspring, {name: _revocation(name) for name in holders if name != caller}, before)
+    _revoke_in_trash(url)
     _show_links(before, output)
     again = [name for name in _holders(records(url)) if name != caller]
     if again:
@@ -85,7 +106,7 @@ def revoke_everybodys(url: str, output: Output, consent: Consent) -> None:
             "run the command again"
         )
     if caller in holders:
-        _revoke(url, {caller: _revocation(caller)}, before)
+        _revoke(offspring, {caller: _revocation(caller)}, before)
         token_warning.forget()
         output.warning(
             "your credentials are revoked too; for a new token, run as operator: "
@@ -112,14 +133,14 @@ def _patch_of(credentials: list[Kept]) -> Patch:
     return patch
 
 
-def _revoke(url: str, patch: Patch, existing: Mapping[str, ShownRecord]) -> None:
+def _revoke(offspring: Offspring, patch: Patch, existing: Mapping[str, ShownRecord]) -> None:
     for portion in portions(patch, existing):
         failed = f"the credentials of {next(iter(portion))} still work, so run the command again"
-        change(url, portion, failed, check_with="gitquorum access log")
+        offspring.apply(portion, failed, "gitquorum access log", settles=True)
 
 
-def _revoke_in_trash(url: str, maker: str | None) -> None:
-    body: dict[str, object] = {"created_by": maker}
+def _revoke_in_trash(url: str) -> None:
+    body: dict[str, object] = {"created_by": None}
     failed = "the credentials of repositories in the trash were not revoked"
     while True:
         answer = write(

@@ -16,16 +16,19 @@ from node.access.basis import basis_of
 from node.answers.access import TokenMade, WhoAmI
 from node.answers.records import ShownToken
 from node.client import token_warning
+from node.client.departures import NO_CHOICES, Choices
 from node.client.errors import CommandError, Exit
-from node.client.records import change, made_by, owner_name, record, repository_key
+from node.client.records import owner_name, record, repository_key
 from node.client.rest import NodeSilent, authorization, request
 from node.client.tokens import ACCOUNT_DAYS, Holder, issue
 from node.client.writes import redone
 from node.command.access.last_use import described, last_uses
+from node.command.access.offspring import Chosen, Offspring, credentials_in
 from node.command.access.revocations import revoke_all, revoke_everybodys
-from node.command.options import At, Confirm, Consent, From, NodeUrl, url_of
+from node.command.options import At, Confirm, Consent, From, NodeUrl, never_ask, url_of
 from node.command.output import Output, table
 from node.common.text.access_records import expiry_of, scope_of
+from node.common.text.shell import quoted
 from node.deploy.credential_store import TOKEN_VARIABLE, CredentialStore
 from node.deploy.local.home import Home
 
@@ -254,8 +257,11 @@ def revoke_command(
         ),
     ] = False,
     node: At = None,
+    choices: Chosen = NO_CHOICES,
 ) -> None:
-    """Revoke a token immediately."""
+    """Revoke a token immediately, together with what was made with it.
+
+    If others may depend on those credentials, webhooks or mirrors, add --revoke or --hand-over."""
     both_or_neither = all_ == (name is not None)
     misuses_everybody = everybody and (not all_ or user or repo)
     if both_or_neither or misuses_everybody:
@@ -264,18 +270,26 @@ def revoke_command(
         )
     url = url_of(context, node)
     if everybody:
-        revoke_everybodys(url, output, consent)
+        revoke_everybodys(url, output, consent, choices)
         return
     holder = whose(url, user, repo)
     if name is None:
-        confirm(f"Permanently revoke all credentials of {holder.name}?")
-        revoke_all(url, holder.name, output, consent)
+        if not choices.dry_run:
+            confirm(f"Permanently revoke all credentials of {holder.name}?")
+        revoke_all(url, holder.name, output, consent, choices)
         return
-    confirm(f"Permanently revoke the token {name} of {holder.name}?")
-    revoke(url, holder, name, output)
+    revoke(url, holder, name, output, choices, confirm, consent)
 
 
-def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
+def revoke(
+    url: str,
+    holder: Holder,
+    name: str,
+    output: Output,
+    choices: Choices = NO_CHOICES,
+    confirm: Confirm = never_ask,
+    consent: Consent = never_ask,
+) -> None:
     """Revokes a token.
     If it was rotated, also revokes the old token, which would otherwise keep working for a day."""
     failed = f"{holder.name}'s token {name} still works"
@@ -283,22 +297,29 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
     token = f"{holder.name}/{name}"
     who = _caller(url)
     is_in_use = who and who.get("name") in (token, f"{token}~")
-    found = made_by(url, token) if is_in_use else None
 
-    removed = {name: None, f"{name}~": None}
-    changed = change(url, {holder.name: {"tokens": removed}}, failed, check_with=check_with)
-    if not changed:
+    patch = {holder.name: {"tokens": {name: None, f"{name}~": None}}}
+    command = f"gitquorum token revoke {quoted(name)}{holder.option}"
+    offspring = Offspring(url, command, choices, output)
+    if "/" not in holder.name or choices.dry_run:
+        offspring.prepare(patch, failed, consent)
+    if choices.dry_run:
+        offspring.report({"revoked": None, "left": []}, "")
+        return
+    if not offspring.revokes_for_others:
+        confirm(f"Permanently revoke the token {name} of {holder.name}?")
+
+    answer = offspring.apply(patch, failed, check_with)
+    if not (answer.get("changed") or offspring.effects):
         raise CommandError(f"{holder.name} has no token {name}; see: {check_with}", Exit.NOT_FOUND)
     if is_in_use:
         token_warning.forget()
-    left, said = found or made_by(url, token)
-    result = {"revoked": token, "left": left}
-    output.result(result, "\n".join([f"{holder.name}'s token {name} is revoked", *said]))
+    left = credentials_in(each for each in offspring.effects if each["done"] != "revoked")
+    offspring.report({"revoked": token, "left": left}, f"{holder.name}'s token {name} is revoked")
 
 
 def _caller(url: str, *, own: bool = False) -> WhoAmI | None:
-    """Identifies the caller. ``made_by`` may read all records, so it precedes a revocation only if
-    it needs a revoked token."""
+    """Identifies the caller, if the node answers."""
     with suppress(CommandError, NodeSilent):
         headers = authorization(url, own=own)
         return request(url, "GET", "/whoami", headers=headers).body_as(WhoAmI)

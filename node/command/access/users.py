@@ -9,6 +9,7 @@ import typer
 
 from node.access.addresses import check_address
 from node.answers.access import WhoAmI
+from node.client.departures import NO_CHOICES
 from node.client.errors import CommandError, Exit
 from node.client.progress import request_reporter
 from node.client.records import Patch, applied, change, owned_by, owner_name, records, renames_in
@@ -16,6 +17,7 @@ from node.client.rest import NodeSilent, get
 from node.client.tokens import ACCOUNT_DAYS, FIRST, issue
 from node.client.writes import show_notes
 from node.command.access import tokens
+from node.command.access.offspring import Chosen, Offspring
 from node.command.options import Consent, NodeUrl, never_ask
 from node.command.output import Output, table
 from node.common.text.shell import quoted
@@ -150,8 +152,13 @@ def edit(
     no_email: Annotated[
         bool, typer.Option("--no-email", description="Remove the address.")
     ] = False,
+    choices: Chosen = NO_CHOICES,
+    consent: Consent = never_ask,
 ) -> None:
-    """Set an account's mail address, or grant or revoke the cluster admin role."""
+    """Set an account's mail address, or grant or revoke the cluster admin role.
+
+    If the admin has used the role to create credentials, webhooks or mirrors, --no-admin needs
+    --revoke or --hand-over."""
     account = owner_name(name)
     _check_email(email)
     if email and no_email:
@@ -161,16 +168,25 @@ def edit(
         patch["email"] = email
     if not patch:
         raise CommandError("give --email ADDRESS, --no-email, --admin or --no-admin", Exit.USAGE)
+    if choices != NO_CHOICES and admin is not False:
+        raise CommandError("--dry-run, --revoke and --hand-over need --no-admin", Exit.USAGE)
     if email:
         _check_not_own(url, account)
 
-    answer = applied(url, {account: patch}, f"{account} was not changed", check_with=LIST_COMMAND)
-    show_notes(answer, request_reporter())
+    failed = f"{account} was not changed"
+    offspring = Offspring(url, f"gitquorum user edit {account} --no-admin", choices, output)
+    if admin is False:
+        offspring.prepare({account: patch}, failed, consent)
+    result = {"account": account, **patch, "changed": False}
+    if not choices.dry_run:
+        answer = offspring.apply({account: patch}, failed, LIST_COMMAND)
+        show_notes(answer, request_reporter())
+        result["changed"] = bool(answer.get("changed"))
     said = f"{account} has the address {email}" if email else f"{account} has no address"
-    output.result(
-        {"account": account, **patch, "changed": bool(answer.get("changed"))},
-        said if "email" in patch else None,
-    )
+    if admin is False:
+        offspring.report(result, said if "email" in patch else "")
+    else:
+        output.result(result, said if "email" in patch else None)
 
 
 def _check_email(email: str | None) -> None:

@@ -1,11 +1,12 @@
-"""Reports unfinished renames of accounts and groups, and what removed or disabled ones have left
-behind: credentials, webhooks, locks, and whatever has no admin."""
+"""Reports unfinished renames of accounts and groups, and what removed, disabled or demoted ones
+have left behind: credentials, webhooks, locks, and whatever has no admin."""
 
 from contextlib import suppress
 from itertools import islice
 
+from node.answers.effects import Effect
 from node.answers.names import RenamePage
-from node.answers.offboarding import Effect, Leftover, LeftoverPage
+from node.answers.offboarding import Leftover, LeftoverPage
 from node.checks.check import Check
 from node.client.departures import costs_of
 from node.client.errors import CommandError
@@ -29,6 +30,7 @@ def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
         disabled = [each for page in pages for each in page.get("disabled", ())]
         checks = [_locked_out(each, "remove") for each in removed if _issued(each)]
         checks += [_locked_out(each, "disable") for each in disabled if _issued(each)]
+        checks += [_demoted(each) for page in pages for each in page.get("demoted", ())]
         checks += map(_check, removed)
         checks += map(_stopped, disabled)
         found = checks[: None if every else NAMES_SHOWN]
@@ -50,7 +52,8 @@ def _issued(left: Leftover) -> list[Effect]:
     return [
         each
         for each in left["effects"]
-        if each["kind"] in ("token", "key") and "/" not in each["record"] and each["transferable"]
+        if each["kind"] in ("token", "key") and "/" not in each["record"]
+        if each["fate"] == "stops" and each["transferable"]
     ]
 
 
@@ -68,6 +71,17 @@ def _locked_out(left: Leftover, verb: str) -> Check:
         "gitquorum token create NAME --user ACCOUNT --may all"
     )
     detail = f"these have stopped, because {name} has issued them and has left: {named}"
+    return Check("credentials", "problem", detail, fix)
+
+
+def _demoted(left: Leftover) -> Check:
+    name = left["name"]
+    detail = f"{name} is no cluster admin, but may still use: {_listed(left)}"
+    command = f"gitquorum user edit {name} --no-admin"
+    fix = (
+        f"review them with {command} --dry-run, and then replace that option with --revoke or "
+        f"--hand-over {left['cluster_admin'] or 'ACCOUNT'}"
+    )
     return Check("credentials", "problem", detail, fix)
 
 

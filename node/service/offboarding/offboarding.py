@@ -17,8 +17,10 @@ from typing import NamedTuple
 from node.access.changes import SettingChange, changes_of
 from node.access.edit import edited
 from node.access.offboarding.bucket import bucket_effects, settled_schedule
-from node.access.offboarding.credentials import revocations, saved_settings
+from node.access.offboarding.credentials import no_trash, revocations, saved_settings
 from node.access.offboarding.effects import Effect, Patch, joined, replacement_advice
+from node.access.offboarding.endings import Ending
+from node.access.offboarding.offspring import Offspring
 from node.access.offboarding.removed import account_names, is_removed
 from node.access.offboarding.survey import Section, Survey
 from node.access.records import Group, RecordRefused, Removed, User, tag_of
@@ -37,7 +39,8 @@ from node.service.access.authorizer import Access
 from node.service.lfs.locks import LockService
 from node.service.offboarding.cleanup import Cleanup
 from node.service.offboarding.held_locks import held_locks
-from node.service.offboarding.patches import trash_changes, trash_patched, write_in_steps
+from node.service.offboarding.patches import write_in_steps
+from node.service.offboarding.trash import search_trash, trash_changes, trash_patched
 from node.service.read.directory import Directory
 from node.service.records.access_edits import AccessEdits
 from node.service.records.writer import NotWritten, RecordWriter
@@ -48,6 +51,9 @@ SETTLED_MAX = 100
 REMOVED_MAX = HOLDERS_MAX // 2
 """How many removed or disabled names one call of ``leftovers`` examines.
 Their former names must fit into the same query for locks."""
+
+STEPS_PER_POSITION = 10
+"""So many steps of a search in the lineage cost about as much as examining one position."""
 
 _Found = AsyncGenerator[tuple[str, list[Effect]]]
 
@@ -106,6 +112,7 @@ class Offboarding:
         self._locks = locks
         self._cleanup = cleanup
         self._writer = writer
+        self._trashed = partial(search_trash, cluster.catalog)
 
     async def page(
         self, by: Credential, departure: OffboardingRequest, cursor: str, limit: int
@@ -200,10 +207,10 @@ class Offboarding:
     async def leftovers(
         self, by: Credential, after: str
     ) -> tuple[dict[str, list[Effect]], str | None]:
-        """Examines the next removed names and disabled accounts. Returns, for each that has left
-        something to revoke or hand over, such effects on its first page, and the name after which
-        to continue."""
-        await self._admit(by)
+        """Examines the next removed names, disabled accounts and former cluster admins. Returns,
+        for each that has left something to revoke or hand over, such effects on its first page, and
+        the name after which to continue."""
+        who = await self._admit(by)
         access = self._access.state
         now = self._access.now
         surveys: dict[str, Survey] = {}
@@ -224,6 +231,13 @@ class Offboarding:
                     found[name] = [each for each in effects if each.needs_choice]
                 # Only the first effects are shown, and revoking these would lock somebody out.
                 found[name].sort(key=lambda each: not (each.is_issued or each.schedule))
+            elif (user := access.user(name)) and not user.admin:
+                ending = Ending("role", name, is_new=False)
+                left = Offspring(access, now, who, is_admin=True).effects([ending], no_trash)
+                steps = list(islice(left, EXAMINED_MAX))
+                examined += len(steps) // STEPS_PER_POSITION
+                issued = [each for each in steps if each and each.needs_choice]
+                found |= {name: issued} if issued else {}
             if examined >= EXAMINED_MAX or len(found) >= REMOVED_MAX:
                 continue_after = name
                 break
@@ -287,8 +301,9 @@ class Offboarding:
             self._configured,
             *map(_paced, (Survey.own, Survey.created)),
             *map(_paced, (Survey.created_in_trash, Survey.created_in_parts)),
-            *map(_paced, (Survey.hooks, Survey.groups)),
+            *map(_paced, (Survey.rotated, Survey.hooks, Survey.groups)),
             self._records,
+            _paced(Survey.owned_paths),
             self._trash,
             *([self._held_locks] if with_locks else []),
         ]
@@ -333,8 +348,21 @@ class Offboarding:
         if isinstance(record, User) and self._cluster.catalog.index.page(Kind.OUTPOSTS, "", 1):
             text = f"any push by {name} that is still at an outpost: it becomes a conflict ref"
             effects.append(Effect("stops", "cluster", "", "outposts", text))
+        if isinstance(record, User):
+            effects += await self._in_pull_requests(name)
         effects += bucket_effects(survey.access, name)
         yield "!", effects
+
+    async def _in_pull_requests(self, name: str) -> list[Effect]:
+        """Leaves out what this node can rule out. It can if it stores every repository."""
+        nodes = self._cluster.nodes
+        has_all = nodes.copies >= len(nodes.members)
+        texts = []
+        if not has_all or await self._journal.with_intents(1):
+            texts.append(f"any automatic merge that {name} has asked for, also in a merge queue")
+        if not has_all or await self._journal.with_open_pulls(1):
+            texts.append(f"any approval that {name} has given to an open pull request")
+        return [Effect("stops", "cluster", "", "pulls", text) for text in texts]
 
     async def _records(self, survey: Survey, after: str) -> _Found:
         owned = [await self._owned(owner, after) for owner in survey.owners]
@@ -356,17 +384,6 @@ class Offboarding:
         for key in self._trashed(Kind.TRASH_OWNER, survey.names, after):
             yield key, [survey.in_trash(key)]
             await asyncio.sleep(0)
-
-    def _trashed(self, kind: Kind, texts: Sequence[str], after: str) -> list[RepoId]:
-        """Returns at least as many matching repositories as one page can examine, unless there are
-        no more."""
-        return sorted(
-            {
-                key
-                for text in texts
-                for key in self._cluster.catalog.index.having(kind, text, after, EXAMINED_MAX)
-            }
-        )
 
     async def _held_locks(self, survey: Survey, after: str) -> _Found:
         more = not isinstance(survey.record, Group) and after != "~"

@@ -31,9 +31,12 @@ from node.access.edit import (
     right_for,
     stamped,
     storable,
+    with_issuer,
 )
 from node.access.mail_limit import ChoiceLimit, changes_choice
-from node.access.offboarding.dependents import demotion_notes, require_settled, stopped_notes
+from node.access.offboarding.dependents import require_settled, stopped_notes
+from node.access.offboarding.effects import Effect
+from node.access.offboarding.endings import endings_of
 from node.access.parts import ID_BYTES
 from node.access.records import (
     KEYS_TAG,
@@ -59,8 +62,10 @@ from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.refs import Ref
 from node.service.access.authorizer import Access, undecided
+from node.service.offboarding.trash import search_trash
 from node.service.read.reads import Consistency, Reads
 from node.service.records.notes import with_notes
+from node.service.records.settlement import NO_CHOICE, Choice, Settlement
 from node.service.records.writer import RecordWriter
 from node.service.routing import Elsewhere
 from node.service.write.races import Races
@@ -108,6 +113,8 @@ class Edited:
     changes: Sequence[SettingChange] = ()
     basis: str = ""
     """The basis of the patch, before it was applied (``access/basis.py``)."""
+    effects: Sequence[tuple[Effect, str]] = ()
+    """What was made with the tokens, logins and roles that the edit ends, each with its remedy."""
 
 
 class _WaitingToken(NamedTuple):
@@ -176,6 +183,7 @@ class AccessEdits:
         restores: bool = False,
         settles_later: bool = False,
         reuse_name: bool = False,
+        choice: Choice | None = NO_CHOICE,
     ) -> Edited:
         """Like ``edit``, but also lists the changes. A ``dry_run`` takes every step except the
         write. Without ``wikis``, the wikis of the patched repositories do not follow
@@ -183,7 +191,10 @@ class AccessEdits:
         ``BasisChanged``. If a cluster admin ``restores`` a backup, the write is marked as such
         (``catalog/restoration.py``). Unless it does, or ``settles_later``, disabling or removing an
         account may raise ``ChoiceNeeded``. Adding an owner without ``reuse_name`` may raise
-        ``NameUsed``, except in a restore, which creates the repositories before their owners."""
+        ``NameUsed``, except in a restore, which creates the repositories before their owners.
+
+        ``choice`` decides about what was made with the tokens, logins and roles that the edit ends
+        (``settlement.py``). With ``None``, or in a cluster admin's restore, all of that stays."""
 
         def attempt(names: Sequence[str]) -> Awaitable[Edited]:
             renamed = dict(zip(names, patch.values(), strict=True))
@@ -197,6 +208,7 @@ class AccessEdits:
                 restores,
                 settles_later or restores,
                 reuse_name or restores,
+                choice,
             )
 
         return await self._under_present_names(by, list(patch), attempt)
@@ -231,8 +243,13 @@ class AccessEdits:
         restores: bool,
         settles_later: bool,
         reuse_name: bool,
+        choice: Choice | None,
     ) -> Edited:
         result = Edited()
+        trash = partial(search_trash, self._catalog)
+        settlement = Settlement(
+            self._access, self._writer, trash, choice or NO_CHOICE, is_strict=settles_later
+        )
         notes = list[str]()
 
         def wished(access: AccessState, who: Who) -> Changed:
@@ -260,6 +277,9 @@ class AccessEdits:
                         f"this SSH key already belongs to {taken.holder}, and cannot be shared"
                     ) from taken
                 raise
+            # An import or a restore writes the tokens as they were saved.
+            if access.user(who.holder) and not settles_later:
+                changed = with_issuer(access, changed, who.name)
             if needs_cluster_admin(access, changed):
                 self._judge(by, CLUSTER)
                 needed[CLUSTER] = Right.ADMIN
@@ -272,13 +292,24 @@ class AccessEdits:
                 require_settled(access, changed, self._access.now)
             result.changes = changes_of(access, changed)
             notes[:0] = stopped_notes(access, changed, result.changes, who, self._access.now)
-            notes.extend(demotion_notes(access, changed))
+            endings = endings_of(
+                access, now, changed, self._access.now, cluster_admin=cluster_admin
+            )
+            if choice is None or (restores and cluster_admin):
+                endings = []
+            settlement.begin(access, endings, who, is_admin=cluster_admin)
             result.basis = present_basis(access, now)
             return changed
 
         names = [check_name(name) for name in patch] or [CLUSTER]
         needed = dict.fromkeys(names, right_for(self._access.state, by, patch))
-        outcome = await self.change(by, needed, wished, dry_run=dry_run, restores=restores)
+        outcome = await self.change(
+            by, needed, wished, dry_run=dry_run, restores=restores, settlement=settlement
+        )
+        if outcome and outcome.kind is OutcomeKind.COMMITTED:
+            await settlement.finish()
+        result.changes = [*result.changes, *settlement.changes]
+        result.effects = [(each, settlement.remedy(each)) for each in settlement.effects.values()]
         result.outcome = outcome and with_notes(outcome, notes)
         return result
 
@@ -384,6 +415,7 @@ class AccessEdits:
         *,
         dry_run: bool = False,
         restores: bool = False,
+        settlement: Settlement | None = None,
     ) -> Outcome | None:
         """Authorize and write an edit. Edits of one record are serialized. Only authorized clients
         may queue edits, and only a few each. Otherwise a client could block its own revocation by
@@ -395,7 +427,7 @@ class AccessEdits:
             async with AsyncExitStack() as stack:
                 for name in sorted(needed):
                     await stack.enter_async_context(self._turns.setdefault(name, asyncio.Lock()))
-                return await self._change_now(by, needed, wished, dry_run, restores)
+                return await self._change_now(by, needed, wished, dry_run, restores, settlement)
 
     async def _client(self, by: Credential, needed: Needed) -> str:
         """Requires every right in ``needed``, and returns the client whose limits apply.
@@ -407,14 +439,21 @@ class AccessEdits:
         return client_of(who.name)
 
     async def _change_now(
-        self, by: Credential, needed: Needed, wished: Wished, dry_run: bool, restores: bool
+        self,
+        by: Credential,
+        needed: Needed,
+        wished: Wished,
+        dry_run: bool,
+        restores: bool,
+        settlement: Settlement | None,
     ) -> Outcome | None:
         for _ in range(TRIES):
             await self._access.require_fresh()
             old = self._access.refs
             who = self._judge_all(by, needed)
-            changed = wished(self._access.state, who)
-            if not changed:
+            state = self._access.state
+            changed = wished(state, who)
+            if not (changed or (settlement and settlement.is_needed)):
                 return None
 
             lists = self._access.state.lists
@@ -444,12 +483,17 @@ class AccessEdits:
                         raise RepositoryAbsent(f"repository {name} does not exist")
                     # A deleted repository's grants no longer count.
                     self._judge(by, check_name(name.partition("/")[0]))
-            if dry_run:
+            tags = storable(changed, partial(secrets.token_hex, ID_BYTES), state.record)
+            if settlement and settlement.is_needed:
+                after = state.updated(tags)
+                await settlement.check(after, by, dry_run=dry_run)
+                tags |= await settlement.step(after)
+            if dry_run or not tags:
                 return None
             if changes_choice(self._access.state.user(who.holder), changed.get(who.holder)):
                 self._choices.count(who.holder, self._access.time.best_ms)
 
-            outcome = await self._write(by, needed, changed, old, guards)
+            outcome = await self._write(by, needed, guards | tags, old)
             if outcome.kind is not OutcomeKind.REJECTED:
                 for name, record in changed.items():
                     if isinstance(record, Removed):
@@ -464,20 +508,14 @@ class AccessEdits:
         self,
         by: Credential,
         needed: Needed,
-        changed: Changed,
+        tags: Tags,
         old: Mapping[RefName, Ref],
-        guards: Tags,
     ) -> Outcome:
         async def admit() -> None:
             for name, right in needed.items():
                 await self._access.require(by, right, self._target(name))
 
-        tags = storable(
-            changed,
-            partial(secrets.token_hex, ID_BYTES),
-            self._access.state.record,
-        )
-        return await self._writer.write(self._judge_all(by, needed).name, admit, tags | guards, old)
+        return await self._writer.write(self._judge_all(by, needed).name, admit, tags, old)
 
     def _target(self, name: Name) -> Target:
         """Resolve a record's name to the target of an access check.

@@ -230,7 +230,7 @@ async def test_commands_follow_a_rename_or_say_that_there_was_one(tmp_path, caps
         assert "rob still has admin" in (await shell.run("repo grant acme/web bob none")).err
         assert (
             "token revoke spare --user root"
-            in (await shell.run("token revoke all --user rob --yes")).out
+            in (await shell.run("token revoke all --user rob --dry-run")).out
         )
         for line in lines_of(FOLLOWING):
             said = await shell.run(line.format(**FORMER))

@@ -11,7 +11,7 @@ from node.backup.restore import rights
 from node.client import records
 from node.client.repositories import next_page
 from node.client.rest import get, request
-from node.command.access import groups, tokens, transfer
+from node.command.access import groups, transfer
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from node.command.output import Output
@@ -193,28 +193,3 @@ def test_a_restore_that_is_interrupted_within_a_long_record_finishes_it_when_run
         assert 0 < len(records.records(other.url)["staff"]["members"]) < 440
         restore(other.url, tmp_path / "backup", Recorder())
         assert records.records(other.url) == RECORDS
-
-
-@pytest.mark.parametrize(
-    ("caller", "order"),
-    [("p001/laptop", ["revoke", "search"]), ("p001/lost~", ["search", "revoke"])],
-)
-def test_a_revocation_waits_for_the_search_of_all_records_only_if_that_needs_the_token(
-    node, monkeypatch, caller, order
-):
-    secrets = {"laptop": "p001/laptop", "lost~": "p001/lost~"}
-    held = {name: {"sha256": sha256_of(secret), "may": "all"} for name, secret in secrets.items()}
-    node.do("PATCH", "/access", {"p001": {"tokens": held}})
-    steps = []
-    monkeypatch.setattr(
-        tokens, "authorization", lambda *_, **__: {"Authorization": f"Bearer {caller}"}
-    )
-    monkeypatch.setattr(tokens, "made_by", lambda *_: steps.append("search") or ([], []))
-    monkeypatch.setattr(
-        tokens,
-        "change",
-        lambda *args, **options: steps.append("revoke") or records.change(*args, **options),
-    )
-    tokens.revoke(node.url, tokens.whose(node.url, "p001", None), "lost", Recorder())
-    node.do("PATCH", "/access", {"p001": {"tokens": None}})
-    assert steps == order

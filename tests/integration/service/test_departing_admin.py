@@ -84,9 +84,8 @@ async def test_doctor_offers_no_command_that_locks_others_out(it):
     assert "--dry-run --revoke" in check.fix
 
 
-async def test_a_demotion_names_the_accounts_whose_tokens_she_may_know(it):
-    said = (await it.run("user edit ada --no-admin")).err
-    assert "the credentials that ada issued to carol, dan." in said
+async def test_a_demotion_names_the_accounts_that_would_be_locked_out(it):
+    assert LOCKED_OUT in (await it.run("user edit ada --no-admin", code=2)).err
 
 
 @pytest.mark.long

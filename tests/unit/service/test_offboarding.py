@@ -13,7 +13,8 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.offboarding import cleanup
 from node.service.offboarding.offboarding import OffboardingRequest
-from node.service.offboarding.patches import trash_patched, write_in_steps
+from node.service.offboarding.patches import write_in_steps
+from node.service.offboarding.trash import trash_patched
 from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster, simulated
 from tests.support.values.access import group, tokens, user
 from tests.support.values.ssh import public_line
