@@ -5,6 +5,7 @@
     facts.py      the model and the cluster's records in one form, so that they can be compared
     commands.py   what the manual says that each command does; ``offboarding.py`` has those for
                   someone who leaves
+    lineage.py    what ends with a token, a login or the role of a cluster admin
     edits.py      runs commands, alone or at once, and judges their outcome
     probes.py     tests decisions with real requests
     scenario.py   what a rule works with

@@ -4,11 +4,15 @@ Each function returns an ``Edit``: the command line, and its effect by the manua
 from copy import deepcopy
 from functools import partial
 
+from tests.stateful.rights import lineage
 from tests.stateful.rights.decisions import ADMIN, CONTEXT, WRITE, rank_of
 from tests.stateful.rights.edits import Edit
+from tests.stateful.rights.lineage import NO_CHOICE
 from tests.stateful.rights.model import (
+    LOGIN,
     OPERATOR,
     Owner,
+    Parent,
     Repository,
     Rule,
     Token,
@@ -46,12 +50,23 @@ def rename_owner(kind, old, new):
     return Edit((kind, "rename", old, new, "--yes"), effect, OPERATOR)
 
 
-def set_admin(name, is_admin):
-    def effect(e):
+def set_admin(name, is_admin, choice=NO_CHOICE):
+    def effect(e, choice):
         e.require_admin()
-        e.administered(name, "user").admin = is_admin
+        account = e.administered(name, "user")
+        was_admin = account.admin
+        account.admin = is_admin
+        if not is_admin:
+            lineage.end_role(e, e.find(name), choice, was_admin=was_admin)
 
-    return Edit(("user", "edit", name, "--admin" if is_admin else "--no-admin"), effect)
+    return _ending(("user", "edit", name, "--admin" if is_admin else "--no-admin"), effect, choice)
+
+
+def _ending(words, effect, choice):
+    """Returns the edit for a command that may end what others have made with a credential."""
+    strict = partial(effect, choice=choice._replace(known=None))
+    alternative = None if choice.known is None else partial(effect, choice=choice)
+    return Edit((*words, *choice.options), strict, alternative=alternative)
 
 
 def set_email(name, email):
@@ -100,8 +115,8 @@ def _set_role(e, roles, name, kind, role):
 # ---------------------------------------------------------------- credentials
 
 
-def link(name, subject, *, add):
-    def effect(e):
+def link(name, subject, *, add, choice=NO_CHOICE):
+    def effect(e, choice):
         e.require_admin()
         account = e.find(name, "user")
         logins = e.model.logins
@@ -109,29 +124,37 @@ def link(name, subject, *, add):
         e.model.logins = {
             each: holder for each, holder in logins.items() if add or holder != account
         } | {subject: account}
+        if logins.keys() - e.model.logins.keys():
+            lineage.end_login(e, account, choice)
 
     flags = ["--add"] if add else []
-    return Edit(("user", "link", name, "corp", subject, *flags), effect)
+    return _ending(("user", "link", name, "corp", subject, *flags), effect, choice)
 
 
-def unlink(name, subject=None):
-    def effect(e):
+def unlink(name, subject=None, choice=NO_CHOICE):
+    def effect(e, choice):
         account = e.find(name, "user")
         e.require_admin(account)
+        before = e.model.logins
         e.model.logins = {
             each: at
             for each, at in e.model.logins.items()
             if at != account or subject not in (None, each)
         }
+        if e.model.logins != before or account not in before.values():
+            lineage.end_login(e, account, choice)
 
-    return Edit(("user", "unlink", name, "corp", *filter(None, [subject])), effect)
+    return _ending(("user", "unlink", name, "corp", *filter(None, [subject])), effect, choice)
 
 
 def create_token(holder, name, may, refs=()):
     def effect(e):
         number = e.find(holder)
         e.require_admin(number)
-        e.model.tokens[name] = Token(number, may, refs, e.caller.holder, e.caller.token)
+        maker = e.caller.holder
+        parent = None if maker is None else Parent(maker, e.caller.token or LOGIN)
+        parents = frozenset(filter(None, [parent]))
+        e.model.tokens[name] = Token(number, may, refs, maker, parent, parents)
 
     limits = (word for pattern in refs for word in ("--refs", pattern))
     return Edit(
@@ -139,14 +162,14 @@ def create_token(holder, name, may, refs=()):
     )
 
 
-def revoke_token(holder, name):
-    def effect(e):
+def revoke_token(holder, name, choice=NO_CHOICE):
+    def effect(e, choice):
         number = e.find(holder)
         if not (e.caller.token == name and number in e.model.owners):
             e.require_admin(number)
-        e.model.tokens.pop(name, None)
+        lineage.end_token(e, name, choice)
 
-    return Edit(("token", "revoke", label_of(name), *_holder(holder)), effect)
+    return _ending(("token", "revoke", label_of(name), *_holder(holder)), effect, choice)
 
 
 def revoke_all(account):
@@ -154,11 +177,8 @@ def revoke_all(account):
         model = e.model
         number = e.find(account, "user")
         e.require_admin()
-        model.tokens = {
-            name: token
-            for name, token in model.tokens.items()
-            if number not in (token.holder, token.maker)
-        }
+        lineage.end_credentials(e, number)
+        model.drop_tokens(number)
         model.logins = {each: at for each, at in model.logins.items() if at != number}
 
     return Edit(("token", "revoke", "--all", "--user", account, "--yes"), effect)

@@ -113,6 +113,18 @@ _FIXES = (
         replaced(access_edits, "authority", lambda *_: {}),
     ),
     _fix(
+        "offspring-of-tokens",
+        "revoke_a_parent",
+        "What was made with a token ends with it.",
+        replaced(access_edits, "endings_of", lambda *_, **__: []),
+    ),
+    _fix(
+        "offspring-of-admins",
+        "demote_an_issuer",
+        "What a cluster admin has issued ends with that role.",
+        replaced(access_edits, "endings_of", lambda *_, **__: []),
+    ),
+    _fix(
         "admin-after-token",
         "add_an_account_twice",
         "Of two runs of user add, only the one that succeeds makes a cluster admin.",

@@ -30,13 +30,26 @@ OPERATOR = Credential("operator")
 ADAS_TOKEN = Credential("token", "test")
 
 
+LOGIN = "corp"
+
+
+class Parent(NamedTuple):
+    account: int
+    name: str
+    """The name of a token, or ``LOGIN``. It is empty after a handover."""
+
+
 class Token(NamedTuple):
     holder: int
     may: str
     refs: tuple[str, ...] = ()
     maker: int | None = None
-    parent: str = ""
-    """The token with which the maker has created it."""
+    first_parent: Parent | None = None
+    """The credential with which the maker has created it."""
+    parents: frozenset[Parent] = frozenset()
+    """That one, and those that it got when an earlier parent was revoked."""
+    is_kept: bool = False
+    """Whether it has outlived a parent by somebody's choice."""
 
 
 class Rule(NamedTuple):

@@ -10,6 +10,7 @@ from copy import deepcopy
 from functools import partial
 from itertools import product
 
+from tests.stateful.rights import lineage
 from tests.stateful.rights.decisions import (
     ADMIN,
     NONE,
@@ -46,13 +47,18 @@ def depart(kind, action, name, *, revoke=False, successor="", known=None):
         made = [name for name, each in model.tokens.items() if each.maker == leaver != each.holder]
         kept = [name for name in made if not _has_lapsed(model, leaver, model.tokens[name])]
         live = [name for name in kept if model.exists(model.tokens[name].holder)]
+        derived = _derived(model, leaver)
         if not (revoke or heir):
-            e.require(not any(known is None or name in known for name in live))
+            e.require(not any(known is None or name in known for name in live + derived))
         elif revoke:
-            _revoke(model, leaver, made)
+            _revoke(model, leaver, made + derived)
         else:
             for each in kept:
-                model.tokens[each] = model.tokens[each]._replace(maker=heir, parent="")
+                model.tokens[each] = lineage.handed_over(model.tokens[each], heir)
+            for each in derived:
+                token = model.tokens[each]
+                parents = frozenset(parent for parent in token.parents if parent.account != leaver)
+                model.tokens[each] = token._replace(parents=parents)
         _leave(model, leaver, action)
         if heir and e.result:
             _hand_over(model, heir, e.result.json["changes"])
@@ -86,16 +92,20 @@ def _is_whole(model, token):
     return allowed_by(model, token) == RANKS[token.may]
 
 
+def _derived(model, leaver):
+    """Returns the tokens that have the account only among their earlier parents."""
+    return [
+        name
+        for name, token in model.tokens.items()
+        if leaver not in (token.holder, token.maker) and model.exists(token.holder)
+        if any(parent.account == leaver for parent in token.parents)
+    ]
+
+
 def _revoke(model, leaver, names):
     """Revokes these tokens, and those that derive from them."""
-    for name in names:
-        derived = [
-            each
-            for each, token in model.tokens.items()
-            if token.parent == name and token.holder != leaver
-        ]
-        model.tokens.pop(name, None)
-        _revoke(model, leaver, derived)
+    for name in lineage.descendants(model, names, lambda each: model.tokens[each].holder == leaver):
+        del model.tokens[name]
 
 
 def _leave(model, leaver, action):

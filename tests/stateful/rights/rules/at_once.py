@@ -3,6 +3,7 @@ other has read."""
 
 from tests.stateful.rights import commands
 from tests.stateful.rights.edits import perform
+from tests.stateful.rights.lineage import Choice
 from tests.stateful.rights.model import OPERATOR, Credential
 from tests.stateful.rights.offboarding import depart
 from tests.stateful.rights.rules import EDITS, credentials, owners, protection, repositories, rule
@@ -71,7 +72,7 @@ def demote_each_other(s):
         ),
     )
     for name in names:
-        perform(s, commands.set_admin(name, False)._replace(by=OPERATOR))
+        perform(s, commands.set_admin(name, False, Choice(revoke=True))._replace(by=OPERATOR))
 
 
 @rule(1)

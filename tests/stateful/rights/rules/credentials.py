@@ -2,6 +2,7 @@
 
 from tests.stateful.rights import commands
 from tests.stateful.rights.edits import perform
+from tests.stateful.rights.lineage import NO_CHOICE, Choice
 from tests.stateful.rights.model import ADA
 from tests.stateful.rights.rules import edit, rule
 from tests.stateful.rights.scenario import SUBJECTS
@@ -24,19 +25,29 @@ def revoke_token(s):
         for each in s.model.tokens.items()
         if each[1].holder != ADA and s.model.exists(each[1].holder)
     )
-    return commands.revoke_token(s.name(token.holder), name)
+    choice = any_choice(s) if token.holder in s.model.owners else NO_CHOICE
+    return commands.revoke_token(s.name(token.holder), name, choice)
+
+
+def any_choice(s):
+    """Chooses what happens to the tokens that were made with a credential or a role."""
+    known = frozenset(s.model.tokens)
+    successor = s.model.name_of(s.account()) if s.chance(0.2) else ""
+    return Choice(not successor and s.chance(0.5), successor, known)
 
 
 @edit(4)
 def link_login(s):
-    return commands.link(s.name(s.account()), s.pick(SUBJECTS), add=s.chance(0.7))
+    choice = Choice(revoke=s.chance(0.5), known=frozenset(s.model.tokens))
+    return commands.link(s.name(s.account()), s.pick(SUBJECTS), add=s.chance(0.7), choice=choice)
 
 
 @edit(2)
 def unlink_login(s):
     account = s.account()
     linked = [subject for subject, holder in s.model.logins.items() if holder == account]
-    return commands.unlink(s.name(account), s.pick(linked) if linked and s.chance(0.8) else None)
+    subject = s.pick(linked) if linked and s.chance(0.8) else None
+    return commands.unlink(s.name(account), subject, any_choice(s))
 
 
 @rule(2)

@@ -7,6 +7,7 @@ from collections import Counter
 from tests.stateful.rights import commands, probes
 from tests.stateful.rights.decisions import Request
 from tests.stateful.rights.edits import perform
+from tests.stateful.rights.lineage import Choice
 from tests.stateful.rights.model import OPERATOR, Credential
 from tests.stateful.rights.rules import owners, rule
 from tests.stateful.scenario import require
@@ -81,14 +82,9 @@ def investigate_a_leak(s):
     )
     omitted = logged - _logged(s, s.name(account))
     require(not omitted, f"the access log now omits {sorted(omitted)}")
-    revoking = s.cluster.must(
-        "token", "revoke", leaked.name, "--user", s.model.name_of(account), "--json"
-    )
-    del s.model.tokens[leaked.name]
-    require(
-        made in (each.get("token") for each in revoking.json["left"]),
-        f"token revoke omits that {made} is left",
-    )
+    revoking = commands.revoke_token(s.model.name_of(account), leaked.name, Choice(revoke=True))
+    perform(s, revoking._replace(by=OPERATOR))
+    require(not s.works(Credential("token", made)), f"{made} has outlived its parent")
 
 
 def _rename(s, repository):

@@ -1,8 +1,10 @@
 """Accounts and groups: adding, renaming, and their members and flags."""
 
 from tests.stateful.rights import commands
+from tests.stateful.rights.lineage import NO_CHOICE
 from tests.stateful.rights.model import ROLES
 from tests.stateful.rights.rules import edit
+from tests.stateful.rights.rules.credentials import any_choice
 
 
 @edit(2)
@@ -28,7 +30,9 @@ def change_cluster_admin(s):
     account = s.pick(
         [each for each in s.model.living("user") if s.model[each].admin] or [s.account()]
     )
-    return commands.set_admin(s.name(account), not s.model[account].admin)
+    is_admin = s.model[account].admin
+    choice = any_choice(s) if is_admin else NO_CHOICE
+    return commands.set_admin(s.name(account), not is_admin, choice)
 
 
 @edit(3)
