@@ -1,4 +1,5 @@
-"""Releases and their assets. Drafts are visible only to clients with write access."""
+"""Releases and their assets. Drafts are visible only to clients with write access.
+So is a release whose tag is missing, which they see as a draft with ``tag_missing``."""
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
@@ -157,7 +158,8 @@ async def upload_asset(req: ApiRequest) -> Response:
 
     async def check() -> None:
         _check_right(req, release)
-        await req.service.metadata.check(req.register, changing(release, add), asset.size_bytes)
+        edit = changing(release, add, req.service.access.state.level)
+        await req.service.metadata.check(req.register, edit, asset.size_bytes)
 
     async def checked(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         nonlocal release
@@ -282,14 +284,18 @@ async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
             "gitquorum cannot generate release notes or discussions: write the notes yourself.",
         )
 
-    new = asked.applied(old, (), 1)
+    if old.lacks_tag and asked.draft is None and asked.tag not in (None, old.tag):
+        asked = replace(asked, draft=True)  # the client has seen a draft, and does not publish it
+    new = asked.applied(old.as_stored(), (), 1)
     _check_right(req, old, new)
     check_release(new, await visible_releases(req))
     if asked.imported:
         await check_importer(req)
         return await _write(req, old, asked.applied)
 
-    publishes_tag = not new.draft and (new.tag != old.tag or not old.published_ms)
+    is_published_again = old.lacks_tag and asked.draft is False
+    is_new = new.tag != old.tag or not old.published_ms
+    publishes_tag = not new.draft and (is_new or is_published_again)
     tag = await _missing_tag(req, new) if publishes_tag else None
     return await _write(req, old, asked.applied, tag=tag)
 
@@ -349,10 +355,10 @@ async def _write(
     uploaded: Asset | None = None,
 ) -> Release:
     _check_right(req, old)
-    edit = changing(old, change, tag=tag, uploaded=uploaded)
+    edit = changing(old, change, req.service.access.state.level, tag=tag, uploaded=uploaded)
     outcome, release = await req.service.metadata.write(await req.target(), edit, by=req.by)
     require_committed(req, outcome)
-    return release
+    return release if tag else release.as_shown(req.register.refs)
 
 
 def _shown(req: ApiRequest, release: Release) -> Json:
@@ -378,6 +384,7 @@ def _shown(req: ApiRequest, release: Release) -> Json:
         "author": user_of(req, release.author),
         "assets": [_shown_asset(req, release, asset) for asset in release.assets],
         **({"imported": release.origin} if release.origin else {}),
+        **({"tag_missing": True} if release.lacks_tag else {}),
     }
 
 

@@ -8,9 +8,11 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from api.freshness import CONSISTENCY_HEADER
 from api.incomplete import require_complete
 from api.lfs.call import Call, shown
 from api.lfs.problems import problem_of
+from api.outpost_routing import region_of
 from api.problems import problem
 from api.site import base_url
 from node.access.credentials.tickets import LIFETIME_S
@@ -21,11 +23,14 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.transfer.availability import REPAIR_ADVICE
 from node.service.access.authorizer import Access
+from node.service.read.reads import Consistency
 
 FILES_MAX = 1000
 """The maximum number of files in one batch. git-lfs sends 100 at a time."""
 RIGHTS = {"download": Right.FETCH, "upload": Right.WRITE}
 """The permission that a download or an upload requires."""
+
+_SKIPS_OUTPOST = {CONSISTENCY_HEADER: Consistency.LINEARIZABLE.value}
 
 
 class _Named(msgspec.Struct, frozen=True):
@@ -60,10 +65,11 @@ async def batch(call: Call) -> None:
         base_url(call.config, call.scope),
         *shown(call.scope),
     )
+    at_home = set[Digest]()
     if asked.operation == "upload":
         refusals = await _uploads(call, register, files)
     else:
-        refusals = await _downloads(call, register, files)
+        refusals, at_home = await _downloads(call, register, files)
 
     answers = []
     for file in files:
@@ -72,8 +78,10 @@ async def batch(call: Call) -> None:
             status, message = refusal
             answer["error"] = {"code": status, "message": message}
         elif file in refusals:
-            actions = {asked.operation: {**link, "href": f"{link['href']}/objects/{file.sha256}"}}
-            answer |= {"authenticated": True, "actions": actions}
+            transfer = {**link, "href": f"{link['href']}/objects/{file.sha256}"}
+            if file.sha256 in at_home:
+                transfer["header"] = link.get("header", {}) | _SKIPS_OUTPOST
+            answer |= {"authenticated": True, "actions": {asked.operation: transfer}}
         answers.append(answer)
     await call.answer({"transfer": "basic", "objects": answers, "hash_algo": "sha256"})
 
@@ -93,10 +101,16 @@ async def _uploads(
 
 async def _downloads(
     call: Call, register: Register, files: list[LargeFile]
-) -> dict[LargeFile, tuple[int, str] | None]:
+) -> tuple[dict[LargeFile, tuple[int, str] | None], set[Digest]]:
+    """Returns an error or ``None`` for each file, and the files that only home may serve, because
+    this outpost cannot tell whether the client may have them."""
     require_complete(register)
     hashes = [file.sha256 for file in files]
     found = await call.service.files.relatives.find(register, hashes, call.by)
+    at_home = set[Digest]()
+    if region_of(call.name):
+        at_home = {each for each in hashes if each in register.files} - found.keys()
+        found |= {each: register.files[each].file for each in at_home}
     # ``git lfs prune --verify-remote`` deletes its copy of every file that gets an action.
     unavailable = await call.service.files.availability.check(register, found.values())
     # The whole request fails, because git-lfs never retries the error of a single file.
@@ -106,7 +120,7 @@ async def _downloads(
     absent = (404, f"{name} does not have this large file: {REPAIR_ADVICE}")
     lost = (404, f"{name} has lost this large file: {REPAIR_ADVICE}")
     errors = {sha256: lost if file in unavailable.lost else None for sha256, file in found.items()}
-    return {file: errors.get(file.sha256, absent) for file in files}
+    return {file: errors.get(file.sha256, absent) for file in files}, at_home
 
 
 def action(

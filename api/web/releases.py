@@ -1,4 +1,5 @@
-"""Release pages and asset downloads. Drafts are visible only to viewers with write access."""
+"""Release pages and asset downloads. Drafts are visible only to viewers with write access.
+A release whose tag is missing counts as a draft."""
 
 from contextlib import suppress
 from http import HTTPStatus

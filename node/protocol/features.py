@@ -12,6 +12,7 @@ class Feature(Enum):
     """Each member has the lowest level that allows it, and a description."""
 
     MADE_WITH = 10, "recording the credential with which a hook or a backup schedule was made"
+    REMOVED_ASSETS = 10, "keeping the removed assets of a draft release private"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

@@ -41,3 +41,4 @@ async def release(api, tag, content, *, draft):
     made = (await api("POST", "releases", {"tag_name": tag, "draft": draft}, 201)).json
     path = f"/api/uploads/repos/{WEB}/releases/{made['id']}/assets?name=app.bin"
     await api("POST", path, content, 201)
+    return f"releases/{made['id']}"

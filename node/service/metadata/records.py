@@ -1,8 +1,10 @@
 """The stored records: statuses, releases and assets."""
 
+from collections.abc import Container
 from typing import Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.access.protection.reporters import ReportedRights
 from node.protocol.model.ids import Digest
@@ -78,6 +80,21 @@ class Release(Struct, frozen=True, omit_defaults=True):
     assets: tuple[Asset, ...] = ()
     deleted: bool = False
     origin: Origin | None = None
+
+    @property
+    def lacks_tag(self) -> bool:
+        """Whether this is a published release that ``as_shown`` has made a draft.
+        A stored draft has no time of publication."""
+        return self.draft and bool(self.published_ms)
+
+    def as_shown(self, refs: Container[str]) -> Release:
+        """A published release counts as a draft while its tag is missing."""
+        if self.draft or f"refs/tags/{self.tag}" in refs:
+            return self
+        return replace(self, draft=True)
+
+    def as_stored(self) -> Release:
+        return replace(self, draft=False) if self.lacks_tag else self
 
     @property
     def address(self) -> str:

@@ -4,6 +4,7 @@ changes:
     X/Y/RELEASE_ID/release          the release, without its notes and assets
     X/Y/RELEASE_ID/notes
     X/Y/RELEASE_ID/X/Y/ASSET_ID     an asset, with the pointer to its file
+    X/Y/0                           the checksums of assets that were removed from drafts
 
 Repositories and backups from 0.4.0 may hold a log instead (``chains.py``). Each line holds a whole
 release, and replaces the earlier lines with the same ID. The next write turns the log into a tree.
@@ -15,6 +16,7 @@ from operator import attrgetter
 import msgspec
 from msgspec import structs
 
+from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 from node.service.metadata import trees
 from node.service.metadata.commits import MetadataCommit, PackBuilder
@@ -24,17 +26,36 @@ from node.service.metadata.trees import PATH_LENGTH, Path, path_of, values_of
 _DECODER = msgspec.json.Decoder(Release)
 encoded = msgspec.json.Encoder().encode_lines
 
+_REMOVED_PATH = path_of(0)
+
 
 def releases_in(tip: MetadataCommit | None) -> Sequence[Release]:
     if tip is None:
         return ()
     if trees.is_folder(tip):
-        return values_of(tip, PATH_LENGTH, _release_in)
+        entries = values_of(tip, PATH_LENGTH, _decoded)
+        return [each for each in entries if isinstance(each, Release)]
     if tip.decoded is None:
         older = releases_in(tip.parents[0]) if tip.parents else ()
         tip.decoded = _current([*older, *_DECODER.decode_lines(tip.message)])
     releases: Sequence[Release] = tip.decoded
     return releases
+
+
+def removed_assets_in(tip: MetadataCommit | None) -> Sequence[Digest]:
+    """Returns the checksums of the assets that were removed from drafts, oldest first."""
+    if tip is None or not trees.is_folder(tip):
+        return ()
+    entries = values_of(tip, PATH_LENGTH, _decoded)
+    return next((each for each in entries if not isinstance(each, Release)), ())
+
+
+def with_removed_assets(
+    builder: PackBuilder, tip: MetadataCommit, checksums: Sequence[Digest]
+) -> MetadataCommit:
+    """The entry has no pointers, so garbage collection still drops the files."""
+    entry = builder.commit(" ".join(checksums).encode() + b"\n")
+    return trees.changed(builder, tip, {_REMOVED_PATH: entry})
 
 
 def written(
@@ -71,6 +92,12 @@ def _entries(
 
 def _asset_entry(builder: PackBuilder, asset: Asset) -> MetadataCommit:
     return builder.commit(encoded([asset]), files=[LargeFile(asset.sha256, asset.size_bytes)])
+
+
+def _decoded(entry: MetadataCommit) -> Release | list[Digest]:
+    if trees.is_folder(entry):
+        return _release_in(entry)
+    return [Digest(each) for each in entry.message.decode().split()]
 
 
 def _release_in(folder: MetadataCommit) -> Release:

@@ -1,4 +1,8 @@
-"""Reads and edits the releases of a repository. ``release_formats.py`` stores them."""
+"""Reads and edits the releases of a repository. ``release_formats.py`` stores them.
+
+A published release whose tag is missing is read as a draft, as on GitHub. Nothing is written for
+that, so the release returns with its tag.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -7,6 +11,8 @@ from operator import attrgetter
 from msgspec import structs
 
 from node.ports.errors import EditRefused
+from node.protocol.features import Feature
+from node.protocol.model.ids import Digest
 from node.protocol.model.metadata_refs import RELEASES_REF
 from node.protocol.model.register import Register
 from node.protocol.model.times import AGREE_MS
@@ -14,13 +20,30 @@ from node.service.metadata.commits import LOOP_BYTES_MAX, MetadataCommit
 from node.service.metadata.edits import Applied, Attempt, Edit, NewTag
 from node.service.metadata.latest import latest_of
 from node.service.metadata.records import Asset, Release
-from node.service.metadata.release_formats import encoded, releases_in, written
+from node.service.metadata.release_formats import (
+    encoded,
+    releases_in,
+    removed_assets_in,
+    with_removed_assets,
+    written,
+)
 from node.service.metadata.store import MetadataStore
 
-__all__ = ["Asset", "Change", "Release", "changing", "check_release", "latest_of", "read_releases"]
+__all__ = [
+    "Asset",
+    "Change",
+    "Release",
+    "changing",
+    "check_release",
+    "latest_of",
+    "read_releases",
+    "unreleased_files",
+]
 
 TEXT_BYTES_MAX = 16 * 1024**2
 ASSETS_MAX = 1000
+REMOVED_ASSETS_MAX = 5000
+"""How many assets that were removed from drafts a repository remembers while it has their files."""
 
 Change = Callable[[Release, Sequence[Release], int], Release]
 """Takes the release, all releases, and a time in milliseconds that is no ID yet.
@@ -28,11 +51,24 @@ Returns the changed release."""
 
 
 async def read_releases(store: MetadataStore, register: Register) -> list[Release]:
-    """Returns all releases: drafts first, and then the most recently published."""
+    """Returns all releases as shown: drafts first, and then the most recently published."""
+    stored = releases_in(await _decoded_tip(store, register))
+    shown = (each.as_shown(register.refs) for each in stored)
+    return sorted(shown, key=attrgetter("draft", "published_ms", "id"), reverse=True)
+
+
+async def unreleased_files(store: MetadataStore, register: Register) -> set[Digest]:
+    """Returns the files that drafts have, or have had."""
+    tip = await _decoded_tip(store, register)
+    drafts = (each for each in releases_in(tip) if each.as_shown(register.refs).draft)
+    return {asset.sha256 for each in drafts for asset in each.assets}.union(removed_assets_in(tip))
+
+
+async def _decoded_tip(store: MetadataStore, register: Register) -> MetadataCommit | None:
     tip = (await store.loader.tips(register, [RELEASES_REF]))[RELEASES_REF]
-    is_slow = tip and tip.decoded is None and tip.size_bytes > LOOP_BYTES_MAX
-    found = await asyncio.to_thread(releases_in, tip) if is_slow else releases_in(tip)
-    return sorted(found, key=attrgetter("draft", "published_ms", "id"), reverse=True)
+    if tip and tip.decoded is None and tip.size_bytes > LOOP_BYTES_MAX:
+        await asyncio.to_thread(releases_in, tip)
+    return tip
 
 
 def check_release(release: Release, releases: Sequence[Release]) -> None:
@@ -53,11 +89,17 @@ def check_release(release: Release, releases: Sequence[Release]) -> None:
 
 
 def changing(
-    start: Release, change: Change, *, tag: NewTag | None = None, uploaded: Asset | None = None
+    start: Release,
+    change: Change,
+    level: int,
+    *,
+    tag: NewTag | None = None,
+    uploaded: Asset | None = None,
 ) -> Edit[Release]:
     """Returns an edit that changes the given release, or creates it if its ID is 0. If the edit
     adds an asset whose file has been ``uploaded``, no quota applies: the caller has checked it
-    before the upload, and the file already counts."""
+    before the upload, and the file already counts. ``change`` gets the releases as stored."""
+    start = start.as_stored()
 
     def apply(tip: MetadataCommit | None, attempt: Attempt) -> Applied[Release]:
         if not attempt.register.refs:  # the first push may still choose the object format
@@ -71,11 +113,19 @@ def changing(
         new = structs.replace(
             change(old or structs.replace(start, id=now_ms), releases, now_ms), updated_ms=now_ms
         )
+        # Both releases would otherwise return with the tag.
+        rival = _rival_without_tag(new, releases, attempt.register)
+        if rival:
+            draft = structs.replace(rival, draft=True, published_ms=0)
+            tip = written(attempt.builder, tip, rival, draft)
+            releases = releases_in(tip)
         check_release(new, releases)
         if uploaded and uploaded.sha256 not in attempt.register.files:
             raise EditRefused("the asset's file is no longer in the repository; upload it again")
         shrinks = old is not None and _is_smaller(new, old)
         tip = written(attempt.builder, tip, old, new)
+        if old and Feature.REMOVED_ASSETS.allowed_at(level):
+            tip = _noting_removed_assets(attempt, tip, old, new)
         releases = releases_in(tip)
         if (
             not shrinks
@@ -89,6 +139,30 @@ def changing(
         return Applied(tip, new, exempt=shrinks or bool(uploaded))
 
     return Edit(RELEASES_REF, apply, tag)
+
+
+def _rival_without_tag(
+    new: Release, releases: Sequence[Release], register: Register
+) -> Release | None:
+    """Returns another published release of the new one's tag, if that tag is missing."""
+    if new.draft:
+        return None
+    rivals = (each for each in releases if each.tag == new.tag and each.id != new.id)
+    return next((each for each in rivals if each.as_shown(register.refs).lacks_tag), None)
+
+
+def _noting_removed_assets(
+    attempt: Attempt, tip: MetadataCommit, old: Release, new: Release
+) -> MetadataCommit:
+    """The file of a removed asset stays until a garbage collection, and must stay private."""
+    register = attempt.register
+    kept = () if new.deleted else new.assets
+    removed = {each.sha256 for each in old.assets} - {each.sha256 for each in kept}
+    if not (removed and old.as_shown(register.refs).draft):
+        return tip
+    earlier = (each for each in removed_assets_in(tip) if each in register.files)
+    checksums = list(dict.fromkeys([*earlier, *sorted(removed)]))
+    return with_removed_assets(attempt.builder, tip, checksums[-REMOVED_ASSETS_MAX:])
 
 
 def _unused_ms(releases: Sequence[Release], now_ms: int) -> int:

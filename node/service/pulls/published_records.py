@@ -5,7 +5,7 @@ from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.service.access.authorizer import Access
 from node.service.metadata.commits import pointer_to
-from node.service.metadata.releases import read_releases
+from node.service.metadata.releases import read_releases, unreleased_files
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.reads import tip_of
 from node.service.pulls.store import CLOSED_REFS, OPEN_REFS, PullStore
@@ -36,6 +36,9 @@ class PublishedRecords:
     async def released_files(self, register: Register) -> set[Digest]:
         releases = await read_releases(self._metadata, register)
         return {asset.sha256 for each in releases if not each.draft for asset in each.assets}
+
+    async def unreleased_files(self, register: Register) -> set[Digest]:
+        return await unreleased_files(self._metadata, register)
 
     def pointer_to(self, register: Register, file: LargeFile) -> Oid:
         pointer = pointer_to(file)

@@ -4,19 +4,20 @@ because it is public or internal.
 A guest gets what the visible refs reach, and the heads that pull requests had while guests could
 read them. So publishing a repository needs no work, and reveals no commit that was removed earlier,
 while its members can still restore such a commit. Every request that names an object by its ID must
-be checked here.
+be checked here. The assets of draft releases are also withheld from members who may not push.
 
 A node remembers the objects that it has found to be published, until the access records change. A
 clone therefore survives a force push between two of its requests.
 """
 
 import asyncio
+import dataclasses
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Protocol
 
 from msgspec.structs import replace
 
-from node.access.rules import Credential
+from node.access.rules import Credential, Right, right_of
 from node.common.concurrency_limiter import ConcurrencyLimiter, owner_in
 from node.common.lru_cache import LruCache
 from node.ports.errors import PackRefused, ReadUnavailable
@@ -41,6 +42,8 @@ class Records(Protocol):
     async def pull_heads(self, register: Register) -> Collection[Oid]: ...
 
     async def released_files(self, register: Register) -> Collection[Digest]: ...
+
+    async def unreleased_files(self, register: Register) -> Collection[Digest]: ...
 
     def pointer_to(self, register: Register, file: LargeFile) -> Oid:
         """Returns the ID of the pointer that git-lfs and releases write for this file."""
@@ -108,17 +111,51 @@ class PublishedObjects:
     async def withheld_files(
         self, register: Register, by: Credential, files: Collection[LargeFile]
     ) -> set[Digest]:
-        """Returns those of the large files that only a removed commit or a draft release points to,
-        if the client is a guest. A file without a pointer may belong to another repository, which
-        stores it here through ``lfs.url``."""
-        if not files or not self._access.is_guest(by, register.repository):
+        """Returns those of the large files that must appear absent to this client.
+
+        A client that may not push gets no file that only a draft release has. A guest also gets
+        none that only a removed commit points to. A file without a pointer may belong to another
+        repository, which stores it here through ``lfs.url``.
+
+        An outpost has home's files, but not its releases. So it withholds every file to which its
+        refs do not point, and leaves the decision to home.
+        """
+        repository = register.repository
+        if not files or self._sees_drafts(by, repository):
             return set()
+        if self._access.state.lists.home_id(repository) != repository:
+            verdicts = await self._file_verdicts(register, files)
+            return {name for name, is_published in verdicts.items() if not is_published}
+
+        unreleased = await self._records.unreleased_files(register)
+        if not self._access.is_guest(by, repository):
+            files = [file for file in files if file.sha256 in unreleased]
+        verdicts = await self._file_verdicts(register, files)
+        withheld = {
+            name
+            for name, is_published in verdicts.items()
+            if is_published is False or (is_published is None and name in unreleased)
+        }
+        if withheld:
+            withheld.difference_update(await self._records.released_files(register))
+        return withheld
+
+    def _sees_drafts(self, by: Credential, repository: RepoId) -> bool:
+        """A ticket for downloads allows only reading, so the credential behind it decides."""
+        if self._access.open:
+            return True
+        who = self._access.judge(dataclasses.replace(by, only=None), Right.FETCH, repository).who
+        return right_of(self._access.state, who, repository) >= Right.WRITE
+
+    async def _file_verdicts(
+        self, register: Register, files: Collection[LargeFile]
+    ) -> dict[Digest, bool | None]:
+        """Returns the verdict on each file's pointer."""
+        if not files:
+            return {}
         pointers = {self._records.pointer_to(register, file): file.sha256 for file in files}
         verdicts = await self._verdicts(register, pointers)
-        unreached = {file for oid, file in pointers.items() if verdicts[oid] is False}
-        if unreached:
-            unreached.difference_update(await self._records.released_files(register))
-        return unreached
+        return {name: verdicts[oid] for oid, name in pointers.items()}
 
     async def _verdicts(self, register: Register, names: Iterable[str]) -> dict[str, bool | None]:
         """Tells whether each object is published. The verdict is ``None`` if it is absent."""

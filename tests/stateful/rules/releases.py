@@ -8,7 +8,7 @@ from urllib.parse import quote, urlencode
 
 from tests.stateful.limits import RELEASE_BYTES
 from tests.stateful.model import Release
-from tests.stateful.rules import refs, repository_check, rule
+from tests.stateful.rules import refs, repository_check, rule, settings
 from tests.stateful.scenario import NoEffect, require, require_equal
 
 ASSET_NAMES = ("app.tar.gz", "app.zip", "説明.pdf", "仕様.pdf", "Größen.csv")
@@ -82,6 +82,26 @@ def delete_asset(s):
     del release.assets[file_name]
 
 
+@rule(1)
+def withdraw_assets(s):
+    """A guest gets no asset of a draft, of a release without its tag, or of a deleted draft."""
+    key = create_release(s, draft=s.chance(0.5), length=10)
+    upload_asset(s, key)
+    name, repository = s.repository()
+    release = repository.releases[key]
+    if not release.fields["draft"]:
+        refs.push(s, name, f"refs/tags/{release.fields['tag_name']}", None)
+    if s.chance(0.5):
+        s.write(name, "DELETE", f"/api/v3/repos/{name}/releases/{key}")
+        del repository.releases[key]
+        repository.latest_release = None
+    settings.set_setting(s, name, "public", True)
+    for _, content in release.assets.values():
+        path = f"/{name}.git/info/lfs/objects/{sha256(content).hexdigest()}"
+        answer = s.send("GET", path, None, {"Authorization": None})
+        require(answer.body != content, f"a guest gets an asset of release {key} of {name}")
+
+
 @rule(2, writes=True)
 def import_release(s):
     """An imported release keeps its author and its dates, and creates no tag."""
@@ -92,16 +112,13 @@ def import_release(s):
         "draft": s.chance(0.3),
         "prerelease": False,
     }
-    taken = {
-        each.fields["tag_name"] for each in repository.releases.values() if not each.fields["draft"]
-    }
     imported, shown = _origin(s, "author")
     body = fields | {
         "make_latest": "false",
         "imported": imported | {"published_ms": imported["created_ms"]},
     }
     checks = {
-        "invalid": not fields["draft"] and fields["tag_name"] in taken,
+        "invalid": not fields["draft"] and _is_taken(repository, fields["tag_name"]),
         "too_large": _is_nearly_full(repository, 1000),
     }
     saved = s.write(
@@ -113,6 +130,8 @@ def import_release(s):
         **checks,
     ).json
     published = {} if fields["draft"] else {"published_at": shown["created_at"]}
+    if published:
+        _supersede(repository, fields["tag_name"], saved["id"])
     repository.releases[saved["id"]] = Release(fields | shown | published)
 
 
@@ -188,11 +207,8 @@ def _save(s, name, key, changes, size_bytes):
     repository = s.model.live[name]
     old = repository.releases[key].fields if key else {"draft": True}
     new = old | changes
-    publishes = old["draft"] and not new["draft"]
-    others = (each.fields for each in repository.releases.values())
-    is_duplicate = publishes and any(
-        each["tag_name"] == new["tag_name"] and not each["draft"] for each in others
-    )
+    publishes = changes.get("draft") is False and not _is_offered(repository, old)
+    is_duplicate = publishes and _is_taken(repository, new["tag_name"])
     make_latest = s.pick(("true", "false", "legacy")) if publishes else None
     body = changes | (
         {"target_commitish": repository.refs[repository.head].oid, "make_latest": make_latest}
@@ -212,9 +228,29 @@ def _save(s, name, key, changes, size_bytes):
     key = saved["id"]
     repository.releases.setdefault(key, Release(new)).fields = new
     if publishes:
+        _supersede(repository, new["tag_name"], key)
         repository.refs.setdefault(f"refs/tags/{new['tag_name']}", repository.refs[repository.head])
         repository.latest_release = key if make_latest == "true" and not new["prerelease"] else None
     return key
+
+
+def _is_offered(repository, fields):
+    return not fields["draft"] and f"refs/tags/{fields['tag_name']}" in repository.refs
+
+
+def _is_taken(repository, tag):
+    releases = (each.fields for each in repository.releases.values())
+    return any(each["tag_name"] == tag and _is_offered(repository, each) for each in releases)
+
+
+def _supersede(repository, tag, key):
+    """Publishing a release makes a draft of the one that has lost the same tag."""
+    for number, release in repository.releases.items():
+        if number != key and release.fields["tag_name"] == tag and not release.fields["draft"]:
+            release.fields = release.fields | {"draft": True}
+            release.fields.pop("published_at", None)
+            if repository.latest_release == number:
+                repository.latest_release = None
 
 
 def _is_nearly_full(repository, more_bytes):
@@ -240,7 +276,9 @@ def check_releases(s, name, repository):
         f"{name} has the releases {sorted(shown)}, but {sorted(stored)} were stored",
     )
     for key, release in stored.items():
-        _require_fields(shown[key], release.fields, f"release {key} of {name}")
+        is_offered = _is_offered(repository, release.fields)
+        hidden = {} if is_offered else {"draft": True, "published_at": None}
+        _require_fields(shown[key], release.fields | hidden, f"release {key} of {name}")
         for asset in shown[key]["assets"]:
             _require_fields(
                 asset, release.origins.get(asset["id"], {}), f"the asset {asset['id']} of {name}"
@@ -257,6 +295,6 @@ def check_releases(s, name, repository):
                     "GET", f"{path}/assets/{number}", headers={"Accept": "application/octet-stream"}
                 )
                 require(answer.body == content, f"the asset {number} of {name} has changed")
-    if repository.latest_release:
+    if repository.latest_release and not shown[repository.latest_release]["draft"]:
         latest = s.read(f"{path}/latest")["id"]
         require(latest == repository.latest_release, f"the latest release of {name} is {latest}")

@@ -43,12 +43,18 @@ class Asset(Struct, frozen=True):
 class Stored(Struct, frozen=True):
     id: int
     tag_name: str
-    draft: bool
+    is_shown_as_draft: bool = msgspec.field(name="draft")
     prerelease: bool
     assets: tuple[Asset, ...]
     name: str | None = None
     body: str | None = None
     imported: Origin | None = None
+    tag_missing: bool = False
+
+    @property
+    def draft(self) -> bool:
+        """A published release is also shown as a draft while its tag is missing."""
+        return self.is_shown_as_draft and not self.tag_missing
 
     @property
     def text(self) -> Text:
