@@ -104,7 +104,7 @@ class PageRequest:
     by: Credential = field(default_factory=Credential)
     who: Who = ANONYMOUS
     stale_cookie: bool = False
-    """Whether the cookie's token is invalid.
+    """Whether the cookie's token is invalid, or its session has ended.
     Such a cookie is deleted, because every use of it would cost a majority read."""
     client: str = ""
     """Identifies the client for fair queuing."""

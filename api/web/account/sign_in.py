@@ -7,17 +7,20 @@ user signs in again, and gets a second, short-lived cookie.
 """
 
 import re
+from contextlib import suppress
 from urllib.parse import urlsplit
 
 from starlette.responses import RedirectResponse, Response
 
 from api.request_log import log_entry_of
+from api.server.middleware import noted
 from api.web.frame import framed
 from api.web.page_request import CONFIRMATION_COOKIE, NotFound, Page, PageRequest
 from node.access.credentials import sessions
 from node.access.records import RecordRefused
-from node.access.rules import Credential
+from node.access.rules import ANONYMOUS, Credential
 from node.config import Issuer
+from node.ports.errors import NodeError
 from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavailable
 
 COOKIE = "gitquorum"
@@ -45,14 +48,39 @@ async def begin(req: PageRequest) -> Page | Response:
     if not secret:
         return _form(req, back, 422, problem="Paste your token.")
     try:
-        return _with_session(req, back, await req.service.sign_ins.pasted(secret))
+        return await _signed_in(req, back, await req.service.sign_ins.pasted(secret))
     except SignInRefused as refused:
         _log_failure(req, refused)
         return _form(req, back, 422, problem=f"Not signed in: {refused}")
 
 
-async def end(req: PageRequest) -> Response:
-    return _with_session(req, "/", None)
+async def end(req: PageRequest) -> Page | Response:
+    """If the session may not have ended, the browser keeps its cookie, so that it can try again."""
+    try:
+        has_ended = await _end_session(req)
+    except NodeError as error:
+        failure = noted(error, req.request.scope).detail or str(error)
+        return req.page("sign_out.html", "Not signed out", status=503, failure=failure)
+    if has_ended:
+        return _with_session(req, _redirect(req, "/"), None)
+    req.by = Credential()
+    req.who = ANONYMOUS
+    page = req.page("sign_out.html", "Signed out in this browser", failure="")
+    return _with_session(req, await framed(req, page), None)
+
+
+async def _end_session(req: PageRequest) -> bool:
+    return await req.service.sign_ins.sign_outs.end(req.request.cookies.get(COOKIE, ""))
+
+
+async def _signed_in(req: PageRequest, to: str, by: Credential) -> Response:
+    """Also ends the session that the new one replaces, which no sign-out could reach afterwards.
+    An operator does not wait for that, and may be signing in because there is no majority."""
+    answer = _with_session(req, _redirect(req, to), by)
+    if req.by.session and not by.operator:
+        with suppress(NodeError):
+            await _end_session(req)
+    return answer
 
 
 async def go_to_issuer(req: PageRequest) -> Page | Response:
@@ -105,7 +133,7 @@ async def return_from_issuer(req: PageRequest) -> Page | Response:
             req, await framed(req, page), CONFIRMATION_COOKIE, cookie, sessions.CONFIRMATION_S
         )
     else:
-        answer = _with_session(req, back, by)
+        answer = await _signed_in(req, back, by)
     return _set_cookie(req, answer, ATTEMPT_COOKIE, "", 0)
 
 
@@ -148,10 +176,12 @@ def _form(
     )
 
 
-def _with_session(req: PageRequest, to: str, by: Credential | None) -> Response:
-    """Starts a session for the credential ``by``, or ends the session if ``by`` is ``None``.
-    Redirects to a local path."""
-    answer = RedirectResponse(req.root + to, 303, {"cache-control": "no-store"})
+def _redirect(req: PageRequest, to: str) -> Response:
+    return RedirectResponse(req.root + to, 303, {"cache-control": "no-store"})
+
+
+def _with_session(req: PageRequest, answer: Response, by: Credential | None) -> Response:
+    """Sets the cookie of a new session for ``by``, or deletes the cookie if ``by`` is ``None``."""
     # public_url may once have had no path; a cookie from that time would keep the user signed in.
     if req.root:
         answer.delete_cookie(COOKIE)

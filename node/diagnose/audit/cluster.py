@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 import msgspec
 
 from node.access import archive
+from node.access.credentials import sign_outs
 from node.access.log import Selection
 from node.catalog import backup_schedules
 from node.catalog.nodes import NODES_KEY, decode_nodes
@@ -14,6 +15,8 @@ from node.diagnose.journals import JournalReader
 from node.protocol.model.change import Change, RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.storage.journal import inspection
+
+_NO_SETTINGS = archive.PREFIX, CLUSTER_PREFIX + sign_outs.PREFIX
 
 
 def list_updates(change: Change) -> Iterator[RefUpdate]:
@@ -35,7 +38,7 @@ def is_readable(update: RefUpdate, blobs: Mapping[Oid, bytes]) -> bool:
 
 def settings_changed(update: RefUpdate, blobs: Mapping[Oid, bytes]) -> Iterator[tuple[str, str]]:
     """Yields (setting, new value) for an update of a cluster record, and nothing for other tags."""
-    if not update.ref.startswith(CLUSTER_PREFIX) or update.ref.startswith(archive.PREFIX):
+    if not update.ref.startswith(CLUSTER_PREFIX) or update.ref.startswith(_NO_SETTINGS):
         return
     if not is_readable(update, blobs):  # a lost value must not look like none
         return

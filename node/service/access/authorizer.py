@@ -18,6 +18,7 @@ latest time that the clocks allow.
 """
 
 import asyncio
+import secrets
 from collections.abc import Container, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -31,10 +32,11 @@ import structlog
 from cachetools import FIFOCache
 
 from node.access import rules
-from node.access.credentials import logins, operators, sessions
+from node.access.credentials import logins, operators, sessions, sign_outs
 from node.access.credentials import tickets as lfs_tickets
 from node.access.credentials.expiry import announced_end
 from node.access.credentials.signed import Form
+from node.access.hooks.mirrors import generation_of
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import (
     CLUSTER,
@@ -62,6 +64,7 @@ from node.peers.outages import current_patience, no_alternative
 from node.ports.errors import AccessRefused, ListUnreadable, NodeError, ReadUnavailable
 from node.ports.list_index import IndexFolder
 from node.ports.system import StampFile
+from node.protocol.features import Feature
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId, Oid, RefName, RepoId
 from node.protocol.model.names import RepositoryName
@@ -245,20 +248,42 @@ class Access:
             if credential.operator
             else self._issued_at_s(sessions.lifetime_s(credential))
         )
+        if self.has_sign_outs:
+            holder = rules.identify(self.state, credential, self.now).holder
+            session = sign_outs.Session(
+                secrets.token_hex(8), sign_outs.short_digest(holder), self.origin, self._version
+            )
+            credential = replace(credential, session=session)
         return sessions.begin(credential, config.cluster, config.me, now_s, self._env.signer.sign)
 
     def session(self, cookie: str) -> Credential:
         """Returns a cookie's credential. A forged or expired cookie is anonymous.
+        Each decision checks whether the session has ended.
         Only the web UI accepts cookies."""
         if not cookie:
             return Credential()
         config = self._env.config
         by = sessions.credential(cookie, config.cluster, self.time, self._env.signer.verify)
-        return (
-            Credential()
-            if by.login and all(each.name != by.login.issuer for each in config.issuers)
-            else by
-        )
+        if by.login and all(each.name != by.login.issuer for each in config.issuers):
+            return Credential()
+        # Nobody could end a session that began at an earlier level.
+        return by if by.session or not self.has_sign_outs else Credential()
+
+    def named_by(self, cookie: str) -> Credential | None:
+        """Returns a cookie's credential if any node might accept it, now or later."""
+        cluster = self._env.config.cluster
+        found = sessions.opened(cookie, cluster, self.time, self._env.signer.verify)
+        return found[0] if found else None
+
+    @property
+    def has_sign_outs(self) -> bool:
+        return Feature.SIGN_OUTS.allowed_at(self.state.level)
+
+    @property
+    def origin(self) -> str:
+        """What a session is bound to. It changes when the cluster is restored or rolled back."""
+        generation = generation_of(self.stored.lists)
+        return sign_outs.short_digest(self._cluster.peers.identity.id, generation)
 
     def seal(self, form: Form, words: Sequence[str], lifetime_s: int) -> str:
         """Returns a signed cookie that contains ``words``.
@@ -405,6 +430,9 @@ class Access:
 
     def judge(self, credential: Credential, right: Right, on: Target) -> Decision:
         """Decides from the local records, without refreshing them."""
+        session = credential.session
+        if session and sign_outs.has_ended(self.stored.lists, session, self.origin):
+            credential = Credential(flaw="this session has ended: sign in again")
         time, latest = self._cached_time()
         decision = rules.decide(self.state, credential, latest, right, on)
         used = credential.key or credential.sha256

@@ -2,7 +2,8 @@
 
 That is the case after an operator has accepted a loss, and after all nodes were put back from a
 cold copy. A node that knows of either notes it in its data directory, and sends nothing until it
-has begun a new generation of mirrors (``node/access/hooks/mirrors.py``).
+has begun a new generation of mirrors (``node/access/hooks/mirrors.py``). That also ends all browser
+sessions, because the cluster may have lost sign-outs too.
 
 If only this node runs on a copy, the cluster has lost nothing. Then the node has rejoined, or a
 peer is still the process that it knew before.
@@ -95,9 +96,10 @@ class MirrorRollbacks:
     async def _settle(self) -> None:
         stamp = self._suspicious
         if stamp and not self._access.open:
-            if await self._writer.change(
+            written = await self._writer.change(
                 SYSTEM, lambda access: self._new_generation(access, stamp)
-            ):
+            )
+            if written and has_mirrors(self._access.state):
                 log.warning("mirrors paused after a rollback")
             if self._suspicious is stamp:
                 self._suspicious = None
@@ -109,7 +111,8 @@ class MirrorRollbacks:
                 self._saved = present
 
     def _new_generation(self, access: AccessState, stamp: DataStamp) -> Tags:
-        if has_mirrors(access) and (stamp.loss_accepted or self._is_new_rollback(access, stamp)):
+        is_needed = has_mirrors(access) or self._access.has_sign_outs
+        if is_needed and (stamp.loss_accepted or self._is_new_rollback(access, stamp)):
             return {cluster_tag(GENERATION): secrets.token_hex(16).encode()}
         return {}
 

@@ -32,6 +32,7 @@ from node.service.read.directory import Directory
 from node.service.records.access_edits import AccessEdits, Patch
 from node.service.records.writer import RecordWriter
 from node.service.sign_in.auth_time import AuthTimeSenders
+from node.service.sign_in.sign_outs import SignOuts
 
 REDEEMING_MAX = 32
 """The maximum number of codes that a node redeems concurrently."""
@@ -55,6 +56,7 @@ class SignIns:
         self._edits = edits
         self._directory = directory
         self._auth_time = AuthTimeSenders(access, writer)
+        self.sign_outs = SignOuts(access, writer)
         self._redeeming = asyncio.Semaphore(REDEEMING_MAX)
         self.issuers = {
             issuer.name: _with_email_scope(issuer) if config.smtp_url else issuer

@@ -44,6 +44,8 @@ class RightsScenario(Scenario):
         """The kinds of requests that have been sent, each with its decision."""
         self.shut_out = []
         """The tokens that the model has stopped, and that no later command has allowed again."""
+        self.ended_sessions = []
+        """The cookies of the sessions that were signed out."""
         self._before = Model()
         self._chosen = {}
 

@@ -222,6 +222,7 @@ async def test_a_session_that_a_fast_clock_has_issued_does_not_last_longer():
     async with InProcessCluster((A,), access="tokens") as cluster:
         by = await token(cluster, "a")
         box = cluster[A]
+        by = box.service.access.session(box.service.access.begin_session(by))
         for days, expected in ((0, by), (500, Credential())):
             cookie = sessions.begin(
                 by,

@@ -42,6 +42,19 @@ async def test_a_sign_in_starts_on_one_node_and_ends_on_another(tmp_path: Path) 
         assert await browser.account() == ""
 
 
+async def test_signing_out_ends_a_copy_of_the_cookie(tmp_path: Path) -> None:
+    async with world(tmp_path) as it:
+        browser = it.browser()
+        await browser.sign_in()
+        copy = it.browser()
+        copy.cookies = dict(browser.cookies)
+        assert await copy.account() == "bob"
+        await browser.send("/git/-/sign-out", {"do": ""})
+        assert await copy.account() == ""
+        await browser.sign_in()
+        assert await browser.account() == "bob"
+
+
 async def test_a_sign_in_callback_works_only_once_and_only_in_the_original_browser(
     tmp_path: Path,
 ) -> None:

@@ -7,10 +7,11 @@ import pytest
 
 from node.access.credentials import operators, sessions
 from node.access.rules import Credential
+from node.protocol.features import Feature
 from node.protocol.model.times import Now
 from tests.support.asgi import ask
 from tests.support.in_process.runtime import A, B, C
-from tests.support.in_process.site import HOST, Visitor, WebSite, site
+from tests.support.in_process.site import HOST, Visitor, WebSite, site, words
 
 
 @pytest.fixture
@@ -73,9 +74,36 @@ async def test_the_cookie_has_the_secure_flag_if_the_public_url_uses_https(tmp_p
         )
 
 
-async def test_signing_out_removes_the_cookie(here: WebSite) -> None:
+async def test_signing_out_or_in_again_ends_a_copy_of_the_cookie(here: WebSite) -> None:
     ada = await here.account("ada")
+    first = Visitor(ada.app, ada.cookie)
+    await ada.post("/-/sign-in", {"token": ada.token})
+    second = Visitor(ada.app, ada.cookie)
+    assert not await signed_in(first)
+    assert await signed_in(second)
+
     assert (await ada.post("/-/sign-out", {})).status == 303
+    assert not ada.cookie
+    assert not await signed_in(second)
+    assert (await second.post("/-/sign-out", {})).status == 303
+
+
+async def test_a_sign_out_that_fails_says_so_and_keeps_the_cookie(tmp_path: Path) -> None:
+    async with site(tmp_path, (A, B)) as here:
+        ada = await here.account("ada")
+        here.cluster.network.down.add(B)
+        answer = await ada.post("/-/sign-out", {})
+        assert answer.status == 503
+        assert "Not signed out" in words(answer)
+        assert ada.cookie
+
+
+async def test_below_its_level_a_sign_out_says_that_a_copy_still_works(
+    here: WebSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Feature.SIGN_OUTS, "level", 99)
+    ada = await here.account("ada")
+    assert "A copy of this browser's cookie still works" in words(await ada.post("/-/sign-out", {}))
     assert not ada.cookie
 
 
