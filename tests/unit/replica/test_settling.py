@@ -67,11 +67,16 @@ async def test_a_push_is_aborted_for_good_if_no_surviving_node_received_it() -> 
 
 
 @simulated
-async def test_a_displaced_push_is_reported_as_aborted_even_without_a_majority() -> None:
+async def test_a_displaced_push_is_reported_as_aborted_once_a_majority_runs() -> None:
+    """The base may be mistyped, and a node alone cannot rule out a later one."""
     async with cluster_with_repository() as cluster:
         told = await unknown_that_nobody_got(cluster)
         await cluster.push(B, 2, ref=OTHER)
         await cluster[C].crash()
+        assert (await ask(cluster, B, told)).outcome is UNKNOWN
+
+        await cluster[C].start()
+        await cluster.settle(3)
         record = await ask(cluster, B, told)
         assert record.outcome is ABORTED
         assert all(words in record.settled_by for words in ("another change", "version 2"))
