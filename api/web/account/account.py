@@ -132,7 +132,7 @@ async def _revoke(req: PageRequest, fields: Fields) -> Response | None:
 
     patch = {"tokens": {name: None, f"{name}~": None}}
     await offspring.edit(req, fields, f"Revoke {name}", message, patch, require_shown)
-    return await sign_in.end(req) if own else None
+    return sign_in.without_cookie(req) if own else None
 
 
 CHANGES: dict[str, forms.Change] = {

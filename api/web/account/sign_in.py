@@ -62,11 +62,16 @@ async def end(req: PageRequest) -> Page | Response:
         failure = noted(error, req.request.scope).detail or str(error)
         return req.page("sign_out.html", "Not signed out", status=503, failure=failure)
     if has_ended:
-        return _with_session(req, _redirect(req, "/"), None)
+        return without_cookie(req)
     req.by = Credential()
     req.who = ANONYMOUS
     page = req.page("sign_out.html", "Signed out in this browser", failure="")
     return _with_session(req, await framed(req, page), None)
+
+
+def without_cookie(req: PageRequest) -> Response:
+    """Deletes the cookie of a session that has ended, and leads to the front page."""
+    return _with_session(req, _redirect(req, "/"), None)
 
 
 async def _end_session(req: PageRequest) -> bool:

@@ -99,6 +99,6 @@ def _record_of(lists: Lists, session: Session) -> _Record:
     return _decoded(blob) if blob else {}
 
 
-@lru_cache(maxsize=16**_RECORD_DIGITS)
+@lru_cache(maxsize=256)
 def _decoded(blob: bytes) -> _Record:
     return msgspec.json.decode(blob, type=dict[str, list[_Entry]])
