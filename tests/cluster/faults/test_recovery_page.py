@@ -68,7 +68,7 @@ class Operator:
 
     def create(self, name, options=""):
         self.run(
-            f"gitquorum repo create {name} {options} && git -C work push -q "
+            f"gitquorum repo create {name} {options} --yes && git -C work push -q "
             f"http://127.0.0.1:3001/{name}.git main"
         )
 

@@ -28,6 +28,7 @@ from node.protocol.model.change import PackRef
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.register import Register
 from tests.support.cluster.harness import NODES, Cluster, Work, free_port_range, git, refs_of
+from tests.support.consent import reusing
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.values.git import LARGE_BYTES
 from tests.support.values.ssh import public_line
@@ -60,7 +61,7 @@ class ClosedCluster:
         self.cluster.cli("up", *options, timeout_s=120, env={"GITQUORUM_ACCESS": "tokens"})
 
     def do(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:
-        answer = request(self.url, method, path, body=body)
+        answer = request(self.url, method, reusing(method, path), body=body)
         assert answer.ok, answer
         return answer.body
 

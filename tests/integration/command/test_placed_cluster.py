@@ -36,9 +36,9 @@ async def placed(tmp_path, capsys):
             for line in (
                 "rename acme/web acme/Site",
                 "rename acme/next acme/web",
-                "delete acme/gone --yes",
+                "delete acme/gone",
             ):
-                await shell.run(f"repo {line}")
+                await shell.run(f"repo {line} --yes")
             yield here, shell, tips
 
 

@@ -52,7 +52,7 @@ async def test_a_trashed_repository_can_be_recovered_by_id(tmp_path, capsys):
                 "POST", f"/api/v3/repos/{WEB}/statuses/{tip}", {"state": "success"}
             )
             await shell.run(f"repo delete {WEB} --yes")
-            await shell.run(f"repo create {WEB}")
+            await shell.run(f"repo create {WEB} --yes")
             ran = await shell.run(f"verify --id {WEB} --json")
             checked = json.loads(ran.out)["repositories"][0]
             assert [each["version"] for each in checked["replicas"]] == [5, 5, 5], (

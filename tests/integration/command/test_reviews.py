@@ -158,7 +158,7 @@ async def test_a_repository_that_has_left_its_name_or_was_undeleted_passes(tmp_p
         await shell.run(f"repo delete {WEB} --yes")
         await shell.run(f"repo undelete {WEB}")
         await shell.run(f"repo rename {WEB} acme/old --yes")
-        await shell.run(f"repo create {WEB}")
+        await shell.run(f"repo create {WEB} --yes")
         assert await findings(t, start, name="acme/old") == []
         assert "unknown" in await findings(t, start)
 

@@ -474,7 +474,14 @@ async def test_a_repository_created_during_a_deletion_inherits_no_grants() -> No
             deleted, made = await asyncio.gather(
                 after(-delay_s, delete(named(web), by=Credential.of("ada-all"), key=None)),
                 after(
-                    delay_s, create(named(web), by=Credential.of("ada-all"), head=None, key=None)
+                    delay_s,
+                    create(
+                        named(web),
+                        by=Credential.of("ada-all"),
+                        head=None,
+                        key=None,
+                        reuse_name=True,
+                    ),
                 ),
             )
             assert deleted.kind is OutcomeKind.COMMITTED
