@@ -49,10 +49,6 @@ class Closed:
         lacking = set(surplus(self.saved, present))
         yield from (each for each in surplus(self.saved, self.records) if each in lacking)
 
-    def perhaps_open(self, present: Mapping[str, ShownRecord]) -> set[str]:
-        """Returns the access that was taken out, unless the cluster is known to lack it."""
-        return set(surplus(self.saved, self.records)).difference(surplus(self.saved, present))
-
 
 class _Later(NamedTuple):
     backup: Backup

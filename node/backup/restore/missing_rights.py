@@ -3,6 +3,7 @@
 The cluster may be in use between an interrupted restore and its rerun. As with refs
 (``remainder.py``), the rerun adds only what the cluster has never had, according to its access log.
 So it keeps new tokens and grants, and does not bring back what was revoked in the meantime.
+What the restore of another backup has withdrawn (``withdrawal.py``) does not count as revoked.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -13,6 +14,7 @@ from node.access.records import ACCESS_REPOSITORY, NAME_LISTS, Protection, tag_o
 from node.answers.access import AccessChange, AccessLog
 from node.answers.records import ShownRecord
 from node.backup.restore.restored import Renamed
+from node.backup.restore.withdrawal import Setting, settings_of
 from node.backup.source import Source
 from node.catalog.restoration import RESTORED_TAG
 from node.client.patches import GIVING
@@ -49,6 +51,10 @@ class MissingRights:
         self._saved_items = {name: set(self._items(record)) for name, record in saved.items()}
         self._created: dict[str, AccessChange] = {}
         """The first change of each account and group."""
+        self._lost_in: dict[str, dict[Item, int]] = {}
+        """For each saved record, the version that has last removed each of its saved items."""
+        self._set_in: dict[tuple[str, Setting], tuple[object, int]] = {}
+        """The last value of each setting that decides about access, and the version that set it."""
         self._unreadable: set[str] = set()
         self._left: dict[str, list[tuple[float, str]]] = {}
         """For each former name, the repositories that have left it, and by which version."""
@@ -76,6 +82,17 @@ class MissingRights:
             and not (name in self._created and is_restored(name))
         }
 
+    def is_restored(self, name: str, setting: Setting) -> bool:
+        """Whether a restore has given this setting its value, if it has one.
+        A restore without a run has marked nothing."""
+        found = self._set_in.get((name, setting))
+        return found is None or bool(self._restored_in(found[1]))
+
+    def _withdrawn(self, name: str, items: Iterable[Item]) -> set[Item]:
+        """Returns those of the items that a restore has removed."""
+        lost_in = self._lost_in.get(name, {})
+        return {item for item in items if item in lost_in and self._restored_in(lost_in[item])}
+
     def _is_marked(self, name: str) -> bool:
         created = self._created[name]
         return tag_of(created["record"]) in self._restored_in(created["version"])
@@ -94,13 +111,16 @@ class MissingRights:
         """Returns the merge patch with the parts of ``wanted`` that the record has never had, or
         ``None`` if there are none. An empty patch creates an empty record."""
         present: Mapping[str, Any] = self._present.get(name, {})
-        if name not in self._had and not present:
-            return dict(wanted)
         kind = wanted.get("kind")
+        is_new = name not in self._had or (kind == "hook" and self._withdrawn(name, [("kind",)]))
+        if is_new and not present:
+            return dict(wanted)
         if name in self._unreadable or kind in ("hook", "removed") or kind != present.get("kind"):
             return None
 
-        had = {*self._had.get(name, ()), *self._items(present)}
+        has = set(self._items(present))
+        lost = self._had.get(name, set()) - has
+        had = has | (lost - self._withdrawn(name, lost))
         patch: Patch = {}
         for field, value in wanted.items():
             if field in _TABLES:
@@ -122,12 +142,17 @@ class MissingRights:
             self._unreadable.add(name)
         if "/" not in name:
             self._created.setdefault(name, change)
+        record = change["after"] or {}
+        for setting, value in settings_of(name, record):
+            if self._set_in.get((name, setting), (None,))[0] != value:
+                self._set_in[name, setting] = value, change["version"]
         if name not in self._saved:
             return
 
         saved = self._saved[name]
-        record = change["after"] or {}
         items = set(self._items(record))
+        lost = set(self._items(change["before"] or {})) - items
+        self._lost_in.setdefault(name, {}).update(dict.fromkeys(lost, change["version"]))
         if record.get("unfinished") != saved.get("unfinished"):
             items.discard(("unfinished",))  # this is the marker of the restore itself
         self._had.setdefault(name, set()).update(items & self._saved_items[name])

@@ -90,6 +90,14 @@ def surplus(present: Mapping[str, ShownRecord], saved: Mapping[str, ShownRecord]
                 yield f"{name}: protection of {pattern} ({_rule(rule)})"
 
 
+def losses(before: Mapping[str, ShownRecord], after: Mapping[str, ShownRecord]) -> Iterator[str]:
+    """Describes the access that the same records give before a change, but not after it."""
+    for name, record in sorted(after.items()):
+        if record.get("disabled") and not before[name].get("disabled"):
+            yield f"{name}: the use of the account, which the backup has disabled"
+    yield from surplus(before, after)
+
+
 def _giving(name: str, record: ShownRecord) -> ShownRecord:
     if name.startswith(PREFIX):
         return record

@@ -83,7 +83,10 @@ class Report:
     namesakes: set[str] = field(default_factory=set)
     """See ``Rights.namesakes``."""
     surplus: list[str] = field(default_factory=list)
-    """The rights that an earlier run has written, and that this backup or a later one lacks."""
+    """The access that this backup lacks, and that stays because it is the cluster's own or the
+    caller needs it."""
+    withdrawn: list[str] = field(default_factory=list)
+    """The access that the cluster had after an earlier restore, and that this one has withdrawn."""
     kept_closed: list[str] = field(default_factory=list)
     """The saved access that was not restored, because a later backup lacks it."""
     reopening: str = ""
@@ -103,6 +106,7 @@ class Report:
             "rights": self.rights,
             "unconfirmed_rights": sorted(self.unconfirmed_rights),
             "surplus_rights": self.surplus,
+            "withdrawn_rights": self.withdrawn,
             "kept_closed": self.kept_closed,
             "left_out": list(dict.fromkeys(self.left_out)),
             "awaits_takeover": bool(self.restoration and self.restoration["awaits_takeover"]),
@@ -131,9 +135,14 @@ class Report:
             if self.commands
             else []
         )
+        withdrawn = [f"  {each}" for each in self.withdrawn]
+        if withdrawn:
+            withdrawn.insert(0, f"withdrawn, because backup {self.number} or a later one lacks it:")
         surplus = [f"  {each}" for each in self.surplus]
         if surplus:
-            surplus.insert(0, f"{self._has_surplus}:")
+            surplus.insert(
+                0, "not in the backup, but kept because it was given here or you use it:"
+            )
         closed = [f"  {each}" for each in self.kept_closed]
         if closed:
             closed.insert(0, f"kept closed, because it was closed after backup {self.number}:")
@@ -147,6 +156,7 @@ class Report:
                 self.rights,
                 *left_out_lines(left_out),
                 *closed,
+                *withdrawn,
                 *surplus,
                 *commands,
                 *filter(None, [takeover_advice(self.restoration)]),
@@ -154,19 +164,10 @@ class Report:
         )
 
     @property
-    def _has_surplus(self) -> str:
-        return f"this cluster has rights that backup {self.number} or a later one lacks"
-
-    @property
-    def has_unwanted_rights(self) -> bool:
-        """After the takeover, the cluster's rights are its own."""
-        return bool(self.surplus and self.restoration and self.restoration["awaits_takeover"])
-
-    @property
     def is_finished(self) -> bool:
         """Whether a rerun has nothing left to do.
         It cannot make up for what the backup itself lacks, or could not confirm."""
-        return not (self.failed or self.namesakes or self.has_unwanted_rights)
+        return not (self.failed or self.namesakes)
 
     def check(self) -> None:
         """Raises ``CommandError`` unless everything was restored."""
@@ -193,12 +194,6 @@ class Report:
                 "the backup could not confirm them. They are correct unless a repository was "
                 "erased and created again under its name. If none was, run the command above, "
                 "which overwrites all accounts, tokens and rights with the saved ones"
-            )
-        if self.has_unwanted_rights:
-            raise CommandError(
-                f"{self._has_surplus}, because an earlier restore has written them. The command "
-                "above overwrites all saved accounts and rights; remove the others yourself. "
-                "To keep them all, take over"
             )
         if self.lacking:
             raise CommandError(

@@ -15,7 +15,7 @@ from itertools import islice
 from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
-from node.access.removals import Review
+from node.access.removals import Removal, Review
 from node.backup.destination import Destination
 from node.backup.folder.backup_set import Backup, BackupSet, Damaged, OnlyCopy
 from node.backup.folder.choice import number_at
@@ -89,10 +89,12 @@ def restoring(
                 f"{path} has no backup {number}; see: gitquorum backup list {folder.quoted}",
                 Exit.NOT_FOUND,
             )
-        run = RestoreRun(source, folder, order, reporter, consent, any_backup=number is None)
+        run = RestoreRun(
+            source, folder, order, reporter, review, consent, any_backup=number is None
+        )
         with run.unreported:
             if accounts:
-                run.write_back(order, review)
+                run.write_back(order)
             else:
                 run.restore_cluster(order)
             if begun and begun != last:
@@ -111,6 +113,7 @@ class RestoreRun:
         folder: BackupSet,
         order: Order,
         reporter: Reporter,
+        review: Review,
         consent: Ask,
         *,
         any_backup: bool,
@@ -122,6 +125,7 @@ class RestoreRun:
         self._source = source
         self._folder = folder
         self._reporter = reporter
+        self._review = review
         self._consent = consent
         self._any_backup = any_backup
         self._identity = Identity(source, folder)
@@ -179,6 +183,11 @@ class RestoreRun:
             )
             self._restore_schedule(backup)
         self._note(asked, request)
+        is_second = progress.follows_another(self.report.restoration, order.number, backup)
+        if not order.only:
+            self.report.withdrawn = rights.withdraw(
+                self._review_withdrawal, is_second=is_second, spared=elsewhere
+            )
         self._restore(order, backup, rights, skip=absent)
         trust_names = order.trust_names or rights.has_saved_names
         self._restore_only_copies(replace(order, trust_names=trust_names), wanted)
@@ -189,11 +198,8 @@ class RestoreRun:
             self._list_omissions(replace(order, number=number))
         if not order.only:
             self._compare_accounts(order.number, rights)
-            is_second = progress.follows_another(self.report.restoration, order.number, backup)
             if is_second and not rights.same_cluster:
-                self._report_surplus(order.number, rights.surplus())
-            else:
-                self._report_surplus(order.number, rights.left_open())
+                self.report.surplus = rights.surplus()
             if self._any_backup:
                 self.report.left_out += self._only_in_earlier(order, backup, rights.owners)
 
@@ -214,11 +220,11 @@ class RestoreRun:
         if state and is_due and self.report.is_finished:
             progress.record_end(self._source, state, self._reporter)
 
-    def _report_surplus(self, number: int, surplus: Iterable[str]) -> None:
-        self.report.surplus = list(surplus)
-        if self.report.has_unwanted_rights:
-            order = Order(number, trust_names=True, accounts=True)
-            self.report.commands.append(order.command(self._folder))
+    def _review_withdrawal(self, rights: list[str]) -> None:
+        """After the takeover, people may depend on what the earlier restore has written."""
+        state = self.report.restoration
+        if state and not state["awaits_takeover"]:
+            self._review(Removal(f"withdraw {each}") for each in rights)
 
     def _restore_schedule(self, backup: Backup) -> None:
         """It precedes the repositories, because a takeover may follow an interrupted restore."""
@@ -324,17 +330,24 @@ class RestoreRun:
         if lacked_repositories or rights.has_written:
             self._report_withheld(order.number, rights)
 
-    def write_back(self, order: Order, review: Review) -> None:
+    def write_back(self, order: Order) -> None:
         """Replaces the cluster's accounts and rights with the saved ones."""
         backup, rights = self._open(order)
-        if not (order.trust_names or is_from(self._folder, backup, self._source)):
+        is_own = is_from(self._folder, backup, self._source)
+        if not (order.trust_names or is_own):
             raise CommandError(
                 "the backup is from another cluster, whose names may mean others: "
                 "add --trust-names",
                 Exit.USAGE,
             )
         self.report.rights = write_back(
-            self._source.url, backup, rights.saved, rights.comparison, review
+            self._source.url,
+            backup,
+            rights.saved,
+            rights.comparison,
+            self._review,
+            self._consent,
+            is_own=is_own,
         )
         self._report_withheld(order.number, rights)
         self._report_closed(order.number, rights)
@@ -450,7 +463,7 @@ class RestoreRun:
             report.left_out.append(
                 "the push history and the reflog: a restored repository starts new ones"
             )
-        for old, new in rights.follow_renames(rebuild.own):
+        for old, new in rights.follow_renames(rebuild.own, self._consent):
             self._reporter.warning(
                 f"{old} was renamed to {new} during the restore, "
                 "and the restored repositories have followed"

@@ -13,7 +13,8 @@ another person.
 After a rollback, the cluster that was backed up counts as any other, because it may have given a
 name to someone else since. ``write_back.py`` replaces its records on request.
 
-The saved records lack the access that a later backup shows as closed (``later_backups.py``).
+The saved records lack the access that a later backup shows as closed (``later_backups.py``). What
+an earlier restore has given beyond them is withdrawn (``withdrawal.py``).
 
 Branch protection is restored on all three (``protection.py``). That includes a repository of which
 the backup is unsure. The rest of its record gives access, and needs ``write_back`` with trusted
@@ -22,11 +23,12 @@ names.
 
 import secrets
 from collections import deque
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from copy import deepcopy
 from functools import cached_property, partial
 
+from node.access.basis import with_bases
 from node.access.credentials import operators
 from node.access.hooks.hooks import PREFIX
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
@@ -39,10 +41,11 @@ from node.backup.restore.comparison import Comparison
 from node.backup.restore.identity import Identity, is_from
 from node.backup.restore.later_backups import Closed
 from node.backup.restore.missing_rights import MissingRights
-from node.backup.restore.omissions import omissions, surplus
+from node.backup.restore.omissions import losses, omissions
 from node.backup.restore.protection import Protections
 from node.backup.restore.restored import RestoredRepositories
 from node.backup.restore.saved_rights import SavedRights, saved_records
+from node.backup.restore.withdrawal import Setting, closed_to, is_in_use, patch_between, settings_of
 from node.backup.source import Source
 from node.client import renames
 from node.client.errors import CommandError, Exit
@@ -50,6 +53,7 @@ from node.client.patches import possible_of, steps_of
 from node.client.records import Patch, change, records, renames_in
 from node.client.rest import authorization, get
 from node.client.restoration import restoration_at
+from node.client.writes import Ask
 from node.common.text.wording import counted
 from node.migrations.hooks import as_migrated
 from node.protocol.model.ids import RepoId
@@ -300,7 +304,7 @@ class Rights:
         self.has_written |= bool(step)
         write_step(self._source.url, step)
 
-    def follow_renames(self, restored: Iterable[str]) -> Iterator[tuple[str, str]]:
+    def follow_renames(self, restored: Iterable[str], consent: Ask) -> Iterator[tuple[str, str]]:
         """Repeats the renames of owners that were made during the restore, because it has gone on
         using their former names. Yields each former name with the present one."""
         owners = {name.partition("/")[0] for name in restored}
@@ -311,24 +315,66 @@ class Rights:
         for old, new in sorted(renames_in(present).items()):
             kind = present.get(new, {}).get("kind")
             if old in owners and kind in ("user", "group"):
-                deque(renames.steps(self._source.url, kind, old, new), maxlen=0)
+                deque(renames.steps(self._source.url, kind, old, new, consent), maxlen=0)
                 yield old, new
 
-    def surplus(self) -> Iterator[str]:
-        """Yields the rights that the cluster has and the backup lacks.
+    def withdraw(
+        self, review: Callable[[list[str]], None], *, is_second: bool, spared: Collection[str]
+    ) -> list[str]:
+        """Withdraws the access that an earlier restore has written and this backup does not give,
+        and returns it. Unless that restore used another backup (``is_second``), this can only be
+        access that a later backup has closed since. ``spared`` are repositories that come from
+        other backups. ``review`` may raise before anything is written."""
+        if self._same or not self.saved.records:
+            return []
+        if not (is_second or (self.continues and self.closed.records != self.closed.saved)):
+            return []
+        present = records(self._source.url)
+        history = self._missing(present)
+        own = history.own_owners()
+        is_copy = is_second and restoration_at(self._source.url)["awaits_takeover"]
+        closed_since = set[tuple[str, Setting]]() if is_second else self._closed_settings()
+
+        def may_change(name: str, setting: Setting) -> bool:
+            if name in own or name in spared or is_in_use(self._caller, name, setting):
+                return False
+            if not is_second and (name, setting) not in closed_since:
+                return False
+            is_saved = name in self.saved.records or name in self.saved.ids
+            # Until the takeover, the cluster is a copy of the backup. The writes of a repository's
+            # rules are not marked, but those rules only get stricter.
+            if is_saved and (is_copy or setting[:1] == ("protect",)):
+                return True
+            return history.is_restored(name, setting)
+
+        closed = closed_to(present, self.saved.wanted, may_change)
+        withdrawn = list(losses(present, closed))
+        if withdrawn:
+            review(withdrawn)
+        for step, basis in with_bases(steps_of(patch_between(present, closed), present), present):
+            write_step(self._source.url, step, basis)
+        return withdrawn
+
+    def _closed_settings(self) -> set[tuple[str, Setting]]:
+        """Returns the saved settings that a later backup has changed."""
+        before = self._translated(deepcopy(self.closed.saved)).wanted
+        found = set[tuple[str, Setting]]()
+        for name, record in before.items():
+            old = dict(settings_of(name, record))
+            new = dict(settings_of(name, self.saved.wanted.get(name, {})))
+            found |= {(name, each) for each in old | new if old.get(each) != new.get(each)}
+        return found
+
+    def surplus(self) -> list[str]:
+        """Returns the access that the cluster has and the backup lacks.
         An admin that was not restored is the operator's own."""
         if not self.saved.records:
-            return
+            return []
         present = records(self._source.url)
         own = self._missing(present).own_owners()
-        others = {
-            name: record
-            for name, record in present.items()
-            if not (name in own and record.get("admin"))
-        }
-        # The backup may have been made before a removed account's grants were cleaned up.
-        saved, _ = possible_of(self.saved.records, self.saved.records.keys(), self.saved.removed)
-        yield from surplus(others, as_migrated(saved, present))
+        admins = {name for name in own if present[name].get("admin")}
+        closed = closed_to(present, self.saved.wanted, lambda name, _: name not in admins)
+        return list(losses(present, closed))
 
     def kept_closed(self) -> list[str]:
         """Returns the saved access that a later backup has kept from the cluster."""
@@ -336,14 +382,6 @@ class Rights:
         if closed.records == closed.saved:
             return []
         return list(closed.still_closed(records(self._source.url)))
-
-    def left_open(self) -> list[str]:
-        """Returns the access that an earlier run has written, and a later backup has closed."""
-        closed = self.closed
-        if closed.records == closed.saved or not self.continues:
-            return []
-        suspects = closed.perhaps_open(records(self._source.url))
-        return [each for each in self.surplus() if each in suspects] if suspects else []
 
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
         """Yields the items that were not restored. Call this method last.

@@ -125,22 +125,21 @@ def test_reopen_restores_the_backup_as_it_is(node, folder, saved):
 
 
 @pytest.mark.long
-def test_a_second_run_fails_for_access_that_was_closed_since_the_first(
-    node, folder, tmp_path, capsys
-):
+def test_a_second_run_withdraws_the_access_that_was_closed_since_the_first(node, folder, tmp_path):
     later = folder / "backups" / "000002.json"
     aside = later.rename(tmp_path / "later")
     restore(node.url, folder, Recorder(), number=1)
     aside.rename(later)
 
-    capsys.readouterr()
-    with pytest.raises(CommandError, match="rights that backup 1 or a later one lacks"):
-        restore(node.url, folder, Recorder(), number=1)
-    assert "acme/site: public access" in capsys.readouterr().out.partition("lacks:")[2]
-    restore(node.url, folder, Recorder(), number=1, trust_names=True, accounts=True)
-    assert "public" not in records(node.url)["acme/site"]
-    node.do("DELETE", "/hooks/spy")
-    assert restore(node.url, folder, Recorder(), number=1)["surplus_rights"] == []
+    node.do("PATCH", "/access", {"erin": {"tokens": tokens("since")}})
+    withdrawn = restore(node.url, folder, Recorder(), number=1)["withdrawn_rights"]
+    assert {"acme/site: public access", "webhook spy", "carol: cluster admin flag"} <= {*withdrawn}
+    found = records(node.url)
+    assert found["acme/site"] == {"grants": {"erin": "read"}}
+    assert found["bob"]["disabled"]
+    assert "hook:spy" not in found
+    assert "since" in found["erin"]["tokens"]
+    assert restore(node.url, folder, Recorder(), number=1)["withdrawn_rights"] == []
 
 
 @pytest.mark.long

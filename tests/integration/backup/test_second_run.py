@@ -11,7 +11,7 @@ from node.backup.restore.rebuild import Rebuild
 from node.backup.restore.rights import Rights
 from node.client.errors import CommandError
 from node.client.records import records
-from node.client.restoration import record_takeover, restoration_at
+from node.client.restoration import restoration_at
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from tests.integration.backup.outages import outage_in
@@ -91,36 +91,17 @@ def test_a_rerun_finishes_the_same_backup_and_mentions_the_newer_one(node, folde
     assert result["left_out"][-1].startswith("backup 2, which is newer")
     assert restoration_at(node.url)["run"]["finished"]
 
-    with pytest.raises(CommandError, match="rights that backup 2 or a later one lacks"):
-        restore(node.url, both, Recorder())
+    assert f"{APP}: public access" in restore(node.url, both, Recorder())["withdrawn_rights"]
 
 
 @pytest.mark.long
-def test_the_rights_that_another_backup_lacks_are_named_until_they_are_withdrawn(
-    node, folders, is_recorded
-):
+def test_the_rights_that_another_backup_lacks_are_withdrawn(node, folders, is_recorded):
     first, both = folders
     restore_without_web(node, first)
-    for _ in range(2):
-        with pytest.raises(CommandError, match="rights that backup 2 or a later one lacks"):
-            restore(node.url, both, Recorder(), number=2 if is_recorded else None)
-
-    restore(node.url, both, Recorder(), number=2, trust_names=True, accounts=True)
-    assert restore(node.url, both, Recorder(), number=2)["surplus_rights"] == []
-    assert records(node.url)["bob"] == {"kind": "removed"}
+    result = restore(node.url, both, Recorder(), number=2 if is_recorded else None)
+    assert result["surplus_rights"] == []
+    assert records(node.url)["bob"] == {"kind": "user", "disabled": True}
     assert APP not in records(node.url)
-
-
-@pytest.mark.long
-def test_after_a_takeover_such_rights_are_only_named(node, folders):
-    first, both = folders
-    restore(node.url, first, Recorder())
-    record_takeover(node.url)
-    assert restore(node.url, both, Recorder())["surplus_rights"] == [
-        f"{APP}: public access",
-        f"{APP}: grant to bob (write)",
-        "user bob",
-    ]
 
 
 @pytest.mark.long

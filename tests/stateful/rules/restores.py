@@ -189,8 +189,13 @@ def _restore(s, arguments):
 
 def _follow_hooks(s, shown, report, *, overwrites):
     """A restore brings each saved hook back, or lists it.
-    If it ``overwrites`` the record of a push mirror, that mirror may pause."""
+    If it ``overwrites`` the record of a push mirror, that mirror may pause. It then also removes
+    the hooks that the backup lacks."""
     saved = s.backups.saved[report["number"]]
+    for name in s.model.hooks.keys() - saved.hooks.keys() if overwrites else ():
+        if name not in shown:
+            del s.model.hooks[name]
+            s.cluster.other_host.running.discard(name)
     live = {repository.number: name for name, repository in s.model.live.items()}
     present = {name: live.get(repository.number, name) for name, repository in saved.live.items()}
     for name, hook in saved.hooks.items():
