@@ -24,6 +24,7 @@ from api.freshness import position_headers
 from api.hosts import check_host
 from api.problems import KINDS, Problem, code_field, problem, request_id_of
 from api.request_log import RequestLog, RequestLogEntry, log_entry_of
+from node.access import exemptions
 from node.access.basis import BasisChanged
 from node.access.edit import HookAbsent, HookExists, LabelTaken, TokenExists
 from node.access.records import RecordRefused
@@ -48,12 +49,14 @@ from node.ports.errors import (
 from node.protocol.model.names import NameRefused
 from node.protocol.model.reasons import code_of
 from node.pulls.errors import HeadMoved, NotMergeable, PullAbsent
+from node.service.access.authorizer import shown_exemption
 from node.service.offboarding.offboarding import OwnerAbsent
 
 log = structlog.get_logger(__name__)
 
 _HIDDEN = re.compile(rb"[/\\\x00-\x1f\x7f]")
 _HEADER = b"x-request-id"
+_EXEMPTION = exemptions.HEADER.lower().encode()
 _WARNING = WARNING_HEADER.lower().encode()
 
 
@@ -92,7 +95,8 @@ class RequestMiddleware:
             check_path(scope)
             if self._rest is not None:
                 check_accept(scope)
-            await self._app(scope, receive, answer)
+            with shown_exemption.set(_exemption(scope)):
+                await self._app(scope, receive, answer)
         except ClientDisconnect:
             log_entry.record("left")
         except asyncio.CancelledError:
@@ -107,6 +111,11 @@ class RequestMiddleware:
             await response(scope, receive, answer)
         finally:
             self._request_log.end(log_entry, scope)
+
+
+def _exemption(scope: Scope) -> str:
+    secret = next((value for name, value in scope["headers"] if name == _EXEMPTION), b"")
+    return exemptions.digest_of_secret(secret.decode("latin-1")) if secret else ""
 
 
 class _Answer:

@@ -327,8 +327,8 @@ class RepositoryRecord(_Strict, frozen=True):
     unfinished: UnfinishedRun | None = None
     """The restore or import that has not finished. It grants and forbids nothing."""
     imported: Mapping[str, Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{16}\Z")]] = {}
-    """The digests of the settings and rules that an import has written (``importing/baseline.py``).
-    They grant and forbid nothing."""
+    """The digests of the settings and rules that an import has written (``importing/baseline.py``),
+    and of the secrets of running commands (``exemptions.py``)."""
     parts: Mapping[Literal["grants", "tokens"], Part] = {}
 
     def __post_init__(self) -> None:

@@ -16,6 +16,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass
 from ssl import SSLCertVerificationError, SSLContext, SSLError
 from typing import Any, Protocol, cast, overload
@@ -24,6 +25,7 @@ from urllib.parse import quote, urlsplit
 from urllib3 import BaseHTTPResponse
 from urllib3.exceptions import HTTPError
 
+from node.access import exemptions
 from node.answers.common import Page
 from node.answers.expiries import WARNING_HEADER
 from node.answers.problems import Problem
@@ -101,13 +103,22 @@ def linearizable_reads() -> Iterator[None]:
         _default_headers.pop()
 
 
+exemption_secret = ContextVar("exemption_secret", default="")
+"""The secret that this thread's requests carry besides the credential (``exemptions.py``)."""
+
+
 def authorization(url: str, *, own: bool = False) -> dict[str, str]:
-    """Returns the Authorization header for ``url``.
+    """Returns the headers that authorize a request to ``url``.
     ``own=True`` selects the user's token instead of an operator's secret."""
     if not _wallet:
         return {}
     secret = _wallet[-1].own(url) if own else _wallet[-1].secret(url)
-    return {"Authorization": f"Bearer {secret}"} if secret else {}
+    if not secret:
+        return {}
+    headers = {"Authorization": f"Bearer {secret}"}
+    if exemption_secret.get():
+        headers[exemptions.HEADER] = exemption_secret.get()
+    return headers
 
 
 _OUT_OF_DATE = (9, 10)

@@ -22,8 +22,6 @@ class Baseline:
 
     def __init__(self, url: str, repository: RepositoryName) -> None:
         caller = get(url, "/whoami").body_as(WhoAmI)
-        self.account = caller.get("account", "")
-        """The importing account. It is empty for an operator."""
         self.has_settings = caller.get("access") == "tokens"
         self.record: ShownRecord = {}
         """The repository's settings, as last read. They are empty unless the caller is an admin."""
@@ -41,7 +39,7 @@ class Baseline:
 
     def wrote(self, name: str, value: object) -> bool:
         """Whether this is the value that an import has last given to the setting."""
-        return self.record.get("imported", {}).get(name) == _digest(value)
+        return is_as_written(self.record, name, value)
 
     def follows(self, name: str, present: object, initial: object) -> bool:
         """Whether the setting is as an import has left it, or else still has its initial value."""
@@ -51,6 +49,10 @@ class Baseline:
         """Returns the patch of the record that remembers these values."""
         new = {name: _digest(each) for name, each in written.items() if not self.wrote(name, each)}
         return {"imported": new} if new and self.has_settings else {}
+
+
+def is_as_written(record: ShownRecord, name: str, value: object) -> bool:
+    return record.get("imported", {}).get(name) == _digest(value)
 
 
 def _digest(value: object) -> str:

@@ -61,7 +61,7 @@ from node.importing.resumption import (
 )
 from node.importing.run_record import RunRecord
 from node.importing.selection import Selection, select
-from node.importing.settings import Copied, set_settings, unarchived
+from node.importing.settings import Copied, despite_archived, set_settings
 from node.importing.source import Remote, Settings, branch_in, download, shown
 from node.importing.workspace import Workspace, workspace
 from node.protocol.model.names import CONFLICTS_PREFIX, TEMPORARY_PREFIXES
@@ -324,9 +324,9 @@ class _Import:
         )
 
         may_be_archived = "archived" in settings.values and self._created_version is None
-        must_unarchive = may_be_archived and (steps or files or moves_head)
+        writes_archived = may_be_archived and (steps or files or moves_head)
         touched = steps.touched(present_head, head if moves_head else None) if live else None
-        with unarchived(self._url, self._name) if must_unarchive else nullcontext():
+        with despite_archived(self._url, self._name) if writes_archived else nullcontext():
             upload_all(self._url, self._name, files, self._reporter, self._count_upload)
             with rules.exempting(touched):
                 problem = self._write(sender, steps, head, moves_head=moves_head)

@@ -2,10 +2,12 @@
 Functions raise ``CommandError`` and ``NodeSilent``."""
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 
+from node.access.exemptions import ARCHIVED
 from node.access.records import ABOUT_MAX
 from node.access.visibility import Visibility
+from node.client.exemptions import exempted
 from node.client.records import change, record
 from node.client.repositories import path_of, repository_name
 from node.client.rest import get
@@ -77,13 +79,8 @@ def visibility_of(url: str, name: str) -> Visibility:
 
 
 @contextmanager
-def unarchived(url: str, name: str) -> Iterator[None]:
-    """Temporarily unarchives the repository for writing."""
-    if not record(url, repository_name(name).key).get("archived"):
+def despite_archived(url: str, name: str) -> Iterator[None]:
+    """Lets this thread write to the repository even if it is archived."""
+    key = repository_name(name).key
+    with exempted(url, key, [ARCHIVED]) if record(url, key).get("archived") else nullcontext():
         yield
-        return
-    set_settings(url, name, {"archived": False})
-    try:
-        yield
-    finally:
-        set_settings(url, name, {"archived": True})

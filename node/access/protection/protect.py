@@ -1,8 +1,9 @@
 """Protected refs: who may push to a branch, rewind it, delete it or move a tag.
 
 All rules that match a ref must allow its update, so adding a rule never grants anything. Rules
-cannot be bypassed: an admin must change the rule first, and history records that change. A token's
-or key's ref limit is enforced like an additional rule.
+cannot be bypassed: an admin must change the rule first, and history records that change. The
+same holds for the exemption of an import or a restore (``exemptions.py``). A token's or key's ref
+limit is enforced like an additional rule.
 
 A repository also inherits the rules of its owner, which only the owner's admins can change. The
 owner's rule for ``HEAD`` would be lifted by choosing another default branch, so that choice is
@@ -14,6 +15,9 @@ from functools import cached_property, partial
 from types import MappingProxyType
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
+from node.access.exemptions import is_exempt
 from node.access.protection.ref_patterns import lookup
 from node.access.protection.short_names import (
     branches_hidden_by,
@@ -36,6 +40,9 @@ A repository's own rule for the same pattern replaces the default."""
 
 _UNREADABLE = {"HEAD": Protection((), ()), "refs/*": Protection((), ())}
 """The rules of an owner whose record is unreadable. They are unknown, so they allow nothing."""
+
+_LIFTED = ("push", "force", "bypass", "skip_review")
+"""The lists of a rule that an exemption adds the admins to."""
 
 _STRICT = "the new commit must contain the current one, so merge or rebase first"
 _UNDELETABLE = "a strict rule forbids deleting it, because it could then be created at any commit"
@@ -142,6 +149,22 @@ def rules_of(access: AccessState, repository: RepoId) -> list[Rule]:
     return rules
 
 
+def _rules_for(access: AccessState, who: Who, repository: RepoId) -> list[Rule]:
+    """Like ``rules_of``, but a rule that the client is exempt from allows admins everything."""
+    rules = rules_of(access, repository)
+    if not who.exemption:
+        return rules
+    record = access.repository(repository)
+
+    def applied(rule: Rule) -> Rule:
+        if rule.owner or not is_exempt(record, rule.pattern, who.exemption):
+            return rule
+        lists = {field: (*getattr(rule.protection, field), "admin") for field in _LIFTED}
+        return rule._replace(protection=replace(rule.protection, **lists))
+
+    return list(map(applied, rules))
+
+
 def refused(
     access: AccessState,
     who: Who,
@@ -159,7 +182,7 @@ def refused(
     only if ``mentions_restore``. ``merged`` is the base of a pull request that the push merges.
     The rules with approvals have already judged that request. ``merges`` has the merges that have
     brought a commit into a branch which still has it. It matters only for a new branch."""
-    rules = rules_of(access, repository)
+    rules = _rules_for(access, who, repository)
     found = RefusedUpdates({}, {}, {})
     updates = list(updates)
     applied = partial(_Rules, access, who, repository, head, refs, merged, merges)
@@ -201,7 +224,9 @@ def requires_pull_requests(access: AccessState, repository: RepoId) -> bool:
 def head_needs_review(access: AccessState, who: Who, repository: RepoId) -> bool:
     """Whether this client may change the default branch only to one with the same tip."""
     has = right_of(access, who, repository)
-    rules = (rule.protection for rule in rules_of(access, repository) if rule.pattern == "HEAD")
+    rules = (
+        rule.protection for rule in _rules_for(access, who, repository) if rule.pattern == "HEAD"
+    )
     return any(
         rule.needs_pull_request and not lists_client(access, who, has, rule.skip_review)
         for rule in rules
@@ -214,7 +239,9 @@ def required_of_head(
     """Returns the contexts that the tip of a branch needs before this client may make it the
     default branch."""
     has = right_of(access, who, repository)
-    rules = (rule.protection for rule in rules_of(access, repository) if rule.pattern == "HEAD")
+    rules = (
+        rule.protection for rule in _rules_for(access, who, repository) if rule.pattern == "HEAD"
+    )
     return tuple(
         each
         for rule in rules

@@ -2,23 +2,30 @@
 description, the topics, the settings for large files, and what an import has written.
 
 These settings may forbid the restore's own pushes, so they are written after the refs. Until then,
-an interim record reserves the protected refs for admins. If the restore is interrupted, the next
-run from the same source recognizes the interim record by its ``unfinished`` field, and replaces it.
+an interim record closes the protected refs to everybody, and only the running restore is exempt
+(``access/exemptions.py``). If the restore is interrupted, the next run from the same source
+recognizes the interim record by its ``unfinished`` field, and replaces it.
 """
 
 from collections.abc import Collection, Mapping
+from contextlib import AbstractContextManager, nullcontext
 
+from node.access.exemptions import PREFIX
 from node.access.records import ROLES
 from node.access.unfinished import RemainingWork
 from node.answers.records import ShownRecord, ShownRule, ShownRun
 from node.backup.folder.backup_set import BackupSet
 from node.backup.restore.remainder import Remainder
 from node.backup.source import Source
+from node.client.exemptions import exempted
 from node.client.patches import as_stored, difference, rules_naming
 from node.client.records import Patch, change
 
 IN_PROGRESS = "Restore in progress"
 """The description that users see meanwhile."""
+
+_INTERIM_RULES = (ShownRule(push=[]), ShownRule(push=["admin"]))
+"""The rule that a restore writes meanwhile, and the one that releases up to 0.10.0 wrote."""
 
 
 def unfinished_restore(
@@ -45,12 +52,8 @@ def without_interim_rules(record: ShownRecord) -> ShownRecord:
     if run is None or run["kind"] != "restore":
         return record
     rules = record.get("protect", {}).items()
-    lasting = {pattern: rule for pattern, rule in rules if rule != _interim_rule()}
+    lasting = {pattern: rule for pattern, rule in rules if rule not in _INTERIM_RULES}
     return {**record, "protect": lasting}
-
-
-def _interim_rule() -> ShownRule:
-    return ShownRule(push=["admin"])
 
 
 def _run(digest: str) -> ShownRun:
@@ -93,6 +96,9 @@ class Protections:
         if run and run["kind"] == "restore":
             del record["unfinished"]
             record["about"] = IN_PROGRESS  # an admin may have edited it
+            record.pop("imported", None)  # a killed run leaves the entries of its exemption
+            if "protect" in record and not without_interim_rules(self.record(name))["protect"]:
+                record["protect"] = {each: ShownRule(push=[]) for each in record["protect"]}
         return bool(self._final.get(name)) and record in (self._interim(name), self._final[name])
 
     def begin(self, name: str, digest: str, rest: Remainder, *, created: bool) -> None:
@@ -113,6 +119,11 @@ class Protections:
         self._write(name, difference(present, marked))
         self._present[name] = marked
 
+    def exempted(self, name: str, digest: str) -> AbstractContextManager[None]:
+        """Lets the restore pass its interim rules. Call ``begin`` first."""
+        patterns = self._interim_patterns(name) if self._is_unfinished(name, digest) else []
+        return exempted(self._source.url, name, patterns) if patterns else nullcontext()
+
     def inherits(self, name: str) -> bool:
         """Whether the repository's owner has rules.
         They spare a restore only while its repository is marked as incomplete."""
@@ -124,9 +135,15 @@ class Protections:
         if not self._is_unfinished(name, digest) or not self._final.get(name):
             return
         present = self.record(name)
-        patch = difference(self._interim(name), self._final[name])
+        interim = self._interim(name)
+        for pattern in self._interim_patterns(name):
+            interim["protect"][pattern] = present["protect"][pattern]
+        patch = difference(interim, self._final[name])
         if present.get("about", IN_PROGRESS) != IN_PROGRESS:
             patch.pop("about", None)
+        stale = [key for key in present.get("imported", {}) if key.startswith(PREFIX)]
+        if stale:
+            patch["imported"] = dict.fromkeys(stale) | patch.get("imported", {})
         if "unfinished" in present:
             patch["unfinished"] = None
         self._write(name, patch)
@@ -135,8 +152,13 @@ class Protections:
     def _is_unfinished(self, name: str, digest: str) -> bool:
         return _is_interim(self.record(name), digest)
 
+    def _interim_patterns(self, name: str) -> list[str]:
+        rules = self.record(name).get("protect", {})
+        saved = self._final.get(name, {}).get("protect", {})
+        return [pattern for pattern in saved if rules.get(pattern) in _INTERIM_RULES]
+
     def _interim(self, name: str) -> ShownRecord:
-        rules = {pattern: _interim_rule() for pattern in self._final[name].get("protect", ())}
+        rules = {pattern: ShownRule(push=[]) for pattern in self._final[name].get("protect", ())}
         return {"about": IN_PROGRESS, "protect": rules} if rules else {"about": IN_PROGRESS}
 
     def _write(self, name: str, patch: Patch) -> None:

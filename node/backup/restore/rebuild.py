@@ -17,7 +17,7 @@ cluster has lost.
 
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from itertools import count
@@ -513,6 +513,23 @@ class Rebuild:
     def _send(
         self, key: RepoId, name: RepoId, wanted: Register, rest: Remainder, *, created: bool
     ) -> None:
+        with ExitStack() as exemption:
+            sender = self._send_refs(key, name, wanted, rest, exemption, created=created)
+            self._upload(name, rest.files)
+            sender.delete(temporary(sender.refs, wanted))
+        self._rights.protections.finish(name, self._saved_digest(key))
+
+    def _send_refs(
+        self,
+        key: RepoId,
+        name: RepoId,
+        wanted: Register,
+        rest: Remainder,
+        exemption: ExitStack,
+        *,
+        created: bool,
+    ) -> Sender:
+        """Adds the exemption from the interim rules to ``exemption``."""
         size = wanted.pack_bytes
         if size >= LARGE_BYTES:
             self._reporter.progress(f"{name}: checking and sending {decimal_size(size)}")
@@ -523,6 +540,7 @@ class Rebuild:
                 self._create(key, wanted)
             digest = self._saved_digest(key)
             self._rights.protections.begin(name, digest, rest, created=created)
+            exemption.enter_context(self._rights.protections.exempted(name, digest))
             sender = Sender(
                 self._source.url, wanted.name, objects.path, self._reporter, purpose="restore"
             )
@@ -544,9 +562,7 @@ class Rebuild:
                 if ref not in metadata and ref not in sender.refs
             }
             sender.write(refs, wanted.head, unfinished=bool(rest.files))
-        self._upload(name, rest.files)
-        sender.delete(temporary(sender.refs, wanted))
-        self._rights.protections.finish(name, digest)
+        return sender
 
     def _upload(self, name: RepoId, files: Sequence[LargeFile]) -> None:
         due = {str(each.sha256): partial(self._intact, name, each.sha256) for each in files}

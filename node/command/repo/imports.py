@@ -190,7 +190,7 @@ def import_(
         return result
     if dry_run:
         return show_losses({name: pruned_refs(url, job, output)}, output)
-    with ending_like_ctrl_c():  # the import must remove its exemptions from the rules
+    with ending_like_ctrl_c():  # the import removes a repository that it has left empty
         report = import_repository(url, job, output)
     advice = (
         [f"clone it with: git clone {clone_url(client_url or url, name)}"] if report.created else []

@@ -30,6 +30,7 @@ from node.diagnose.doctor import (
     certificates,
     disks,
     dns,
+    exemptions,
     expiries,
     founding,
     incomplete,
@@ -228,6 +229,7 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
     found += backups.scheduled_backups(statuses, _timers(home, cluster))
     found += expiries.expiring_credentials(statuses, every=every)
     found += founding.rescued(statuses)
+    found += exemptions.left_by_imports(statuses, every=every)
     found += leftovers.unfinished_renames(statuses)
     found += leftovers.left_behind(statuses, every=every)
     # This comes last, because it waits long for a silent node.

@@ -5,12 +5,11 @@ A rule that an import has written follows the source, until an admin changes or 
 imports as to any push. No import deletes a rule.
 
 The source has already applied its rules to the commits that arrive. So while an import writes refs,
-the imported rules that are in its way exempt the importing account. Both edits appear in the access
-log. After SIGKILL or a crash between them, the next run removes the exemption.
+it is exempt from the imported rules that are in its way (``access/exemptions.py``).
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
 from node.access.protection.ref_patterns import lookup
@@ -18,10 +17,11 @@ from node.access.records import ROLES, RULES_MAX
 from node.answers.access import ProtectionRules
 from node.answers.records import ShownRecord
 from node.client.errors import CommandError, Exit
+from node.client.exemptions import exempted
 from node.client.patches import rules_naming
 from node.client.records import Patch, change_record
 from node.client.repositories import path_of
-from node.client.rest import NodeSilent, get
+from node.client.rest import get
 from node.importing.baseline import Baseline
 from node.importing.protection.rule import UNRESTRICTED, Allowed, Rule, as_patch, spelled_out
 from node.importing.protection.source_rules import HEAD, Translation
@@ -50,36 +50,33 @@ class RuleCopier:
     def exempting(self, refs: Collection[str] | None) -> Iterator[None]:
         """Writes the rules, and meanwhile lets this client write ``refs``. They may include
         ``HEAD``. ``None`` stands for all refs."""
-        lasting: dict[str, Stored] = {}
-        interim: dict[str, Stored] = {}
+        if self._refusal:
+            yield
+            return
+        own: dict[str, Stored] = {}
 
         def plan() -> dict[str, Stored]:
             present = self._present()
-            lasting.clear()
-            lasting.update(self._lasting(present))
-            self.written = sum(present.get(pattern) != rule for pattern, rule in lasting.items())
-            interim.clear()
-            for pattern, rule in lasting.items():
-                if refs is None or any(map(lookup({pattern: "yes"}), refs)):
-                    interim[pattern] = self._with_exemption(rule)
-            return lasting | interim
+            own.clear()
+            own.update(self._own(present))
+            self.written = sum(present.get(pattern) != rule for pattern, rule in own.items())
+            return own
 
         try:
-            if not self._refusal:
-                self._write(plan)
+            self._write(plan)
         except CommandError as error:
             if error.code in (Exit.UNAVAILABLE, Exit.UNKNOWN):
                 raise
             self._refusal = str(error)
             self.written = 0
-            interim.clear()
-        try:
+            own.clear()
+        in_the_way = [
+            pattern
+            for pattern, rule in own.items()
+            if _binds_admins(rule) and (refs is None or any(map(lookup({pattern: "yes"}), refs)))
+        ]
+        with exempted(self._url, self._repository.key, in_the_way) if own else nullcontext():
             yield
-        except BaseException:
-            with suppress(CommandError, NodeSilent):  # the first error says to run it again
-                self._end_exemptions(lasting, interim)
-            raise
-        self._end_exemptions(lasting, interim)
 
     def compare(self, head: str | None) -> tuple[list[str], list[str]]:
         """Returns the rules of the source that this cluster does not enforce. The second list has
@@ -106,15 +103,15 @@ class RuleCopier:
         rules = self._baseline.record.get("protect", {})
         return {pattern: spelled_out(rule) for pattern, rule in rules.items()}
 
-    def _lasting(self, present: Mapping[str, Stored]) -> dict[str, Stored]:
-        """Returns the rules that are the import's, as they must be after it."""
+    def _own(self, present: Mapping[str, Stored]) -> dict[str, Stored]:
+        """Returns the rules that are the import's, as they must be now."""
         wanted = {pattern: rule.stored() for pattern, rule in self._source.rules.items()}
         own = {
             pattern: rule
             for pattern, rule in present.items()
             if self._baseline.wrote(pattern, rule) or rule == wanted.get(pattern)
         }
-        # An imported rule names an account only as the exemption of a run that was killed.
+        # An imported rule names an account only if a killed run of 0.10.0 has exempted it.
         lasting = rules_naming(own, ROLES.__contains__)
         room = RULES_MAX - len(present)
         covering = lookup(dict.fromkeys(own, "yes"))
@@ -128,36 +125,7 @@ class RuleCopier:
                 room -= 1
         return lasting
 
-    def _with_exemption(self, rule: Stored) -> Stored:
-        name = self._baseline.account or "admin"
-        fields = ["push", "force"]
-        if rule["statuses"] or rule["strict"]:
-            fields.append("bypass")
-        if rule["approvals"] is not None:
-            fields.append("skip_review")
-        closed = (each for each in fields if Allowed.of(rule[each]) is Allowed.NOBODY)
-        return rule | {each: [name] for each in closed}
-
-    def _end_exemptions(self, lasting: Mapping[str, Stored], interim: Mapping[str, Stored]) -> None:
-        """Removes only the added names, so that an admin's edit in the meantime stays."""
-        changed = [pattern for pattern, rule in interim.items() if rule != lasting[pattern]]
-
-        def plan() -> dict[str, Stored]:
-            present = self._present()
-            return {
-                pattern: _without_added(present[pattern], lasting[pattern], interim[pattern])
-                for pattern in changed
-                if pattern in present
-            }
-
-        if changed:
-            self._write(plan, remembered={pattern: lasting[pattern] for pattern in changed})
-
-    def _write(
-        self,
-        plan: Callable[[], Mapping[str, Stored]],
-        remembered: Mapping[str, Stored] | None = None,
-    ) -> None:
+    def _write(self, plan: Callable[[], Mapping[str, Stored]]) -> None:
         """``plan`` is called again if an admin changes the same rules at the same time."""
 
         def patch_of(_: ShownRecord) -> Patch:
@@ -168,7 +136,7 @@ class RuleCopier:
                 for pattern, rule in rules.items()
                 if present.get(pattern) != rule
             }
-            patch = self._baseline.patch(remembered or rules)
+            patch = self._baseline.patch(rules)
             return patch | ({"protect": new} if new else {})
 
         if patch_of(self._baseline.read()):
@@ -199,9 +167,10 @@ def _resolved(pattern: str, head: str | None) -> str:
     return head if head and pattern == HEAD else pattern
 
 
-def _without_added(present: Stored, lasting: Stored, interim: Stored) -> Stored:
-    added = {field: names for field, names in interim.items() if names != lasting[field]}
-    return present | {
-        field: [each for each in present[field] if each not in names]
-        for field, names in added.items()
-    }
+def _binds_admins(rule: Stored) -> bool:
+    fields = ["push", "force"]
+    if rule["statuses"] or rule["strict"]:
+        fields.append("bypass")
+    if rule["approvals"] is not None:
+        fields.append("skip_review")
+    return any(Allowed.of(rule[each]) is Allowed.NOBODY for each in fields)

@@ -21,6 +21,7 @@ import asyncio
 import secrets
 from collections.abc import Container, Sequence
 from contextlib import suppress
+from contextvars import ContextVar
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -110,6 +111,9 @@ EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
 """Any caller of an open cluster. An exemption from a node's settings is no right, and depends on
 ``Credential.operator`` instead."""
 
+shown_exemption = ContextVar("shown_exemption", default="")
+"""The digest of the secret that the current request has sent (``access/exemptions.py``)."""
+
 log = structlog.get_logger()
 
 
@@ -186,6 +190,11 @@ class Access:
         a company login, or empty. Only Git LFS accepts ``tickets``."""
         if not secret:
             return Credential()
+        by = await self._verified(secret, tickets)
+        exemption = shown_exemption.get()
+        return replace(by, exemption=exemption) if exemption else by
+
+    async def _verified(self, secret: str, tickets: bool) -> Credential:
         if not (secret.startswith((lfs_tickets.PREFIX, operators.PREFIX)) or logins.is_jwt(secret)):
             return Credential.of(secret)
         time = self.time

@@ -80,7 +80,9 @@ def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(
     assert "unfinished" in records(node)[WEB]
     if not is_marked:
         node.do("PATCH", "/access", {WEB: {"unfinished": None}})
-    assert "protected: push needs admin" in push_as_bob(node)
+    assert "protected: push needs another rule" in push_as_bob(node)
+    as_admin = ("push", node.remote(WEB), "main:refs/heads/release/2")
+    assert "protected: push needs another rule" in node.git(*as_admin, cwd=node.work, ok=False).err
     restore(node.url, node.backup, Recorder())
     assert records(node)[WEB] == KEPT
 
@@ -115,6 +117,15 @@ def test_a_rerun_does_not_replace_the_interim_rules_of_another_restore(node):
     interim = records(node)[WEB]
     restore(node.url, node.backup, Recorder())
     assert records(node)[WEB] == interim
+
+
+def test_a_rerun_replaces_the_interim_rule_of_an_earlier_release(node):
+    node.do("DELETE", f"/repos/{WEB}")
+    interrupt_restore(node, node.backup, "rebuild.Sender")
+    earlier = {"refs/heads/release/*": {"push": ["admin"]}}
+    node.do("PATCH", "/access", {WEB: {"protect": earlier}})
+    restore(node.url, node.backup, Recorder())
+    assert records(node)[WEB] == KEPT
 
 
 def test_a_rerun_sends_nothing_to_a_repository_that_an_import_has_begun_to_fill(node):

@@ -5,8 +5,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from node.importing.protection.copier import RuleCopier
+from node.importing.baseline import _digest
+from node.importing.protection.rule import spelled_out
 from tests.support.fakes.source_host import migration
+from tests.support.github import Api
 
 pytestmark = pytest.mark.slow
 
@@ -30,6 +32,27 @@ async def rules(move, name="acme/web"):
 async def tip(move, ref=MAIN):
     listed = (await move.shell.rest("GET", "/repos/acme/web/refs")).body["refs"]
     return {each["name"]: each["oid"] for each in listed}.get(ref)
+
+
+async def digests_of(move):
+    return (await move.shell.rest("GET", "/access")).body["records"]["acme/web"]["imported"]
+
+
+def killed_before_writing(patch):
+    """The import gets no further than its exemption, and cannot remove that."""
+
+    def die(*_, **__):
+        patch.setattr("node.client.exemptions.change", Mock())
+        raise OSError
+
+    patch.setattr("node.importing.repository._Import._write", die)
+
+
+async def refusal_of_write(move, status, **headers):
+    api = Api(move.here, token=move.shell.token)
+    body = {"message": "Unreviewed", "content": "eA=="}
+    answer = await api("PUT", "/api/v3/repos/acme/web/contents/new", body, status, **headers)
+    return answer.json["message"]
 
 
 def missing(move):
@@ -146,22 +169,52 @@ async def test_a_rule_that_an_admin_has_removed_stays_removed_after_a_restore(ho
 
 
 @pytest.mark.long
-async def test_no_exemption_outlasts_a_failure_or_the_run_after_a_kill(hosted, monkeypatch):
+async def test_a_killed_update_leaves_nobody_exempt(hosted, monkeypatch):
     async with hosted() as move:
         work = move.add("web")
         protect(move, required_approvals=2)
         await move.run()
+        before = await digests_of(move)
         work.commit("newest")
         with monkeypatch.context() as patch:
-            patch.setattr("node.importing.repository._Import._write", Mock(side_effect=OSError))
+            killed_before_writing(patch)
             await move.run("--update", code=1)
+        assert f"exempt from {MAIN}" in await digests_of(move)
         assert await rules(move) == {MAIN: REVIEWED}
+        for headers in ({}, {"X_Gitquorum_Exemption": "guessed"}):
+            assert "only by a merge" in await refusal_of_write(move, 422, **headers)
 
+        await move.run("--update")
+        assert await digests_of(move) == before
+
+
+async def test_a_killed_update_leaves_an_archived_repository_archived(hosted, monkeypatch):
+    async with hosted() as move:
+        work = move.add("web", archived=True)
+        await move.run()
+        newest = work.commit("newest")
         with monkeypatch.context() as patch:
-            patch.setattr(RuleCopier, "_end_exemptions", Mock())
+            killed_before_writing(patch)
             await move.run("--update", code=1)
-        assert (await rules(move))[MAIN]["skip_review"] == ["root"]
-        move.answer("web", "/branch_protections", [])
+        assert "exempt from archived" in await digests_of(move)
+        assert "is archived" in await refusal_of_write(move, 403)
+
+        await move.run("--update")
+        assert await tip(move) == newest
+        assert (await move.records())["acme/web"]["archived"]
+
+
+async def test_an_exemption_that_an_earlier_release_has_left_is_found_and_removed(hosted):
+    async with hosted() as move:
+        move.add("web")
+        protect(move, required_approvals=2)
+        await move.run()
+        left = REVIEWED | {"force": ["root"], "skip_review": ["root"]}
+        digests = {MAIN: _digest(spelled_out(left))}
+        await move.here.edit({"acme/web": {"protect": {MAIN: left}, "imported": digests}})
+        found = (await move.shell.run("doctor --json", code=1)).out
+        assert f"has left root exempt from the rule {MAIN} of acme/web" in found
+
         await move.run("--update")
         assert await rules(move) == {MAIN: REVIEWED}
 

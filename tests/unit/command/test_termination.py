@@ -1,4 +1,4 @@
-"""An import that is told to end gets to remove its exemptions."""
+"""An import that is told to end gets to clean up."""
 
 import signal
 

@@ -27,7 +27,7 @@ from node.importing.hosts.releases.source import read_releases
 from node.importing.pointers import some_of
 from node.importing.report import announce_losses
 from node.importing.repository import Job
-from node.importing.settings import unarchived
+from node.importing.settings import despite_archived
 from node.importing.workspace import workspace
 
 ERRORS_MAX = 10
@@ -107,7 +107,7 @@ class Copier:
         elif releases.listed:
             self._is_listed = True
             with self._cluster.writing(
-                unarchived(self._url, move.name) if may_be_archived else nullcontext()
+                despite_archived(self._url, move.name) if may_be_archived else nullcontext()
             ):
                 self._copy_all(releases)
         if self._errors:
