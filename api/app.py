@@ -30,6 +30,7 @@ from api.lfs.app import Lfs
 from api.list_gate import gated
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
+from api.readmission import admit_before_answer
 from api.replicate import PATH as REPLICATE_PATH
 from api.replicate import Replicate, require_mutual_tls
 from api.request_log import RequestLog
@@ -191,8 +192,13 @@ def create_app(
         routers.append(DrillRoutes(isolation, config).router)
 
     authorizer = Authorizer(lambda: service.access, rate_limiter)
+    guards = [
+        Depends(_check_method),
+        Depends(authorizer),
+        Depends(admit_before_answer, scope="function"),
+    ]
     for router in routers:
-        app.include_router(router, dependencies=[Depends(_check_method), Depends(authorizer)])
+        app.include_router(router, dependencies=guards)
     app.state.config = config
     app.sub_path = SubPath.of(config, service) if config else None
     # A 405 response must list the allowed methods, but FastAPI hides them.

@@ -10,6 +10,7 @@ other sender.
 from base64 import b64decode
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
+from functools import partial
 from typing import NamedTuple
 
 import structlog
@@ -19,6 +20,7 @@ from starlette.types import Scope
 from api.outpost_routing import has_outpost_route, nearest
 from api.problems import Problem, code_field, problem
 from api.rate_limiter import RateLimiter
+from api.readmission import remember_admission
 from api.request_log import TOKEN_HEADERS, ReadKind, client_address, log_entry_of
 from node.access import rules
 from node.access.credentials import expiry
@@ -331,6 +333,7 @@ async def admitted(
         rate_limiter.count(client_of(access, ANONYMOUS, scope))
         raise
     log_entry.account = who.name
+    remember_admission(scope, partial(access.require, by, right, on))
 
     path = getattr(scope.get("route"), "path", "")
     if log_entry.repository and path not in NOT_FORWARDED:

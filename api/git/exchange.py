@@ -84,7 +84,7 @@ class GitExchange:
         self.started = False
         self.linger = (LINGER_BYTES_MAX, LINGER_S)
         """How many bytes of the request are drained after the response, and for how long."""
-        self._scope = scope
+        self.scope = scope
         self._send = send
 
     @property
@@ -95,7 +95,7 @@ class GitExchange:
     @property
     def site_url(self) -> str:
         """The base URL for links in messages."""
-        return chosen_site(self.config, self._scope) or self.config.client_url
+        return chosen_site(self.config, self.scope) or self.config.client_url
 
     async def answer(
         self,
@@ -180,7 +180,7 @@ class GitExchange:
             body = f"{said}\n".encode()
             content_type = b"text/plain; charset=utf-8"
         else:
-            body = problem.body(path=self._scope["path"], request_id=request_id)
+            body = problem.body(path=self.scope["path"], request_id=request_id)
             content_type = PROBLEM_JSON.encode()
         await self.answer(HTTPStatus(kind.status), content_type, body, headers)
 

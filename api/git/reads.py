@@ -7,6 +7,7 @@ from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, Freshness, fre
 from api.git.exchange import GitExchange
 from api.incomplete import require_complete
 from api.problems import Problem, problem
+from api.readmission import admit_again
 from node.facade import Service
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.protocol.model.names import RepositoryName
@@ -28,6 +29,7 @@ async def read(
     register = await service.reads.read(
         name, fresh.consistency, fresh.at_least, client=exchange.client
     )
+    await admit_again(exchange.scope)
     exchange.position = register.position
     return register
 

@@ -124,9 +124,6 @@ class Call:
             ssh_context.request_log.end(log_entry, scope)
 
     async def read(self, exchange: GitExchange) -> Register:
-        """Reads the repository.
-        Rechecks access first, because access may have been revoked while the client stalled."""
-        await self.check()
         return await reads.to_fetch(self.ssh_context.service, exchange, self.name, self.fresh)
 
     async def check(self) -> None:
