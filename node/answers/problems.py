@@ -36,7 +36,9 @@ class Problem(TypedDict):
             "The cause as a code, if it has one. Later releases may add codes.",
         ]
     ]
-    reason: NotRequired[Annotated[str, "For name-used, what reusing the name would lead to."]]
+    reason: NotRequired[
+        Annotated[str, Default(""), "For name-used, what reusing the name would lead to."]
+    ]
 
 
 @example(

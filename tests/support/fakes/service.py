@@ -153,7 +153,7 @@ class FakeReviewReport:
 
 
 class FakeOwners:
-    async def rename(self, old, new, *, by):
+    async def rename(self, old, new, *, by, reuse_name=False):
         return RenameProgress(renamed=True, finished=True)
 
     async def unfinished(self, after, limit):
@@ -307,6 +307,7 @@ class FakeService:
         key: str | None,
         home: str = "",
         object_format: ObjectFormat | None = None,
+        reuse_name: bool = False,
     ) -> Outcome:
         register = self._register(name.key)
         if register.exists:
@@ -319,7 +320,13 @@ class FakeService:
         )
 
     async def fork(
-        self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None
+        self,
+        source: RepositoryName,
+        name: RepositoryName,
+        *,
+        by: Credential,
+        key: str | None,
+        reuse_name: bool = False,
     ) -> Forked:
         parent = await self.read(source, Consistency.LINEARIZABLE)
         return Forked(await self.create(name, by=by, head=parent.head, key=key), parent)
