@@ -295,8 +295,6 @@ def revoke(
     failed = f"{holder.name}'s token {name} still works"
     check_with = f"gitquorum token list{holder.option}"
     token = f"{holder.name}/{name}"
-    who = _caller(url)
-    is_in_use = who and who.get("name") in (token, f"{token}~")
 
     patch = {holder.name: {"tokens": {name: None, f"{name}~": None}}}
     command = f"gitquorum token revoke {quoted(name)}{holder.option}"
@@ -309,6 +307,8 @@ def revoke(
     if not offspring.revokes_for_others:
         confirm(f"Permanently revoke the token {name} of {holder.name}?")
 
+    who = _caller(url)
+    is_in_use = who and who.get("name") in (token, f"{token}~")
     answer = offspring.apply(patch, failed, check_with)
     if not (answer.get("changed") or offspring.effects):
         raise CommandError(f"{holder.name} has no token {name}; see: {check_with}", Exit.NOT_FOUND)

@@ -22,6 +22,8 @@ from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
 
 TARGET = "https://ci.example.org"
+ISSUER = {"name": "corp", "url": "https://login.example.org", "audience": "git"}
+PUBLIC_KEY = "AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl"
 JSON = {"Content-Type": "application/json"}
 FIRST = {"bob": {"tokens": {"first": None}}}
 
@@ -30,7 +32,10 @@ FIRST = {"bob": {"tokens": {"first": None}}}
 async def it(tmp_path, capsys, monkeypatch):
     """The cluster admin ``root`` has added Bob, who owns ``bob/web``."""
     monkeypatch.setattr("sys.stdin", io.StringIO())
-    async with site(tmp_path, hook_targets=[TARGET]) as web, terminal(web, capsys) as shell:
+    async with (
+        site(tmp_path, hook_targets=[TARGET], issuers=[ISSUER]) as web,
+        terminal(web, capsys) as shell,
+    ):
         company = Company(web, shell)
         company.bob = await company.secret("user add bob")
         await web.create("bob/web")
@@ -49,7 +54,7 @@ async def working(it, *tokens):
 
 def printed(text, end):
     """Returns the command in a message that ends in these words."""
-    return re.search(rf"gitquorum (.*{end})\n", text)[1]
+    return re.search(rf"gitquorum (.*{end})", text)[1]
 
 
 async def test_an_admins_revocation_ends_the_accounts_own_chain_without_a_choice(it):
@@ -206,17 +211,14 @@ async def test_only_a_cluster_admin_can_claim_to_restore(it):
     assert answer.status == 422
 
 
-async def test_unlinking_a_login_ends_what_it_has_made(tmp_path, capsys):
-    issuer = {"name": "corp", "url": "https://login.example.org", "audience": "git"}
-    async with site(tmp_path, issuers=[issuer]) as web, terminal(web, capsys) as shell:
-        it = Company(web, shell)
-        token = {"sha256": sha256_of("gqt_made"), "by": "bob/corp"}
-        await web.edit({"bob": {"kind": "user", "links": {"corp": "1"}, "tokens": {"made": token}}})
-        await it.run("user link bob corp 2 --add")
-        await it.run("user link bob corp 3 --yes", code=2)
-        await it.run("user unlink bob corp", code=2)
-        await it.run("user unlink bob corp --revoke --yes")
-        assert not await it.works("gqt_made")
+async def test_unlinking_a_login_ends_what_it_has_made(it):
+    token = {"sha256": sha256_of("gqt_made"), "by": "bob/corp"}
+    await it.web.edit({"bob": {"links": {"corp": "1"}, "tokens": {"made": token}}})
+    await it.run("user link bob corp 2 --add")
+    await it.run("user link bob corp 3 --yes", code=2)
+    await it.run("user unlink bob corp", code=2)
+    await it.run("user unlink bob corp --revoke --yes")
+    assert await working(it, "gqt_made", it.bob) == [False, True]
 
 
 async def test_revoking_all_credentials_needs_a_choice_for_hooks(it):
@@ -226,6 +228,18 @@ async def test_revoking_all_credentials_needs_a_choice_for_hooks(it):
     await it.run("token revoke --all --everybody --yes --hand-over root")
     assert not await it.works(it.bob)
     assert (await it.record("hook:out")).by == "root"
+
+
+@pytest.mark.parametrize("what", ["first", "--all"])
+async def test_keys_and_ci_jobs_end_like_tokens(it, what):
+    key = {"key": "ssh-ed25519 " + PUBLIC_KEY, "by": "bob/first"}
+    job = {"issuer": "corp", "sub": "repo:bob/web", "by": "bob/first"}
+    await it.web.edit({"bob/web": {"keys": {"deploy": key}, "jobs": {"build": job}}})
+    said = (await it.run(f"token revoke {what} --user bob --revoke --yes")).err
+    assert "gitquorum repo job bob/web build --off" in said
+    settings = await it.record("bob/web")
+    assert not settings.keys
+    assert not settings.jobs
 
 
 async def test_a_demotion_ends_what_needed_the_role_and_nothing_else(it):

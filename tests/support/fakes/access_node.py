@@ -51,8 +51,12 @@ class AccessNode(Server):
                     return 200, self._who(secret), {}
                 case "GET", "/access":
                     return 200, self._page(parse_qs(parts.query)), {}
+                case "PATCH", "/access" if "dry_run" in parse_qs(parts.query):
+                    return 200, {"changed": False}, {}
                 case "PATCH", "/access":
                     return 200, {"changed": self._edit(wish)}, {}
+                case "POST", "/-/trash/revocations":
+                    return 200, {"changes": [], "next": None}, {}
                 case "POST", "/tokens":
                     return self._token(wish)
                 case "GET", path if path.startswith("/-/departures/"):

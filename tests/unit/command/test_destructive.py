@@ -107,7 +107,7 @@ def test_a_python_script_and_a_wrapped_command_count_as_scripts(tmp_path, monkey
     [
         "hook remove ci",
         "key remove old --user ada",
-        "token revoke old --user ada",
+        "token revoke old --repo ada/web",
         "token revoke --all --user ada",
         "ssh rotate --finish",
     ],

@@ -24,6 +24,7 @@ from node.command.access import (
     links,
     log,
     offboarding,
+    offspring,
     protect,
     revocations,
     tokens,
@@ -144,26 +145,10 @@ def test_a_user_can_be_disabled_and_enabled(node: AccessNode, capsys: Capture) -
     assert "disabled" not in node.record("bob")
 
 
-def test_a_revocation_lists_the_credentials_that_the_user_created(
-    node: AccessNode, capsys: Capture
-) -> None:
-    job = {"issuer": "github", "sub": "repo:bob/evil", "by": "bob/read"}
-    change(node.url, {"alice/project": {"jobs": {"mine": job}}}, "", check_with="")
-    tokens.revoke(node.url, Holder("bob"), "read", Output())
-    commands = [
-        "gitquorum token revoke ci --repo alice/project",
-        "gitquorum repo job alice/project mine --off",
-    ]
-    assert [line.strip() for line in printed(capsys)[-2:]] == commands
-
-
-def test_revoking_all_includes_logins_and_jobs(node: AccessNode, capsys: Capture) -> None:
-    job = {"issuer": "github", "sub": "repo:bob/evil", "by": "bob/read"}
-    patch = {"alice/project": {"jobs": {"mine": job}}, "bob": {"links": {"corp": "00u1"}}}
-    change(node.url, patch, "", check_with="")
+def test_revoking_all_includes_logins(node: AccessNode, capsys: Capture) -> None:
+    change(node.url, {"bob": {"links": {"corp": "00u1"}}}, "", check_with="")
     revocations.revoke_all(node.url, "bob", Output(), agree)
     assert node.record("bob") == {"kind": "user"}
-    assert "jobs" not in node.record("alice/project")
     assert "gitquorum user link bob corp 00u1 --add" in capsys.readouterr().err
 
 
@@ -348,11 +333,12 @@ def test_a_token_created_during_a_mass_revocation_is_reported(
     """bob gets a new token right after his old tokens are revoked, so the command must check him
     again."""
 
-    def made_meanwhile(url: str, portion: dict[str, Any], failed: str, *, check_with: str) -> None:
-        records.change(url, portion, failed, check_with=check_with)
-        records.change(url, {"bob": user("bob")}, failed, check_with=check_with)
+    def made_meanwhile(url: str, portion: dict[str, Any], failed: str, **options: Any) -> Any:
+        answer = records.applied(url, portion, failed, **options)
+        records.applied(url, {"bob": user("bob")}, failed, **options)
+        return answer
 
-    monkeypatch.setattr(revocations, "change", made_meanwhile)
+    monkeypatch.setattr(offspring, "applied", made_meanwhile)
     with refused(
         Exit.FAILED, "new credentials were created in the meantime for bob: run the command again"
     ):
