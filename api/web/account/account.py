@@ -123,7 +123,9 @@ async def _revoke(req: PageRequest, fields: Fields) -> Response | None:
     holder = forms.record_of(req)
     name = check_token_name(fields.get("name", ""))
     own = not req.by.login and req.who.name in (f"{holder}/{name}", f"{holder}/{name}~")
-    message = "Clients that use it lose access. That cannot be undone."
+    message = (
+        "Clients that use it lose access, and its automatic merges end. That cannot be undone."
+    )
     message += " You are signed in with it: you need another token to come back." if own else ""
 
     def require_shown(record: Record | None) -> None:

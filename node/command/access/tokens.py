@@ -302,6 +302,7 @@ def revoke(
     if "/" not in holder.name or choices.dry_run:
         offspring.prepare(patch, failed, consent)
     if choices.dry_run:
+        output.progress("revoking a token also ends its sessions and its automatic merges")
         offspring.report({"revoked": None, "left": []}, "")
         return
     if not offspring.revokes_for_others:

@@ -4,11 +4,13 @@ import json
 
 import pytest
 
+from node.access.actors import Actor
 from node.access.credentials import makers
 from node.access.credentials.ssh_keys import fingerprint_of_line
 from node.access.credentials.tokens import Token, sha256_of
 from node.access.edit import edited, stamped
-from node.access.records import tag_of
+from node.access.hooks.hooks import Hook
+from node.access.records import RecordRefused, check_level, tag_of
 from node.access.rules import Credential, Login, Right, identify
 from node.access.terms import maker_of
 from tests.support.values.access import NOW, access, user
@@ -80,3 +82,20 @@ def test_earlier_makers_stay_known_after_rotations_and_handovers():
     handed = token(makers.handed_over(handed.by, "dave", "erin"))
     assert maker_of(handed) == "erin"
     assert makers.makers_of(handed) == ("erin", "dave", "carol", "bob")
+
+
+def test_a_hook_records_its_parent_only_at_a_level_that_every_node_can_read():
+    assert makers.made_with("bob/all", 9) == ""
+    origin = makers.made_with("bob/all", 10)
+    hook = Hook("https://ci.example.org", ("acme/web",), "bob", 1, made_with=origin)
+    check_level(hook, 10)
+    with pytest.raises(RecordRefused, match="needs cluster level 10"):
+        check_level(hook, 9)
+
+
+def test_the_oldest_parent_stays_however_long_the_chain_grows():
+    by = "ada/cli"
+    for number in range(3 * makers.EARLIER_MAX):
+        by = makers.with_parents(f"bob/token-{number}", makers.parents_of(by))
+    assert makers.parents_of(by)[-1] == Actor("ada", "cli")
+    assert len(makers.parents_of(by)) == 1 + makers.EARLIER_MAX
