@@ -89,12 +89,14 @@ def test_credentials_and_the_session_work_until_their_source_ends(release, tmp_p
         assert is_signed_in(cluster)
         cluster.finalize()
         check_made_tokens(cluster)
-        assert is_signed_in(cluster)
-
-        cluster.cli("token", "revoke", "browser", "--user", AUTHOR)
+        # No sign-out could end the cookie of 0.10.0, so finalizing ends it.
         wait(lambda: not is_signed_in(cluster), TIMEOUT_S, "the session ends", 0.2)
-        cluster.cli("user", "disable", level_9.ADMIN, "--revoke", "--yes")
-        wait(lambda: "issued" not in working(cluster), TIMEOUT_S, "the token stops", 0.2)
+
+        cluster.cli("token", "revoke", "parent", "--user", OWNER, "--revoke", "--yes")
+        wait(lambda: working(cluster) == {"issued"}, TIMEOUT_S, "what it has made ends", 0.2)
+        cluster.cli("user", "edit", level_9.ADMIN, "--no-admin", "--revoke", "--yes")
+        wait(lambda: not working(cluster), TIMEOUT_S, "the issued token ends", 0.2)
+        assert not cluster.records(1)[level_9.NEWCOMER].get("keys")
 
 
 def test_the_backup_has_the_rule_and_the_pull_requests_but_starts_no_merge(release, tmp_path):
