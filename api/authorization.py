@@ -404,7 +404,7 @@ async def sees_all(access: Access, credential: Credential) -> bool:
     Anonymous callers get an answer at once, even during a partition."""
     if credential == Credential() and not access.open:
         return False
-    decision = await access.decide(credential, Right.ADMIN, Report(CLUSTER))
+    decision = await access.decide(credential, Right.ADMIN)
     return decision.answer is Ruling.ALLOWED
 
 

@@ -57,7 +57,7 @@ class Creation:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The target that stands for a report to the admins of a repository or of the cluster.
+    """The target that stands for a report to the admins of a repository.
     It changes nothing and has no secret, so it needs the role, but no token that can write."""
 
     about: Name | RepositoryName

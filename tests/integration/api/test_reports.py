@@ -46,9 +46,9 @@ async def test_neither_a_writer_nor_the_repositorys_token_reads_them(here):
         assert (await here.bob.get(path)).status == 403
 
 
-async def test_a_cluster_admins_read_token_sees_the_health_but_no_hash_of_a_token(here):
+async def test_a_cluster_admins_read_token_sees_no_hash_of_a_token(here):
     root = Api(here, token=(await here.account("root", admin=True, may="read")).token)
-    assert "cluster_id" in await root.get("/health")
-    assert "cluster_id" not in await Api(here, token=here.ada.token).get("/health")
+    assert "cluster_id" not in await root.get("/health")
+    assert b"sha256" not in (await root("GET", f"/repos/{WEB}/access")).body
     assert b"sha256" not in (await root("GET", "/access/log")).body
     await root("GET", "/snapshots", status=403)

@@ -113,7 +113,6 @@ async def test_releases_arrive_with_their_dates_authors_and_files_and_follow_the
         assert here["v3"]["draft"] is True
         assert here["v3"]["prerelease"] is True
         assert here["tagless"]["tag_missing"] is True
-        assert here["tagless"]["tag_missing"] is True
         assert (await hub.api.get("releases/latest"))["tag_name"] == "v1"
         assert {each["name"] for each in await hub.api.get("tags")} == {"v1", "v2"}
         assert await hub.files() == {"v1/app": b"one", "v1/my.app": b"odd", "v3/app": b"three"}
@@ -132,7 +131,6 @@ async def test_releases_arrive_with_their_dates_authors_and_files_and_follow_the
             "prerelease": False,
             "published_at": PUBLISHED,
         }
-        hub.work.git("tag", "v3.0")
         hub.work.git("tag", "v3.0")
         hub.releases.remove(two)
         move.answer("web", "/releases/latest", draft)
