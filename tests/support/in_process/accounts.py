@@ -23,7 +23,7 @@ async def with_web(**settings):
 
 
 async def account(cluster, name):
-    await cluster[A].service.edits.edit(OPERATOR, {name: {"kind": "user"}})
+    await cluster[A].service.edits.apply(OPERATOR, {name: {"kind": "user"}}, reuse_name=True)
     return await holder(cluster, name, "all")
 
 

@@ -306,7 +306,9 @@ async def test_a_fork_inherits_the_voters_of_its_parent():
         committed(await client.rename("acme/r0", SITE))
         committed(
             (
-                await voter.service.forks.fork(parse(SITE), parse("acme/r0"), by=OPERATOR, key=None)
+                await voter.service.forks.fork(
+                    parse(SITE), parse("acme/r0"), by=OPERATOR, key=None, reuse_name=True
+                )
             ).outcome
         )
         fork = voter.lists.get(voter.lists.id_of("acme/r0"))

@@ -220,7 +220,7 @@ async def test_a_repository_that_cannot_move_is_named_and_holds_up_nothing_else(
         with pytest.MonkeyPatch.context() as patched:
             await world.make("corp/api")
             patched.setattr(owner_renames.OwnerRenames, "_live", lambda *_: [])
-            await rename("acme", "corp", by=OPERATOR)
+            await rename("acme", "corp", by=OPERATOR, reuse_name=True)
         assert not (await rename("acme", "corp", by=OPERATOR)).finished
         assert client.lists.name_of("acme/web") == "corp/web"
         with pytest.raises(RecordRefused, match=r"acme/api.*corp/api exists"):
