@@ -21,6 +21,7 @@ from tests.compatibility import other_hosts, receiver
 from tests.compatibility.fixtures import FOLDER, TIMEOUT_S
 from tests.support.cluster.harness import Work, git, run
 from tests.support.fakes.mail import MailSink
+from tests.support.waiting import wait
 
 HERE = Path(__file__).parent
 CALLS = [
@@ -122,6 +123,9 @@ def observed(cluster, release, calls):
                 else _request(cluster, filled, values)
             )
             facts.update(f"{call} => {result}" for result in results)
+            if call.startswith("PUT") and "/auto_merge" in call:
+                # The event must be sent before a later call cancels the merge.
+                _wait_for_action(deliveries, b"auto_merge_enabled")
     for hook, headers, body in deliveries:
         event = receiver.event_in(headers, body)
         kind = event.get("type") or f"{hook} {headers.get('x-github-event', 'message')}"
@@ -132,6 +136,10 @@ def observed(cluster, release, calls):
         )
         facts.update(f"webhook {kind} {field}" for field in fields_of(event))
     return facts
+
+
+def _wait_for_action(deliveries, action):
+    wait(lambda: any(action in body for _, _, body in deliveries), TIMEOUT_S, f"the event {action}")
 
 
 def _prepare(cluster):

@@ -11,6 +11,8 @@ from operator import itemgetter
 from tests.compatibility.fixtures import restricted
 
 PAGE = 100
+DELETED_TAG = "v0.9"
+"""Its release stayed published up to 0.10.0, and now counts as a draft."""
 
 
 def stored(cluster, node, name, commits):
@@ -42,7 +44,16 @@ def stored(cluster, node, name, commits):
 def check(cluster, node, name, expected):
     """Checks that the node shows what ``stored`` has returned earlier.
     Later releases may add fields."""
-    found = restricted(stored(cluster, node, name, expected["statuses"]), expected)
+    found = stored(cluster, node, name, expected["statuses"])
+    if any(each["tag_name"] == DELETED_TAG for each in expected["releases"]):
+        found["releases"], withheld = _without_deleted_tag(found["releases"])
+        others, published = _without_deleted_tag(expected["releases"])
+        expected = expected | {"releases": others}
+        assert withheld["draft"]
+        assert withheld["tag_missing"]
+        for field in ("id", "created_at", "target_commitish"):
+            assert withheld[field] == published[field], field
+    found = restricted(found, expected)
     for part in expected:
         assert found[part] == expected[part], (
             f"{part} of {name} on node-{node}:\n{difference(expected[part], found[part])}"
@@ -72,6 +83,12 @@ def difference(*values):
             100,
         )
     )
+
+
+def _without_deleted_tag(releases):
+    """Returns the other releases, and that of ``DELETED_TAG``."""
+    (release,) = (each for each in releases if each["tag_name"] == DELETED_TAG)
+    return [each for each in releases if each is not release], release
 
 
 def _pages(cluster, node, path):
