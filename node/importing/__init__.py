@@ -11,6 +11,7 @@ from node.importing.hosts.outcome import OwnerOutcome, Preview
 from node.importing.hosts.owner import import_all, preview_all
 from node.importing.hosts.plan import Move
 from node.importing.pointers import Pointer, pointers_in
+from node.importing.protection.leftovers import left_exempt
 from node.importing.report import Report
 from node.importing.repository import Job, import_repository, pruned_refs
 from node.importing.source import Remote
@@ -25,6 +26,7 @@ __all__ = [
     "Report",
     "import_all",
     "import_repository",
+    "left_exempt",
     "pointers_in",
     "preview_all",
     "pruned_refs",
