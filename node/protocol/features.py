@@ -13,6 +13,7 @@ class Feature(Enum):
 
     MADE_WITH = 10, "recording the credential with which a hook or a backup schedule was made"
     REMOVED_ASSETS = 10, "keeping the removed assets of a draft release private"
+    TXN_CHECKSUMS = 10, "recognizing a mistyped transaction ID"
     SIGN_OUTS = 10, "signing out on every node"
 
     def __init__(self, level: int, description: str) -> None:

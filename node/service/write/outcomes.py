@@ -18,6 +18,7 @@ from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.ports.errors import AccessRefused
 from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import Base, OutcomeKind
+from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, Position, TxnId, has_checksum
 from node.protocol.model.names import is_garbled_txn, looks_like_txn
 from node.replica.parts import ClusterView, Environment
@@ -27,9 +28,6 @@ from node.replica.transactions.recorder import first_try, from_history
 from node.replica.transactions.settling import Fate, Settling
 from node.service.access.authorizer import Access
 from node.service.routing import require_local
-
-CHECKSUM_LEVEL = 10
-"""From this cluster level on, every node issues transaction IDs with a checksum."""
 
 
 class Outcomes:
@@ -70,7 +68,7 @@ class Outcomes:
         """Whether no node can have issued this ID. Call this if no node has a record of it."""
         if not looks_like_txn(txn):
             return is_garbled_txn(txn)
-        return self._journal.levels.current.active >= CHECKSUM_LEVEL and not has_checksum(txn)
+        return self._journal.levels.current.allows(Feature.TXN_CHECKSUMS) and not has_checksum(txn)
 
     async def require_searchable(self, txn: TxnId) -> None:
         """Call this before answering that a transaction does not exist."""
