@@ -145,14 +145,28 @@ class Protector:
         *,
         runs_program: bool = True,
         merged: RefName | None = None,
+        is_restore: bool = False,
     ) -> ProtectionVerdict:
         """Applies the protection rules, then runs the hook with the push's ``options``, and passes
         its output to ``say``. If the rules refuse a ref, they are reloaded and applied again,
-        because they may just have changed. For ``merged``, see ``protect.refused``."""
+        because they may just have changed. For ``merged``, see ``protect.refused``.
+
+        A restore's marker outlives a killed restore, so it lifts the owner's rules only for a push
+        that ``is_restore``."""
+        by_rules = partial(
+            self._by_rules,
+            name,
+            who,
+            updates,
+            quarantine,
+            revalidation,
+            merged,
+            is_restore=is_restore,
+        )
         if self._open:
             judged = ProtectionVerdict({}, None, None)
         else:
-            judged = await self._by_rules(name, who, updates, quarantine, revalidation, merged)
+            judged = await by_rules()
         if judged.refusals:
             if not await self._access.try_refresh(needed=True):
                 reason = "this node cannot confirm the protection rules with its peers: push again"
@@ -161,7 +175,7 @@ class Protector:
             # The rules for HEAD cover more while this node knows no default branch.
             if register.head not in register.refs:
                 await revalidation.moved()
-            judged = await self._by_rules(name, who, updates, quarantine, revalidation, merged)
+            judged = await by_rules()
             _require_readable(inherited(self._access.state, name.key), who)
 
         if isinstance(name, Resolved) and name.outpost and name.outpost.policy == "manual":
@@ -261,6 +275,8 @@ class Protector:
         quarantine: Quarantine,
         revalidation: Revalidation,
         merged: RefName | None,
+        *,
+        is_restore: bool,
     ) -> ProtectionVerdict:
         register = (await self._replicas.get(name.key)).applied_register
         # The first branches need no review, and a copy that lags may only seem to have none.
@@ -271,7 +287,7 @@ class Protector:
                 raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))
             register = (await self._replicas.get(name.key)).applied_register
         owner_rules = inherited(self._access.state, name.key).rules
-        may_be_exempt = owner_rules and mentions_restore(updates, register.refs)
+        may_be_exempt = is_restore and owner_rules and mentions_restore(updates, register.refs)
         if may_be_exempt:  # A copy that lags may have missed the end of the restore.
             await revalidation.confirm()
             register = (await self._replicas.get(name.key)).applied_register

@@ -74,7 +74,8 @@ class ClientPusher(Pusher):
     """Whether the request's options are the client's, so that ``pre_receive`` gets them."""
     may_name_hidden_refs = False
     is_restore = False
-    """Whether the push may bring back an older branch with a name that is now reserved."""
+    """Whether the push is a restore's. It may bring back an older branch with a name that is now
+    reserved, or that the owner's rules now protect."""
 
     def __init__(
         self, access: Access, protector: Protector, request: PushRequest, by: Credential, who: Who
@@ -131,5 +132,6 @@ class ClientPusher(Pusher):
             options=self._options,
             runs_program=self.obeys_pre_receive,
             merged=self.merged,
+            is_restore=self.is_restore,
         )
         return self._judged

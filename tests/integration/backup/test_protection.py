@@ -119,6 +119,19 @@ def test_a_rerun_does_not_replace_the_interim_rules_of_another_restore(node):
     assert records(node)[WEB] == interim
 
 
+def test_the_rules_of_the_owner_bind_admins_once_a_restore_is_interrupted(node):
+    node.do("DELETE", f"/repos/{WEB}")
+    node.do("PATCH", "/access", {"acme": {"protect": {"refs/heads/*": {"push": []}}}})
+    try:
+        interrupt_restore(node, node.backup, "rebuild.upload_all")
+        pushed = node.git("push", node.remote(WEB), "main:refs/heads/new", cwd=node.work, ok=False)
+        assert "protected by the rules of acme" in pushed.err
+        restore(node.url, node.backup, Recorder())
+        assert records(node)[WEB] == KEPT
+    finally:
+        node.do("PATCH", "/access", {"acme": {"protect": None}})
+
+
 def test_a_rerun_replaces_the_interim_rule_of_an_earlier_release(node):
     node.do("DELETE", f"/repos/{WEB}")
     interrupt_restore(node, node.backup, "rebuild.Sender")

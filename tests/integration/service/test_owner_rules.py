@@ -1,6 +1,8 @@
 """An owner's rules apply to all of its repositories, and only those who could lift them can get
 around them."""
 
+from functools import partial
+
 import pytest
 
 from node.access.protection.protect import refused
@@ -11,7 +13,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
 from node.protocol.model.metadata_refs import RESTORE_OPTION, STATUSES_PREFIX
-from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName
+from node.protocol.model.names import RESTORE_KEY_PREFIX, RESTORED_REFS_OPTION, RepositoryName
 from node.service.write.command import Command
 from tests.support.in_process.runtime import (
     MAIN,
@@ -53,11 +55,11 @@ class Company:
     async def resolved(self, name):
         return await self.service.access.resolve(name, OPERATOR)
 
-    async def push(self, who, *moves, to=WEB):
+    async def push(self, who, *moves, to=WEB, options=()):
         commands = [Command(ref, oid(old), oid(new)) for ref, old, new in moves]
-        return dict(
-            (await push_to(self.service, await self.resolved(to), commands, by=as_(who))).rejections
-        )
+        name = await self.resolved(to)
+        outcome = await push_to(self.service, name, commands, by=as_(who), options=options)
+        return dict(outcome.rejections)
 
 
 def as_(who):
@@ -204,11 +206,14 @@ async def test_a_marker_lifts_the_rules_only_while_a_restore_fills_a_repository_
         await c.service.names.create(empty, by=OPERATOR, head=None, key=None)
         await c.service.names.create(saved, by=OPERATOR, head=None, key=f"{RESTORE_KEY_PREFIX}0-0")
         assert "reserved" in (await c.push("ada", (marker, 0, 1), to=saved))[marker]
-        for move in ((marker, 0, 1), (RELEASE, 0, 1), (marker, 1, 0)):
-            assert await c.push("", move, to=saved) == {}
+        restore = partial(c.push, "", options=[RESTORED_REFS_OPTION])
+        assert await restore((marker, 0, 1), to=saved) == {}
+        assert await c.push("", (RELEASE, 0, 1), to=saved) == {RELEASE: NEEDS_QA}
+        for move in ((RELEASE, 0, 1), (marker, 1, 0)):
+            assert await restore(move, to=saved) == {}
         for name in (WEB, empty, saved):
-            assert "reserved" in (await c.push("", (marker, 0, 1), to=name))[marker]
-            assert await c.push("", (f"{RELEASE}0", 0, 1), to=name) == {f"{RELEASE}0": NEEDS_QA}
+            assert "reserved" in (await restore((marker, 0, 1), to=name))[marker]
+            assert await restore((f"{RELEASE}0", 0, 1), to=name) == {f"{RELEASE}0": NEEDS_QA}
             statuses = [Command(f"{STATUSES_PREFIX}00", oid(0), oid(1))]
             with pytest.raises(AccessRefused, match="only an unfinished"):
                 await push_to(
