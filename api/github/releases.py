@@ -30,8 +30,10 @@ from node.access.protection import protect
 from node.common.text.asset_name import NAME_LENGTH_MAX, asset_name
 from node.github.values import Json, timestamp
 from node.ports.errors import DiskFull, FileRefused
+from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName, RepoId
+from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import check_writable_ref
 from node.service.metadata.edits import NewTag
 from node.service.metadata.latest import UNRANKED, rank_of
@@ -43,6 +45,7 @@ from node.service.metadata.releases import (
     changing,
     check_release,
     latest_of,
+    withholding,
 )
 from node.workers.objects.calls import CallResult
 
@@ -171,13 +174,29 @@ async def upload_asset(req: ApiRequest) -> Response:
         release = await _release(req)
         await check()
 
+    async def before_storing(file: LargeFile) -> None:
+        if req.query("digest") not in ("", f"sha256:{file.sha256}"):
+            raise problem(
+                "invalid-request",
+                f"The asset does not match its digest: sha256:{file.sha256} has arrived.",
+            )
+        if release.draft and Feature.REMOVED_ASSETS.allowed_at(req.service.access.state.level):
+            edit = withholding(file.sha256)
+            outcome, _ = await req.service.metadata.write(await req.target(), edit, by=req.by)
+            require_committed(req, outcome)
+
     await check()
     async with AsyncExitStack() as stack:
         try:
             size = asset.size_bytes
             async with aclosing(body.pieces(size, "the asset")) as pieces:
                 outcome, file = await files.upload_unhashed(
-                    req.register, size, checked(pieces), by=req.by, account=account
+                    req.register,
+                    size,
+                    checked(pieces),
+                    by=req.by,
+                    account=account,
+                    before_storing=before_storing,
                 )
         except ClientGone as error:
             raise ClientDisconnect from error
@@ -185,12 +204,6 @@ async def upload_asset(req: ApiRequest) -> Response:
             raise problem_of(error) from error
 
         require_committed(req, outcome)
-        if req.query("digest") not in ("", f"sha256:{file.sha256}"):
-            raise problem(
-                "invalid-request",
-                f"The asset does not match its digest: sha256:{file.sha256} has arrived.",
-            )
-
         release = await _release(req)
         asset = replace(asset, sha256=file.sha256)
         release = await _write(req, release, add, uploaded=asset)

@@ -2,7 +2,15 @@
 An upload is a change, like a push: its bytes go to a quorum or a bucket before the vote."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Mapping,
+    Sequence,
+)
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -298,8 +306,9 @@ class LargeFileService:
         *,
         by: Credential,
         account: str,
+        before_storing: Callable[[LargeFile], Awaitable[None]],
     ) -> tuple[Outcome, LargeFile]:
-        """Stores a release's asset.
+        """Stores a release's asset, unless ``before_storing`` raises.
         ``upload`` needs the hash before the content, so the content is spooled first."""
         checksum = sha256()
         async with self._spools.turn(RepoId(account)):
@@ -316,6 +325,7 @@ class LargeFileService:
                     await asyncio.to_thread(checksum.update, piece)
                     await spool.append(piece)
                 file = LargeFile(Digest(checksum.hexdigest()), size_bytes)
+                await before_storing(file)
                 return await self.upload(
                     register, file, as_bytes(_spooled(spool, size_bytes)), by=by
                 ), file

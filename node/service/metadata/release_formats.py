@@ -4,7 +4,7 @@ changes:
     X/Y/RELEASE_ID/release          the release, without its notes and assets
     X/Y/RELEASE_ID/notes
     X/Y/RELEASE_ID/X/Y/ASSET_ID     an asset, with the pointer to its file
-    X/Y/0                           the checksums of assets that were removed from drafts
+    X/Y/0                           the checksums of drafts' removed and unfinished assets
 
 Repositories and backups from 0.4.0 may hold a log instead (``chains.py``). Each line holds a whole
 release, and replaces the earlier lines with the same ID. The next write turns the log into a tree.
@@ -43,7 +43,8 @@ def releases_in(tip: MetadataCommit | None) -> Sequence[Release]:
 
 
 def removed_assets_in(tip: MetadataCommit | None) -> Sequence[Digest]:
-    """Returns the checksums of the assets that were removed from drafts, oldest first."""
+    """Returns the checksums of the assets that were removed from drafts, or uploaded for a draft
+    without being added to it, oldest first."""
     if tip is None or not trees.is_folder(tip):
         return ()
     entries = values_of(tip, PATH_LENGTH, _decoded)
@@ -54,7 +55,9 @@ def with_removed_assets(
     builder: PackBuilder, tip: MetadataCommit, checksums: Sequence[Digest]
 ) -> MetadataCommit:
     """The entry has no pointers, so garbage collection still drops the files."""
-    entry = builder.commit(" ".join(checksums).encode() + b"\n")
+    if not trees.is_folder(tip):
+        tip = _as_tree(builder, releases_in(tip))
+    entry = builder.commit(" ".join(checksums).encode() + b"\n") if checksums else None
     return trees.changed(builder, tip, {_REMOVED_PATH: entry})
 
 
@@ -64,8 +67,12 @@ def written(
     """Returns the tip after ``new`` has replaced ``old``, which is ``None`` for a new release."""
     if tip and trees.is_folder(tip):
         return trees.changed(builder, tip, _entries(builder, old, new))
+    return _as_tree(builder, _current([*releases_in(tip), new]))
+
+
+def _as_tree(builder: PackBuilder, releases: Iterable[Release]) -> MetadataCommit:
     entries: dict[Path, MetadataCommit | None] = {}
-    for release in _current([*releases_in(tip), new]):
+    for release in releases:
         entries |= _entries(builder, None, release)
     return trees.changed(builder, None, entries)
 

@@ -38,12 +38,15 @@ __all__ = [
     "latest_of",
     "read_releases",
     "unreleased_files",
+    "withholding",
 ]
 
 TEXT_BYTES_MAX = 16 * 1024**2
 ASSETS_MAX = 1000
 REMOVED_ASSETS_MAX = 5000
 """How many assets that were removed from drafts a repository remembers while it has their files."""
+UNSTORED_ASSETS_MAX = 200
+"""How many it remembers without their files, which may still be on their way."""
 
 Change = Callable[[Release, Sequence[Release], int], Release]
 """Takes the release, all releases, and a time in milliseconds that is no ID yet.
@@ -141,6 +144,19 @@ def changing(
     return Edit(RELEASES_REF, apply, tag)
 
 
+def withholding(checksum: Digest) -> Edit[None]:
+    """Returns the edit that must precede storing the file of a draft's asset. The file is then
+    private before the draft lists it, and also if the draft never does."""
+
+    def apply(tip: MetadataCommit | None, attempt: Attempt) -> Applied[None]:
+        if tip is None:
+            raise EditRefused("another request has deleted the release")
+        checksums = _remembered(attempt.register, removed_assets_in(tip), [checksum])
+        return Applied(with_removed_assets(attempt.builder, tip, checksums), None, exempt=True)
+
+    return Edit(RELEASES_REF, apply)
+
+
 def _rival_without_tag(
     new: Release, releases: Sequence[Release], register: Register
 ) -> Release | None:
@@ -154,15 +170,28 @@ def _rival_without_tag(
 def _noting_removed_assets(
     attempt: Attempt, tip: MetadataCommit, old: Release, new: Release
 ) -> MetadataCommit:
-    """The file of a removed asset stays until a garbage collection, and must stay private."""
+    """The file of a removed asset stays until a garbage collection, and must stay private.
+    A file that the release lists needs no note."""
     register = attempt.register
-    kept = () if new.deleted else new.assets
-    removed = {each.sha256 for each in old.assets} - {each.sha256 for each in kept}
-    if not (removed and old.as_shown(register.refs).draft):
+    kept = set[Digest]() if new.deleted else {each.sha256 for each in new.assets}
+    was_draft = old.as_shown(register.refs).draft
+    removed = {each.sha256 for each in old.assets if was_draft} - kept
+    noted = removed_assets_in(tip)
+    if not removed and kept.isdisjoint(noted):
         return tip
-    earlier = (each for each in removed_assets_in(tip) if each in register.files)
-    checksums = list(dict.fromkeys([*earlier, *sorted(removed)]))
-    return with_removed_assets(attempt.builder, tip, checksums[-REMOVED_ASSETS_MAX:])
+    earlier = [each for each in noted if each not in kept]
+    checksums = _remembered(register, earlier, sorted(removed))
+    return with_removed_assets(attempt.builder, tip, checksums)
+
+
+def _remembered(
+    register: Register, earlier: Sequence[Digest], new: Sequence[Digest]
+) -> list[Digest]:
+    """Appends the new checksums, and drops the oldest beyond the limits."""
+    unstored = [each for each in earlier if each not in register.files]
+    dropped = {*unstored[:-UNSTORED_ASSETS_MAX], *new}
+    checksums = [each for each in earlier if each not in dropped]
+    return [*checksums, *new][-REMOVED_ASSETS_MAX:]
 
 
 def _unused_ms(releases: Sequence[Release], now_ms: int) -> int:

@@ -1,9 +1,12 @@
 """A draft's assets are as private as the draft, and a release without its tag counts as a draft."""
 
+import asyncio
 import json
+from unittest.mock import Mock
 
 import pytest
 
+from node.ports.errors import DiskFull
 from node.protocol.model.names import RepositoryName
 from node.service.metadata.commits import pointer_to
 from node.service.records.access_edits import TokenRequest
@@ -78,6 +81,65 @@ async def test_the_removed_asset_of_a_draft_stays_private(here, removed):
 
     await release(here.writer, "v3", BUILD, draft=False)
     assert await downloads(here.reader, BUILD)
+
+
+async def upload(api, draft, content, name="new.bin", status=201, query=""):
+    path = f"/api/uploads/repos/{WEB}/{draft}/assets?name={name}{query}"
+    await api("POST", path, content, status)
+
+
+async def test_an_asset_is_private_before_its_record_is_written_and_if_that_fails(
+    here, monkeypatch
+):
+    draft = await release(here.writer, "v1", b"another", draft=True)
+    store = here.service.files.upload
+    seen = []
+
+    async def store_and_lose_the_draft(*arguments, **options):
+        outcome = await store(*arguments, **options)
+        seen.append(await downloads(here.reader, BUILD))
+        await here.writer("DELETE", draft, status=204)
+        return outcome
+
+    monkeypatch.setattr(here.service.files, "upload", store_and_lose_the_draft)
+    await upload(here.writer, draft, BUILD, status=404)
+    assert seen == [False]
+    assert await downloads(here.writer, BUILD)
+    assert not await downloads(here.reader, BUILD)
+
+
+async def test_parallel_uploads_keep_each_others_assets_private(here, monkeypatch):
+    draft = await release(here.writer, "v1", b"another", draft=True)
+    store = here.service.files.upload
+    both = asyncio.Barrier(2)
+    seen = []
+
+    async def store_together(register, stored, *arguments, **options):
+        await both.wait()
+        outcome = await store(register, stored, *arguments, **options)
+        content = b"one" if stored == file_of(b"one") else b"two"
+        seen.append(await downloads(here.reader, content))
+        return outcome
+
+    monkeypatch.setattr(here.service.files, "upload", store_together)
+    await asyncio.gather(*(upload(here.writer, draft, it.encode(), it) for it in ("one", "two")))
+    assert seen == [False, False]
+
+
+async def test_an_upload_can_be_repeated_if_its_file_was_not_stored(here, monkeypatch):
+    draft = await release(here.writer, "v1", b"another", draft=True)
+    with monkeypatch.context() as patch:
+        patch.setattr(here.service.files, "upload", Mock(side_effect=DiskFull("disk full")))
+        for _ in range(3):
+            await upload(here.writer, draft, BUILD, status=507)
+    await upload(here.writer, draft, BUILD)
+    assert not await downloads(here.reader, BUILD)
+
+
+async def test_an_asset_that_differs_from_its_digest_is_not_stored(here):
+    draft = await release(here.writer, "v1", b"another", draft=True)
+    await upload(here.writer, draft, BUILD, status=422, query=f"&digest=sha256:{'0' * 64}")
+    assert not await downloads(here.writer, BUILD)
 
 
 async def test_a_commit_that_points_to_the_same_file_publishes_it(here):
