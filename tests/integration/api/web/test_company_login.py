@@ -192,6 +192,19 @@ async def test_a_first_sign_in_creates_an_account_unless_the_name_is_taken(tmp_p
         )
 
 
+async def test_a_sign_in_creates_no_group_whose_name_owns_repositories(tmp_path: Path) -> None:
+    async with world(tmp_path, groups=GROUPS) as it:
+        await it.here.create("acme/secret")
+        browser = it.browser()
+        await browser.sign_in(groups=["Web team"])
+        assert await browser.account() == "bob"
+        assert it.roles("bob") == {"web": "admin"}
+
+        await it.here.service.edits.apply(OPERATOR, {"acme": {"kind": "group"}}, reuse_name=True)
+        await browser.sign_in(groups=["Web team"])
+        assert it.roles("bob") == {"acme": "write", "web": "admin"}
+
+
 async def test_a_sign_in_updates_only_the_groups_configured_for_the_issuer(tmp_path: Path) -> None:
     async with world(tmp_path, groups={**GROUPS, "Mistake": {"ada": "admin"}}) as it:
         await it.here.edit(
