@@ -77,7 +77,10 @@ class Created:
         names = self.access.names_of(self.name)
         if child.record == self.name or parents_of(child.origin)[0].holder in names:
             return []
-        if not isinstance(child.value, Token | Key | Job) or child.has_ended(self.now):
+        if not isinstance(child.value, Token | Key | Job):
+            return []
+        derived = list(self._derived(child))
+        if child.has_ended(self.now) and not derived:
             return []
         origin = without_parents(child.origin, lambda parent: parent.holder in names)
         effect = replace(
@@ -90,7 +93,7 @@ class Created:
         if child.place == self.caller:
             text = f"{child.title}, because you are signed in with it"
             return [replace(effect, text=text, command="", revocation=None, is_kept=True)]
-        return [*self._derived(child), effect]
+        return [*derived, effect]
 
     def _derived(self, root: Child) -> Iterator[Effect]:
         """Yields what was created with a token, directly or not, with the last generation first."""

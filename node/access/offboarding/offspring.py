@@ -96,8 +96,11 @@ class Offspring:
     def _counts(self, ending: Ending, child: Child) -> bool:
         if ending.kind == "role" and child.record == ending.account:
             return False
-        is_parent = isinstance(child.value, Token) and child.value.may == "all"
-        return is_parent or not child.has_ended(self.now)
+        if not child.has_ended(self.now):
+            return True
+        if not isinstance(child.value, Token):
+            return False
+        return child.value.may == "all" or self.access.is_parent(child.record, child.label)
 
     def _needed_role(self, ending: Ending, child: Child) -> bool:
         """Whether the account could not create this without being a cluster admin."""

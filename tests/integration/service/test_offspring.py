@@ -4,6 +4,7 @@ import asyncio
 import io
 import re
 from collections import namedtuple
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -122,6 +123,26 @@ async def test_revoking_the_middle_of_a_chain_does_not_hide_its_end(it, option):
     await it.run(f"token revoke second {option}", token=third)
     assert await working(it, second, third) == [False, True]
     await it.run("token revoke first --user bob")
+    assert not await it.works(third)
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["token revoke first --user ada", "user edit ada --no-admin", "user disable ada"],
+)
+async def test_a_parent_that_was_replaced_by_an_expired_token_does_not_hide_its_children(
+    it, command
+):
+    ada = await it.secret("user add ada --admin")
+    second = await make(it, ada, "bob", "second")
+    third = await make(it, second, "bob", "third")
+    create = partial(it.web.service.edits.create_token, Credential.of(third))
+    for _ in range(2):
+        await create(TokenRequest("bob", "second", "write", None, True, minutes=1))
+    for node in it.web.cluster.nodes:
+        it.web.cluster[node].clock.ahead_ms = 600_000
+    await create(TokenRequest("bob", "removes-expired-tokens", "write", None, False))
+    await it.run(f"{command} --revoke --yes")
     assert not await it.works(third)
 
 
