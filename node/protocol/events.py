@@ -10,6 +10,7 @@ from node.protocol.messages import TransportReply, TransportRequest
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change, ChangeKind, Request
 from node.protocol.model.ids import Ballot, Digest, NodeId, Position, RefName, TxnId
+from node.protocol.model.judged_locks import JudgedLocks
 from node.protocol.model.register import Register
 from node.protocol.recovery.incarnations import Incarnations
 from node.protocol.timing import Timing
@@ -108,9 +109,8 @@ class Submitted:
     searched_to: int | None = None
     """The version up to which history lacks the request's idempotency key.
     A later change with that key rejects the request (D6)."""
-    judged_locks: str | None = None
-    """The digest of the locks that the push was checked against.
-    Other locks reject the request (L11)."""
+    judged_locks: JudgedLocks | None = None
+    """The locks that the push was checked against. Other locks reject the request (L11)."""
     distinct_paths: frozenset[str] = frozenset()
     """For a lock, the other spellings of its path that name other files.
     A lock on any further spelling rejects the request (L10)."""

@@ -19,6 +19,7 @@ from node.protocol.levels import UNAWARE, Levels
 from node.protocol.model.certificate import Certificate, Statement, StatementKind
 from node.protocol.model.change import Change, ChangeKind, PackRef, Request
 from node.protocol.model.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
+from node.protocol.model.judged_locks import JudgedLocks
 from node.protocol.model.lfs import LargeFile, ListedFile, Lock
 from node.protocol.model.names import check_repo_id, check_txn_id
 from node.protocol.model.object_format import ObjectFormat
@@ -384,7 +385,7 @@ class Delegate(Struct, frozen=True):
     """See ``Submitted.in_round``."""
     searched_to: int | Unset = UNSET
     """See ``Submitted.searched_to``."""
-    judged_locks: str | Unset = UNSET
+    judged_locks: JudgedLocks | Unset = UNSET
     """See ``Submitted.judged_locks``."""
     nonce: str | Unset = UNSET
     """The receiver's ``Status.nonce``, if the sender is no voter (D7)."""

@@ -238,7 +238,7 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
     if is_outdated and (asked.request.updates or asked.request.packs):
         batch.rejected.append((pending, Reason.GC_BEGAN.sentence()))
         return None
-    if asked.judged_locks not in (None, register.locks.digest):
+    if asked.judged_locks and asked.judged_locks.is_outdated_by(register.locks):
         batch.rejected.append((pending, Reason.LOCKS_CHANGED.sentence()))
         return None
 

@@ -23,6 +23,7 @@ from node.ports.errors import HistorySkipped, PackRefused
 from node.ports.objects import EMPTY_PACK, FileVersion, ObjectStore, Quarantine
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId, TxnId
+from node.protocol.model.judged_locks import slot_of
 from node.protocol.model.lfs import Lock
 from node.protocol.model.lock_paths import folded
 from node.protocol.model.names import RepositoryName
@@ -76,6 +77,31 @@ class LockedFiles:
         await revalidation.confirm()
         check = await self._check(repository, actor, quarantine, merged, outpost)
         return await check.refusals(moves) if check else {}
+
+    async def changed_slots(
+        self, repository: RepoId, updates: Sequence[RefUpdate], quarantine: Quarantine
+    ) -> set[int] | None:
+        """Returns the slots of all paths on which a lock could refuse one of the updates, or
+        ``None`` if git cannot list them. Raises ``NodeError``."""
+        moves = [each for each in updates if may_change_files(each)]
+        compared = [(old, each.new) for each in moves if (old := _old_tip(each))]
+        if len(compared) > REFS_MAX:
+            return None
+        new_tips = [each.new for each in moves if not _old_tip(each)]
+        published = await asyncio.to_thread(_published, await self._register(repository))
+        slots = set[int]()
+
+        def note(path: str) -> bool:
+            slots.add(slot_of(path))
+            return False
+
+        try:
+            await quarantine.versions_between(new_tips, published, note)
+            for old, new in compared:
+                await quarantine.differences(old, new, note)
+        except PackRefused:
+            return None
+        return slots
 
     async def merge_refusal(
         self, register: Register, actor: str, base: RefName, head: Oid, forks: Sequence[Oid]

@@ -44,6 +44,7 @@ from node.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Digest, RefName, TxnId
+from node.protocol.model.judged_locks import JudgedLocks
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
@@ -97,8 +98,8 @@ class _Push:
     object_format: ObjectFormat
     head: RefName | None = None
     """The default branch at the time when the protection rules were applied."""
-    judged_locks: str | None = None
-    """The digest of the locks that this node knew before it checked the updates (L11)."""
+    judged_locks: JudgedLocks | None = None
+    """The locks that this node knew before it checked the updates (L11)."""
     deleted_at_version: int = 0
     """The value of ``Register.deleted_at_version`` when the pack was validated.
     A later deletion voids the validation."""
@@ -312,11 +313,13 @@ class Pushes:
         if push.pusher.obeys_locks:
             await self._respect_locks(push, quarantine)
 
-    async def _note_locks(self, push: _Push, updates: Sequence[RefUpdate]) -> None:
+    async def _note_locks(
+        self, push: _Push, updates: Sequence[RefUpdate], slots: set[int] | None = None
+    ) -> None:
         pusher = push.pusher
         if (pusher.obeys_locks or pusher.checks_locks) and any(map(may_change_files, updates)):
             replica = await self._replicas.get(push.request.name.key)
-            push.judged_locks = replica.register.locks.digest
+            push.judged_locks = JudgedLocks.of(replica.register.locks, slots)
 
     async def _respect_locks(self, push: _Push, quarantine: Quarantine) -> None:
         refusals = await self._locks.refusals(
@@ -405,7 +408,8 @@ class Pushes:
             reason = cause.sentence()
             return _rejected(txn, {update.ref: reason for update in push.updates}, reason)
         await push.revalidation.confirm()
-        await self._note_locks(push, push.updates)
+        slots = await self._locks.changed_slots(push.request.name.key, push.updates, quarantine)
+        await self._note_locks(push, push.updates, slots)
         await self._respect_locks(push, quarantine)
         if _nothing_left(push.request, push.updates, push.refusals):
             return _rejected(txn, {})  # The caller adds the refusals.

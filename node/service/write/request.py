@@ -7,6 +7,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Oid, RefName, TxnId
+from node.protocol.model.judged_locks import JudgedLocks
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
 from node.replica.transactions.times import Stopwatch
@@ -35,7 +36,7 @@ class WriteRequest:
     searched_to: int | None = None
     search: Search | None = None
     """Supplies ``searched_to`` whenever the write gets its slot."""
-    judged_locks: str | None = None
+    judged_locks: JudgedLocks | None = None
     distinct_paths: frozenset[str] = frozenset()
     tries: int = 1
     list_version: int | None = None

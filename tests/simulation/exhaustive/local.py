@@ -99,6 +99,7 @@ from node.protocol.model.certificate import Certificate, SignedVote, Statement, 
 from node.protocol.model.change import Change, ChangeKind, PackRef, Request
 from node.protocol.model.handover import Handover
 from node.protocol.model.ids import NO_BALLOT, NodeId, Position, TxnId
+from node.protocol.model.judged_locks import JudgedLocks
 from node.protocol.model.lfs import NO_LOCKS, LfsUpdate
 from node.protocol.model.register import Register
 from node.protocol.recovery import rejoin_repository
@@ -535,7 +536,7 @@ class Step:
         request = Request(txn, "alice", self.local.me, 0, (update(txn, "-", txn),), packs=packs)
         submitted = Submitted(ChangeKind.UPDATE, request, FAR, may_delegate=txn.endswith("s"))
         if saw_no_lock(txn):
-            submitted = replace(submitted, judged_locks=NO_LOCKS.digest)
+            submitted = replace(submitted, judged_locks=JudgedLocks.of(NO_LOCKS))
         self._feed(with_key(submitted))
 
     def _start(self) -> None:

@@ -25,7 +25,7 @@ KEYS = (
         "locks_checked_only_on_arrival",
         "L11",
         "the coordinator rejects a push that was checked against other locks",
-        (rewritten(batch, "_fit", ("not in (None, register.locks.digest)", "is False")),),
+        (rewritten(batch, "_fit", (".is_outdated_by(register.locks)", " is False")),),
         scenario="missed lock",
     ),
     Mutation(

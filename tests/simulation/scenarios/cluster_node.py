@@ -82,6 +82,7 @@ from node.protocol.messages import (
 from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
 from node.protocol.model.change import Change, ChangeKind, Needs, PackRef, RefUpdate, Request
 from node.protocol.model.ids import Digest, NodeId, Position, RefName, TxnId
+from node.protocol.model.judged_locks import JudgedLocks
 from node.protocol.model.lfs import LfsUpdate
 from node.protocol.model.register import Register
 from node.protocol.replica import Replica, machines
@@ -313,7 +314,7 @@ class Node:
         )
         if updates:
             sim.invariants.seen_locks[txn] = dict(register.locks)
-            submitted = replace(submitted, judged_locks=register.locks.digest)
+            submitted = replace(submitted, judged_locks=JudgedLocks.of(register.locks))
         submitted = with_key(submitted)
         small = kind is ChangeKind.UPDATE and head is None and len(updates) == 1
         self.feed(replace(submitted, may_delegate=True) if sim.delegations and small else submitted)

@@ -10,6 +10,7 @@ import pytest
 from node.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Commit, Pong, Prepare
+from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
 from node.service.write import revalidation
 from node.service.write.command import Command
@@ -149,7 +150,7 @@ def _only_when_asked(sender, to, message):
 
 
 @asynccontextmanager
-async def three_nodes(tmp_path):
+async def three_nodes(tmp_path, ref=MAIN):
     """Yields a site, a function with which Ada locks a path, and one that pushes a logo to C."""
     async with site(tmp_path, (A, B, C), suspect_after_s=60) as web:
         ada = await web.service.access.credential((await web.account("ada")).token)
@@ -159,7 +160,7 @@ async def three_nodes(tmp_path):
         draft = web.client("acme/draft")
         pack = git("pack-objects", "--revs", "--stdout", cwd=draft, stdin=f"{new}\n".encode())
         await web.cluster.read(C, NAME)
-        commands = [Command(MAIN, old, new)]
+        commands = [Command(ref, old if ref == MAIN else ZERO_OID, new)]
         push = partial(push_to, web.cluster[C].service, NAME, commands, pack, by=OPERATOR)
         yield web, partial(web.service.locks.lock, NAME, by=ada), push
 
@@ -184,20 +185,33 @@ async def test_a_lock_stops_a_push_that_has_passed_the_check(tmp_path, monkeypat
         assert REFUSAL in dict((await pushing).rejections)[MAIN]
 
 
-async def test_locks_on_other_files_only_delay_a_push(tmp_path, monkeypatch):
+def lock_before_each_submission(monkeypatch, web, take_lock, paths):
+    writes = web.cluster[C].service.writes
+    submit_once = writes._submit_once
+
+    async def lock_first(*arguments, **options):
+        if paths:
+            await take_lock(paths.pop(0))
+        return await submit_once(*arguments, **options)
+
+    monkeypatch.setattr(writes, "_submit_once", lock_first)
+
+
+async def test_a_series_of_locks_on_other_files_delays_a_push_once(tmp_path, monkeypatch):
     async with three_nodes(tmp_path) as (web, take_lock, push):
-        writes = web.cluster[C].service.writes
-        submit_once = writes._submit_once
         paths = [f"other-{number}.psd" for number in range(5)]
-
-        async def lock_first(*arguments, **options):
-            if paths:
-                await take_lock(paths.pop())
-            return await submit_once(*arguments, **options)
-
-        monkeypatch.setattr(writes, "_submit_once", lock_first)
+        lock_before_each_submission(monkeypatch, web, take_lock, paths)
         assert (await push()).kind is OutcomeKind.COMMITTED
-        assert not paths
+        assert len(paths) == 3
+
+
+@pytest.mark.parametrize("path", [LOGO, LOGO.upper()])
+@pytest.mark.parametrize("is_new_ref", [False, True])
+async def test_a_lock_stops_a_push_that_was_checked_twice(tmp_path, monkeypatch, path, is_new_ref):
+    ref = "refs/heads/new" if is_new_ref else MAIN
+    async with three_nodes(tmp_path, ref) as (web, take_lock, push):
+        lock_before_each_submission(monkeypatch, web, take_lock, ["other.psd", path])
+        assert f"ada has locked {path}" in dict((await push()).rejections)[ref]
 
 
 async def test_a_push_is_refused_if_its_node_cannot_confirm_the_locks(tmp_path, monkeypatch):
