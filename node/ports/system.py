@@ -50,6 +50,10 @@ class Entropy(Protocol):
         """A transaction id never used before."""
         ...
 
+    def has_txn_form(self, text: str) -> bool:
+        """Whether ``text`` has the form of such an id, or of one of its attempts."""
+        ...
+
 
 class Signer(Protocol):
     """This node's Ed25519 key, and the keyring with the public keys of all nodes."""

@@ -6,6 +6,7 @@ from random import SystemRandom
 
 from node import __version__
 from node.protocol.model.ids import TxnId, with_checksum
+from node.protocol.model.names import looks_like_txn
 from node.protocol.reads.staleness import Instant
 
 VERSION = __version__
@@ -39,3 +40,6 @@ class SystemEntropy:
         """Returns a date followed by 72 random bits, so that ids sort roughly by time and never
         repeat. It ends with a checksum."""
         return with_checksum(f"{time.strftime('%Y%m%d', time.gmtime())}-{secrets.token_hex(9)}")
+
+    def has_txn_form(self, text: str) -> bool:
+        return looks_like_txn(text)

@@ -20,7 +20,7 @@ from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import Base, OutcomeKind
 from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, Position, TxnId, has_checksum
-from node.protocol.model.names import is_garbled_txn, looks_like_txn
+from node.protocol.model.names import looks_like_txn
 from node.replica.parts import ClusterView, Environment
 from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records, Shown
@@ -43,6 +43,7 @@ class Outcomes:
         access: Access,
         limiter: ConcurrencyLimiter,
     ) -> None:
+        self._entropy = env.entropy
         self._journal = journal
         self._replicas = replicas
         self._records = records
@@ -67,7 +68,7 @@ class Outcomes:
     def is_mistyped(self, txn: TxnId) -> bool:
         """Whether no node can have issued this ID. Call this if no node has a record of it."""
         if not looks_like_txn(txn):
-            return is_garbled_txn(txn)
+            return not self._entropy.has_txn_form(txn)
         return self._journal.levels.current.allows(Feature.TXN_CHECKSUMS) and not has_checksum(txn)
 
     async def require_searchable(self, txn: TxnId) -> None:

@@ -65,7 +65,7 @@ from node.protocol.messages import (
 from node.protocol.model.change import Change, ChangeKind, Needs, PackRef, RefUpdate
 from node.protocol.model.ids import Digest, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.model.lfs import file_named_by
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import RepositoryName, is_garbled_txn
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
@@ -121,6 +121,10 @@ class SeededEntropy:
         txn = self.next_txn
         self._count += 1
         return txn
+
+    def has_txn_form(self, text: str) -> bool:
+        """Tests also invent IDs, which begin with a letter."""
+        return not is_garbled_txn(text)
 
     @property
     def next_txn(self) -> TxnId:

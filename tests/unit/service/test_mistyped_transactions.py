@@ -58,6 +58,16 @@ async def test_only_an_id_that_a_node_may_have_issued_is_aborted():
         assert await outcome(cluster, B, ISSUED.replace("5d", "6d"), 1) is None
 
 
+@pytest.mark.parametrize("typed", ["d9237e371fc5ec244187", f"tx{ISSUED}", f"O{ISSUED[1:]}", "ID"])
+@simulated
+async def test_an_id_of_another_form_is_not_aborted(monkeypatch, typed):
+    """A double click selects an ID without its date."""
+    async with one_repository() as cluster:
+        await cluster.push(A, 1)
+        monkeypatch.setattr(SeededEntropy, "has_txn_form", SystemEntropy.has_txn_form)
+        assert await outcome(cluster, B, typed, 1) is None
+
+
 @simulated
 async def test_an_id_of_an_earlier_release_is_found_in_history(monkeypatch):
     async with one_repository() as cluster:
