@@ -198,6 +198,7 @@ _FIXES = (
         "restore-marker",
         "push_the_marker_of_a_restore",
         "Only a restore's own marker lifts an owner's rules.",
+        rewritten(Protector, "_by_rules", ("is_restore and owner_rules", "owner_rules")),
         replaced(Protector, "_is_from_backup", _true),
         replaced(protect, "is_being_restored", lambda _: True),
     ),
