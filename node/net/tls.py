@@ -80,11 +80,8 @@ def trusting_only(certificates: str | bytes = "") -> ssl.SSLContext:
 
 def peer_context() -> ssl.SSLContext:
     """Returns the context for connections to peers. It accepts expired certificates: messages are
-    signed by the keys in ``members``, and a missed renewal must not stop the cluster.
-
-    It trusts only Python's default CAs or ``SSL_CERT_FILE``, which need not include the machine's
-    store."""
-    context = with_usual_checks(ssl.create_default_context())
+    signed by the keys in ``members``, and a missed renewal must not stop the cluster."""
+    context = client_context()
     context.verify_flags |= NO_CHECK_TIME
     return context
 

@@ -204,9 +204,7 @@ async def test_a_brokers_own_ca_excludes_the_machines_store(issued):
 
 
 @pytest.mark.usefixtures("machine")
-async def test_the_machines_store_adds_no_ca_for_peers(issued, monkeypatch):
-    assert await accepted_by(peer, issued) == []
-    monkeypatch.setenv("SSL_CERT_FILE", str(issued / "company.pem"))
+async def test_the_machines_store_is_trusted_for_peers_too(issued):
     assert await accepted_by(peer, issued) == ["valid", "expired"]
 
 
