@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from node.access.protection.reporters import ReportedRights
 from node.ports.errors import EditRefused
+from node.protocol.levels import HIGHEST
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Ref
@@ -24,7 +25,8 @@ from node.service.metadata.releases import changing
 from tests.support.in_process.git_node import git
 
 DAY_MS = 86_400_000
-ACCESS_REPOSITORY = SimpleNamespace(refs={"refs/heads/main": Ref("aa0")})
+TAGS = [f"refs/tags/v{number}" for number in range(40)]
+ACCESS_REPOSITORY = SimpleNamespace(refs=dict.fromkeys(("refs/heads/main", *TAGS), Ref("aa0")))
 
 
 class Stored:
@@ -56,7 +58,8 @@ class Stored:
         return statuses.combined_state([status.state for status in current])
 
     def create(self, tag, body=None):
-        return self.write(changing(Release(0, tag, "main", "ada", body=body), lambda old, *_: old))
+        release = Release(0, tag, "main", "ada", body=body)
+        return self.write(changing(release, lambda old, *_: old, HIGHEST))
 
     def attach(self, release, name):
         asset = Asset(0, name, None, "text/plain", sha256(name.encode()).hexdigest(), 1, "ada")
@@ -64,11 +67,12 @@ class Stored:
             changing(
                 release,
                 lambda old, _, at: replace(old, assets=(*old.assets, replace(asset, id=at))),
+                HIGHEST,
             )
         )
 
     def delete(self, release):
-        self.write(changing(release, lambda old, *_: replace(old, deleted=True)))
+        self.write(changing(release, lambda old, *_: replace(old, deleted=True), HIGHEST))
 
     def mean_bytes(self, last):
         return sum(len(each.pack) + len(each.index) for each in self.packs[-last:]) / last

@@ -24,6 +24,5 @@ async def test_a_node_that_is_cut_off_does_not_take_its_own_default_branch_or_na
         assert "Make main the default branch" in words(
             await ada.post(SETTINGS, {"do": "branch", "branch": "main"})
         )
-        assert "Rename ada/web" in words(
-            await ada.post(SETTINGS, {"do": "rename", "name": "ada/web"})
-        )
+        # Whether the name is free needs a majority too.
+        assert (await ada.post(SETTINGS, {"do": "rename", "name": "ada/web"})).status == 503
