@@ -355,23 +355,7 @@ class AccessState:
         )
 
     def expired_tokens(self, holder: str, now: datetime) -> Iterator[str]:
-        """Yields the names of a holder's tokens whose lifetime in minutes is over. One that has
-        replaced a parent is left out, because a revocation finds the children through it."""
-        return (
-            name for name in self._expired_tokens(holder, now) if not self.is_parent(holder, name)
-        )
-
-    def is_parent(self, holder: str, label: str) -> bool:
-        """Whether a record names this token of an account, or one that it has replaced, as a
-        parent (``credentials/makers.py``)."""
-        if "/" in holder:
-            return False
-        start = f"{label.removesuffix('~')}/"
-        return any(
-            any(self.names(Term.PARENT, name, start=start)) for name in self.names_of(holder)
-        )
-
-    def _expired_tokens(self, holder: str, now: datetime) -> Iterator[str]:
+        """Yields the names of a holder's tokens whose lifetime in minutes is over."""
         tokens = tokens_of(self.record(holder))
         if not isinstance(tokens, Entries):
             return (name for name, token in tokens.items() if token.expires_at and token.ended(now))

@@ -1,10 +1,10 @@
 """Turns requests for tokens into one edit of their holder's record.
 A request that is refused does not affect the others."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import Literal
 
 from node.access.credentials.expiry import WARNING_DAYS
@@ -95,12 +95,18 @@ def _kept_end(name: str, old: Token, now: datetime) -> date | None:
 
 
 def with_tokens(
-    access: AccessState, holder: str, patches: Sequence[Patch], now: datetime
+    access: AccessState,
+    holder: str,
+    patches: Sequence[Patch],
+    now: datetime,
+    is_parent: Callable[[str], bool],
 ) -> tuple[Changed, dict[int, RecordRefused]]:
     """Applies as many of the patches as possible. Returns the edit, and the reason for each refused
     patch by its position. The edit also removes expired tokens, which would soon reach the limit if
-    each CI job gets its own token."""
-    purge: Patch = dict.fromkeys(islice(access.expired_tokens(holder, now), PURGED_MAX))
+    each CI job gets its own token. A parent stays, because a revocation finds its children through
+    it."""
+    unneeded = filterfalse(is_parent, access.expired_tokens(holder, now))
+    purge: Patch = dict.fromkeys(islice(unneeded, PURGED_MAX))
 
     def applied(tokens: Patch) -> Changed:
         return edited(access, {holder: {"tokens": {**purge, **tokens}}})

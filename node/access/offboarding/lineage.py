@@ -136,6 +136,10 @@ class Lineage:
         for child in self._candidates(account, "" if label is None else f"{label}/"):
             yield child if child and any(map(is_parent, parents_of(child.origin))) else None
 
+    def is_parent(self, holder: str, label: str) -> bool:
+        """Whether anything was made with this token, or with one that it has replaced."""
+        return "/" not in holder and any(self.children(holder, label.removesuffix("~")))
+
     def with_descendants(
         self, children: Search, is_wanted: Callable[[Child], bool], seen: set[str]
     ) -> Iterator[tuple[Child, Child | None] | None]:

@@ -64,7 +64,7 @@ class Offspring:
         if self.successor:
             for child in children:
                 yield None
-                if child and child.place not in seen and self._counts(ending, child):
+                if child and child.place not in seen and self._counts(ending, child, lineage):
                     seen.add(child.place)
                     yield self._effect(ending, child, None)
             return
@@ -75,7 +75,7 @@ class Offspring:
             if child.place == self.caller.name:
                 own[:] = [child]
                 return False
-            return self._counts(ending, child)
+            return self._counts(ending, child, lineage)
 
         for found in lineage.with_descendants(children, is_wanted, seen):
             # The caller's credential comes before its parent, through which it is found.
@@ -93,14 +93,14 @@ class Offspring:
             return chain(children, lineage.children(ending.account, ""))
         return children
 
-    def _counts(self, ending: Ending, child: Child) -> bool:
+    def _counts(self, ending: Ending, child: Child, lineage: Lineage) -> bool:
         if ending.kind == "role" and child.record == ending.account:
             return False
         if not child.has_ended(self.now):
             return True
         if not isinstance(child.value, Token):
             return False
-        return child.value.may == "all" or self.access.is_parent(child.record, child.label)
+        return child.value.may == "all" or lineage.is_parent(child.record, child.label)
 
     def _needed_role(self, ending: Ending, child: Child) -> bool:
         """Whether the account could not create this without being a cluster admin."""

@@ -37,6 +37,7 @@ from node.access.mail_limit import ChoiceLimit, changes_choice
 from node.access.offboarding.dependents import require_settled, stopped_notes
 from node.access.offboarding.effects import Effect
 from node.access.offboarding.endings import endings_of
+from node.access.offboarding.lineage import Lineage
 from node.access.parts import ID_BYTES
 from node.access.records import (
     KEYS_TAG,
@@ -380,7 +381,9 @@ class AccessEdits:
                     None if old and old.expires_at and old.ended(now) else old,
                     now,
                 )
-            changed, refused = with_tokens(access, holder, [*patches.values()], now)
+            lineage = Lineage(access, partial(search_trash, self._catalog))
+            is_parent = partial(lineage.is_parent, holder)
+            changed, refused = with_tokens(access, holder, [*patches.values()], now, is_parent)
             results.update(
                 (number, refused[position])
                 for position, number in enumerate(patches)

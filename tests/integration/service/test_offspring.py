@@ -146,6 +146,33 @@ async def test_a_parent_that_was_replaced_by_an_expired_token_does_not_hide_its_
     assert not await it.works(third)
 
 
+async def test_an_expired_parent_does_not_hide_its_child_in_the_trash(it):
+    ada = await it.secret("user add ada --admin")
+    await it.run("repo create ada/spare")
+    second = await make(it, ada, "ada", "second")
+    await make(it, second, "ada/spare", "deploy")
+    await it.run("repo trash --days 7")
+    await it.run("repo delete ada/spare --yes")
+    create = partial(it.web.service.edits.create_token, Credential.of(ada))
+    for _ in range(2):
+        await create(TokenRequest("ada", "second", "write", None, True, minutes=1))
+    for node in it.web.cluster.nodes:
+        it.web.cluster[node].clock.ahead_ms = 600_000
+    await create(TokenRequest("ada", "removes-expired-tokens", "write", None, False))
+    await it.run("token revoke first --user ada --revoke --yes")
+    await it.run("repo undelete ada/spare")
+    assert "deploy" not in it.web.service.access.state.repository("ada/spare").tokens
+
+
+async def test_a_token_that_cannot_see_a_repositorys_tokens_is_not_told_that_there_are_none(it):
+    ada = await it.secret("user add ada --admin")
+    await it.run("repo create ada/spare")
+    await make(it, ada, "ada/spare", "deploy")
+    reader = await it.secret("token create audit --user ada --may read")
+    printed = await it.run("token list --repo ada/spare", token=reader, code=1)
+    assert "--may all" in printed.err
+
+
 async def test_an_account_that_tidies_up_is_not_locked_out(it):
     laptop = await make(it, it.bob, "bob", "laptop")
     desktop = await make(it, it.bob, "bob", "desktop")

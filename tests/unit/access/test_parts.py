@@ -215,7 +215,9 @@ def test_a_new_token_removes_a_bounded_number_of_expired_ones():
     }
     world = after(access(RECORDS), {"acme/web": {"tokens": tokens}})
     for new, left in (("new", 121 - PURGED_MAX), ("newer", 62)):
-        changed, refused = with_tokens(world, "acme/web", [{new: {"sha256": sha256_of(new)}}], NOW)
+        changed, refused = with_tokens(
+            world, "acme/web", [{new: {"sha256": sha256_of(new)}}], NOW, lambda _: False
+        )
         world = written(world, changed)
         assert len(world.named("acme/web").tokens) == left
         assert refused == {}
