@@ -103,7 +103,15 @@ def record(url: str, name: str, *, entries: bool = True) -> ShownRecord:
             f"{name} does not exist, or you need an admin's token to see it", Exit.NOT_FOUND
         )
     present = _present_name(url, name)  # the repository may have no record, or a new name
-    return {} if present == name else records(url, present, entries=entries).get(present, {})
+    if present != name:
+        return record(url, present, entries=entries)
+    who = get(url, "/whoami").body_as(WhoAmI)
+    if who["may"] != "admin":
+        raise CommandError(
+            f"the token {who['name']} cannot see the settings of {name}; "
+            "this command requires a token created with --may all"
+        )
+    return {}
 
 
 def followed(name: str, found: ShownRecord) -> str:
