@@ -228,7 +228,7 @@ class Sender:
         """Returns what these mirrors lacked in this node's last round."""
         return tuple(reports_of(self.backlogs.waiting(hook_ids), self._env.clock.now()))
 
-    async def _follow_newest(self, compared: Sequence[str]) -> bool:
+    async def _follow_newest(self, compared: Sequence[str] = ()) -> bool:
         def is_mine(repository: RepoId, voters: VoterSet) -> bool:
             me = self._env.config.me
             return me in voters.nodes and preferred(repository, voters, self.senders) == me

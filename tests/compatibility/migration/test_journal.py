@@ -20,7 +20,7 @@ from node.storage.git.layout import config_of
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.journal.journal import SqliteJournal
-from node.storage.journal.levels import FORMATS
+from node.storage.journal.levels import BASE_FORMAT
 from node.storage.journal.tables.rows import row_sum
 from tests.compatibility.migration.sample import (
     JOURNAL,
@@ -79,7 +79,7 @@ async def test_migration_preserves_the_rows_of_the_journal(data):
             assert len(register.packs) == packs
     copy = data / ".journal" / COPY_NAME
     assert preserved(data / JOURNAL) == preserved(copy) == before
-    assert stored_format(data / JOURNAL) == max(FORMATS)
+    assert stored_format(data / JOURNAL) == BASE_FORMAT
     assert stored_format(copy) == 4
     assert select(copy, "PRAGMA user_version") == [(0,)]
     assert select(data / JOURNAL, "PRAGMA integrity_check") == [("ok",)]

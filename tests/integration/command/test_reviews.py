@@ -139,8 +139,7 @@ async def test_a_time_in_which_the_name_led_elsewhere_is_unknown(tmp_path, capsy
         await t.site.create("acme/spare", {"text": "unreviewed"}, protect={MAIN: {"approvals": 1}})
         start = await now(t)
         for step in steps:
-            consent = " --yes" if step[0] in ("rename", "delete") else ""
-            await shell.run(f"repo {' '.join(step)}{consent}")
+            await shell.run(f"repo {' '.join(step)} --yes")
         end = await now(t)
 
         rows = await rows_of(t, start)

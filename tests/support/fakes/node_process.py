@@ -68,6 +68,8 @@ def main(config: Path) -> None:
                 self.answer(401, {"detail": "This token is unknown."})
             elif self.path.startswith("/access?") and (told / "wiped").exists():
                 self.answer(200, {"records": {}})
+            elif self.path.startswith("/access?limit=1000&"):
+                self.answer(200, {"records": {}, "next": None})
             elif self.path == "/whoami":
                 self.answer(200, {"access": settings["access"], "account": ""})
             else:

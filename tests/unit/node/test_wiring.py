@@ -50,6 +50,7 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             "Catalog._subscribers",
             "Combiner._run",  # a generic part that calls its owner
             *["ConcurrencyLimiter._advances"] * 2,  # the same, for reads and for writes
+            "GarbageCollector._borrowed",  # the service reads other repositories' pointers
             "GarbageCollector._preparations",  # pull requests keep their commits first
             "Heartbeats._links",
             "Heartbeats._on_stall",

@@ -38,7 +38,7 @@ or set the secret again"""
 CODES = """\
 no-quorum waited-too-long overloaded disk-full rights-unconfirmed transfer-failed no-voter \
 superseded repository-absent repository-exists
-gc-began relabeled search-outdated
+gc-began relabeled search-outdated locks-changed
 ref-absent ref-exists ref-moved head-moved objects-missing unrestored \
 partly-checked added emptied reset
 home-unreachable voters-unreachable secret-unreadable disk-failed permission-denied restoring \

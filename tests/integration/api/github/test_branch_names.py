@@ -174,8 +174,8 @@ async def test_a_push_changes_a_withheld_ref_only_if_it_names_it(tmp_path, capsy
         refspecs = (f"topic:{ref}" for ref in hiding)
         await here.git("push", url, *refspecs, cwd=here.site.client("ada/web"))
         await here.git("clone", "--mirror", url, "earlier.git")
-        for_ada = {"push": ["ada"], "force": ["ada"]}
-        rules = dict.fromkeys((MAIN, "refs/tags/*"), for_ada)
+        for_pusher = {"push": ["ada", "root"], "force": ["ada", "root"]}
+        rules = dict.fromkeys((MAIN, "refs/tags/*"), for_pusher)
         await here.site.edit({"ada/web": {"protect": rules}})
         await here.site.service.access.refresh()
         await here.git("clone", "--mirror", url, "later.git")

@@ -31,7 +31,7 @@ RECORD_FIELDS = {
     "names nothing outside": """
         protect tokens keys members renamed_to topics grants lost_files unfinished repos by format
         secret content_type refs deleted overwrite commit context creator rights sha256 uploader tag
-        unused_events events imported muted email_issuer
+        unused_events events imported muted email_issuer made_with
         target author assets at_minute zone verify_days keep
     """,
 }
