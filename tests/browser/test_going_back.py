@@ -33,7 +33,9 @@ def test_back_shows_a_private_file_only_while_the_reader_has_access(browser, sce
         expect(page.locator("main")).to_contain_text("This page does not exist")
 
 
-def test_back_shows_no_private_page_after_signing_out(page):
+def test_back_shows_no_private_page_after_signing_out(page, scene):
+    # The other tests need the shared session.
+    page.context.add_cookies([{"name": "gitquorum", "value": scene.ada.cookie(), "url": scene.url}])
     page.goto("/?q=empty")
     expect(page.locator("main")).to_contain_text("ada/empty")
     page.goto("/-/account")

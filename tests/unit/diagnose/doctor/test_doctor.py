@@ -23,6 +23,7 @@ def node():
         server.answer("GET /-/outposts", 200, {"outposts": [], "next": None})
         server.answer("GET /-/renames?limit=1000", 200, {"renames": [], "next": None})
         server.answer("GET /-/departures", 200, {"removed": [], "next": None})
+        server.answer("GET /access?limit=1000&entries=0", 200, {"records": {}, "next": None})
         yield server
 
 
