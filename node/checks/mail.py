@@ -38,6 +38,7 @@ def _stuck(statuses: Reports) -> list[Check]:
         detail += f": {printable(problem)}"
     fix = (
         "it is retried for 5 days; try a node's settings with: "
-        "gitquorum mail test ADDRESS --node NODE, and look for hook=mail in: gitquorum logs"
+        "gitquorum mail test ADDRESS --node NODE, and look for hook=mail in: gitquorum logs; "
+        "correct a wrong address with: gitquorum user edit NAME --email ADDRESS"
     )
     return [Check(CHECK, "problem" if waited_s >= LATE_S else "note", detail, fix)]

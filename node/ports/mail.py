@@ -12,7 +12,9 @@ UNAVAILABLE = 0
 POSTPONED = 500
 """The server may take this mail later, and may take others now."""
 REJECTED = 422
-"""The server will never take this mail."""
+"""The mailbox does not exist."""
+UNCONFIRMED = 504
+"""The client has stopped waiting, so the mail may still arrive."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +28,10 @@ class MailReception(Reception):
 class MailServer(Protocol):
     async def send(self, message: EmailMessage, recipient: str) -> MailReception:
         """Makes one attempt with a timeout. Never raises an exception."""
+        ...
+
+    def end_pause(self) -> None:
+        """Lets the next mail log in, although the server has recently refused that."""
         ...
 
     async def close(self) -> None: ...

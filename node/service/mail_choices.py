@@ -24,6 +24,7 @@ from node.config import Config
 from node.hooks.mail.mailer import Mailer
 from node.hooks.mail.message import Mail
 from node.ports.errors import NodeError
+from node.ports.mail import UNCONFIRMED
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import OwnerId
 from node.pulls import muting
@@ -94,7 +95,7 @@ class MailChoices:
         site = self._config.client_url  # never the request's Host, which the client chooses
         link = f"{site}{CONFIRM_PATH}?token={secret}"
         text = _CONFIRMATION.format(account=account, site=site, link=link)
-        reception = await self._mailer.send(
+        reception = await self._mailer.send_for_client(
             Mail(to=email, subject=f"Confirm the address of {account}", text=text)
         )
         if reception.ok:
@@ -102,6 +103,8 @@ class MailChoices:
         log.warning(
             "confirmation of an address not sent", account=account, reason=reception.summary
         )
+        if reception.status == UNCONFIRMED:  # the link must work if the mail arrives
+            raise MailNotSent("the mail server is slow: try again if no mail arrives")
 
         def withdrawn(user: User) -> Patch:
             return {"confirmation": None} if mail_edits.confirmation_by(user, secret) else {}

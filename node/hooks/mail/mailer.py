@@ -1,5 +1,6 @@
 """Sends single mails with this node's settings."""
 
+import asyncio
 import secrets
 from dataclasses import replace
 from email.errors import MessageError
@@ -8,9 +9,12 @@ from node.catalog.restoration import awaits_takeover, held_back
 from node.common.text.mail_settings import parse_sender, parse_smtp_url
 from node.config import Config
 from node.hooks.mail.message import Mail, written
-from node.ports.mail import REJECTED, UNAVAILABLE, MailReception, MailServer
+from node.ports.mail import REJECTED, UNAVAILABLE, UNCONFIRMED, MailReception, MailServer
 from node.replica.parts import ClusterView, Environment
 lazy from node.hooks.mail.smtp import SmtpServer  # a node without mail need not load aiosmtplib
+
+CLIENT_WAIT_S = 30.0
+"""How long a client waits for its mail to be accepted."""
 
 
 class Mailer:
@@ -59,7 +63,19 @@ class Mailer:
             return MailReception(REJECTED, "the address is not valid")
         return await self._server.send(message, mail.to)
 
+    async def send_for_client(self, mail: Mail) -> MailReception:
+        """Sends a mail that is never retried, while a client waits."""
+        try:
+            async with asyncio.timeout(CLIENT_WAIT_S):
+                return await self.send(mail)
+        except TimeoutError:
+            summary = f"the mail server did not answer within {CLIENT_WAIT_S:g} s"
+            return MailReception(UNCONFIRMED, f"{summary}; the mail may still arrive")
+
     async def test(self, address: str) -> MailReception:
+        """Logs in even during a pause, so a test after a repair lets the waiting mail go."""
+        if self._server is not None:
+            self._server.end_pause()
         config = self._config
         links = (
             f"The links in its mails begin with {config.client_url}/\n"
@@ -68,7 +84,8 @@ class Mailer:
             else "Its mails have no links, not even one to unsubscribe, because pages = false."
         )
         text = f"This is a test mail from {config.me}. Its settings for mail work.\n\n{links}\n"
-        return await self.send(Mail(to=address, subject="A test mail from gitquorum", text=text))
+        mail = Mail(to=address, subject="A test mail from gitquorum", text=text)
+        return await self.send_for_client(mail)
 
     async def close(self) -> None:
         if self._server is not None:

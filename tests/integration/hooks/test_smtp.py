@@ -1,5 +1,6 @@
 """The SMTP client, against a real server with TLS and a login."""
 
+import asyncio
 import ssl
 from email.headerregistry import Address
 
@@ -7,6 +8,7 @@ import pytest
 from aiosmtpd.smtp import AuthResult
 
 from node.common.text.mail_settings import SmtpUrl, parse_smtp_url
+from node.hooks.mail import smtp
 from node.hooks.mail.message import Mail, written
 from node.hooks.mail.smtp import SmtpServer
 from node.ports.mail import ACCEPTED, POSTPONED, REJECTED, UNAVAILABLE
@@ -83,14 +85,58 @@ async def test_a_wrong_password_is_named_but_not_shown(context):
     with MailSink(authenticator=Logins(), tls_context=context) as sink:
         reception = await sent(f"smtp://ada:secret@localhost:{sink.port}")
     assert reception.status == UNAVAILABLE
-    assert reception.summary.endswith("refused the login with 535 5.7.8")
+    assert "refused the login with 535 5.7.8" in reception.summary
     assert "secret" not in repr(reception)
 
 
-async def test_only_a_refusal_that_blames_the_mailbox_is_final():
+async def test_a_refused_password_is_tried_once_until_its_pause_ends(context):
+    logins = Logins()
+    with MailSink(authenticator=logins, tls_context=context) as sink:
+        server = SmtpServer(parse_smtp_url(f"smtp://ada:old@localhost:{sink.port}"), SENDER)
+        burst = await asyncio.gather(*(server.send(MESSAGE, ADA) for _ in range(8)))
+        assert logins == [b"old"]
+        assert all("logins pause for 2 min" in each.summary for each in burst)
+
+        server.end_pause()
+        assert "logins pause for 4 min" in (await server.send(MESSAGE, ADA)).summary
+        assert logins == [b"old"] * 2
+        await server.close()
+
+
+async def test_the_confirmation_of_a_mail_is_awaited_longer_than_a_greeting(monkeypatch):
+    assert smtp.GREETING_S >= 300
+    assert smtp.REPLY_S >= 600
+    with MailSink() as sink:
+        server = SmtpServer(parse_smtp_url(sink.url), SENDER)
+        await server.send(MESSAGE, ADA)
+        (client,) = server._idle
+        client.timeout = 0.01
+        sink.confirms_after_s = 0.1
+        assert (await server.send(MESSAGE, ADA)).status == ACCEPTED
+
+        monkeypatch.setattr(smtp, "REPLY_S", 0.01)
+        assert (await server.send(MESSAGE, ADA)).status == UNAVAILABLE
+        await server.close()
+
+
+async def test_a_login_that_cannot_be_encoded_drops_no_mail(context):
+    with MailSink(authenticator=Logins(), tls_context=context) as sink:
+        reception = await sent(SmtpUrl("localhost", sink.port, "starttls", "ada", "hunter\udce4"))
+    assert reception.status == UNAVAILABLE
+    assert reception.summary.endswith("check smtp_url")
+
+
+async def test_only_a_mailbox_that_does_not_exist_is_final():
     expected = {
         f"550 5.1.1 <{ADA}>: no such user": REJECTED,
-        "550 No such user": REJECTED,
+        "556 5.1.10 The domain has a null MX": REJECTED,
+        "450 4.1.1 Not verified yet": POSTPONED,
+        "550 5.1.0 Sender address rejected": POSTPONED,
+        "550 5.1.2 Domain not found": POSTPONED,
+        "550 5.2.1 The user is receiving too much": POSTPONED,
+        "552 5.2.2 Over quota": POSTPONED,
+        "550 relay not permitted": POSTPONED,
+        "553 Sender is not owned by the login": POSTPONED,
         "452 4.2.2 The mailbox is full": POSTPONED,
         "450 4.2.0 Greylisted": POSTPONED,
         "554 5.7.1 Relay access denied": POSTPONED,

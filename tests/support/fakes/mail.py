@@ -65,6 +65,7 @@ class MailSink:
         self.tried = []
         self.confirms = lambda mail: True
         """If it returns false, the mail is kept, but the client is disconnected without a reply."""
+        self.confirms_after_s = 0.0
         self._options = options
         self._controller = None
 
@@ -117,6 +118,7 @@ class MailSink:
         assert envelope.rcpt_tos == [mail["To"]]
         self.arrivals.append(time.monotonic())
         self.mails.append(mail)
+        await asyncio.sleep(self.confirms_after_s)
         if not self.confirms(mail):
             server.transport.abort()
         return "250 OK"

@@ -36,11 +36,14 @@ class MailServer:
     def __init__(self, here):
         self.mails = []
         self.status = ACCEPTED
+        self.confirms = asyncio.Event()
+        self.confirms.set()
         for node in here.apps:
             here.cluster[node].service.hooks.mailer._server = self
 
     async def send(self, message, recipient):
         self.mails.append((recipient, message))
+        await self.confirms.wait()
         return MailReception(self.status, "smtp.internal has answered")
 
     async def close(self):
@@ -144,6 +147,16 @@ async def test_a_link_needs_a_mail_server_and_expires(tmp_path):
         here.cluster[A].clock.ahead_ms = 1000 * (mail_edits.CONFIRMATION_S + 60)
         await asyncio.sleep(0.1)  # the node caches the time
         assert (await bob.post(server.link, {"do": "confirm"})).status == 410
+
+
+async def test_a_link_works_although_the_mail_server_was_slow_to_confirm_it(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.hooks.mail.mailer.CLIENT_WAIT_S", 0.01)
+    async with site(tmp_path, mail_from="git@example.org") as here:
+        bob = await here.account("bob")
+        server = MailServer(here)
+        server.confirms.clear()
+        assert "the mail server is slow" in words(await ask_for(bob)).lower()
+        assert (await bob.post(server.link, {"do": "confirm"})).status == 303
 
 
 async def test_an_unsubscribe_link_only_stops_the_mail_to_its_address(tmp_path):
