@@ -75,6 +75,8 @@ class MergeFacts:
     """Why a lock will stop this client's merge. The merge's own push finds that out too."""
     is_head_protected: bool = False
     """Whether a rule keeps this writer from pushing to the head branch, and so from updating it."""
+    head_rules: Sequence[Rule] = ()
+    """The rules that cover the head branch."""
 
 
 class Judgment(NamedTuple):
@@ -140,7 +142,7 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
         people.present(access, each.author) for each in approvals if each.id not in ignored
     )
 
-    owned = _owned(access, facts, approvers)
+    owned = _owned(access, facts, approvers, people.login_of(who))
     without_owners = _missing_owners(facts, owned, ignored, method, for_guest=for_guest)
 
     is_exempt = False
@@ -349,16 +351,32 @@ def _is_listed(access: AccessState, facts: MergeFacts, approver: str) -> bool:
 
 
 def _needs_owners(facts: MergeFacts) -> bool:
-    return any(
-        rule.protection.code_owners and rule.protection.needs_pull_request for rule in facts.rules
-    )
+    return _requires_owners(facts.rules)
 
 
-def _owners(access: AccessState, facts: MergeFacts) -> Owners:
+def _requires_owners(rules: Sequence[Rule]) -> bool:
+    return any(rule.protection.code_owners and rule.protection.needs_pull_request for rule in rules)
+
+
+def _owners(access: AccessState, facts: MergeFacts, merger: str) -> Owners:
     def may_approve(name: str) -> bool:
         return not people.disqualification(access, facts.pull, name, facts.repository, facts.makers)
 
-    return Owners(access, facts.repository, facts.pull.author, may_approve)
+    return Owners(access, facts.repository, _sole_author(access, facts, merger), may_approve)
+
+
+def _sole_author(access: AccessState, facts: MergeFacts, merger: str) -> str | None:
+    """Returns the author, unless somebody else may have brought a commit into the request."""
+    pull = facts.pull
+    if not all(people.is_among(access, each, [pull.author]) for each in pull.pushers):
+        return None
+    if pull.is_base_unconfirmed and not people.is_among(access, merger, [pull.author]):
+        return None
+    # The reviewed merges into the head branch have no pusher, so they must have needed the owners.
+    takes_merges = any(rule.protection.needs_pull_request for rule in facts.head_rules)
+    if takes_merges and not _requires_owners(facts.head_rules):
+        return None
+    return pull.author
 
 
 def _may_own(access: AccessState, facts: MergeFacts, name: str) -> bool:
@@ -366,17 +384,18 @@ def _may_own(access: AccessState, facts: MergeFacts, name: str) -> bool:
     assessment, anybody may be an owner."""
     if not _needs_owners(facts):
         return False
+    owned = _owned(access, facts, [name], merger=name)
     return not facts.assessment or any(
-        each.approvers and each.needs is not Needs.ANYBODY for each in _owned(access, facts, [name])
+        each.approvers and each.needs is not Needs.ANYBODY for each in owned
     )
 
 
 def _owned(
-    access: AccessState, facts: MergeFacts, approvers: Sequence[str]
+    access: AccessState, facts: MergeFacts, approvers: Sequence[str], merger: str
 ) -> tuple[Approval, ...]:
     if not (facts.assessment and _needs_owners(facts)):
         return ()
-    owners = _owners(access, facts)
+    owners = _owners(access, facts, merger)
     approvals = owners.approvals(facts.assessment.ownership, approvers)
     if facts.method != "squash":
         undone = owners.approvals(facts.assessment.undone, approvers)

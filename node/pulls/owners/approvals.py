@@ -1,8 +1,8 @@
 """Decides whose approval the owned paths of a pull request need, and whether they have it.
 
-A path needs a counted approval by one of its owners. If the author is its only owner, any counted
-approval does. If no owner can approve, or an unusable line may cover the path, it needs an admin's.
-So a mistake in the file neither removes protection nor blocks a branch for good.
+A path needs a counted approval by one of its owners. If its only owner has brought in every commit,
+any counted approval does. If no owner can approve, or an unusable line may cover the path, it needs
+an admin's. So a mistake in the file neither removes protection nor blocks a branch for good.
 """
 
 from collections.abc import Callable, Sequence
@@ -21,7 +21,7 @@ from node.pulls.owners.ownership import Owned, Ownership
 class Needs(Enum):
     OWNER = "owner"
     ANYBODY = "anybody"
-    """The author is the only owner, or the only admin."""
+    """The only owner, or the only admin, has brought in every commit."""
     ADMIN = "admin"
     NEW_BRANCH = "new-branch"
     """An admin would do, but each is the author or a pusher. A new branch has other pushers."""
@@ -39,18 +39,19 @@ class Approval(NamedTuple):
 
 
 class Owners:
-    """Judges for one pull request. ``may_approve`` says whether an account's approval can count."""
+    """Judges for one pull request. ``may_approve`` says whether an account's approval can count.
+    ``sole_author`` is the author if nobody else has brought a commit in."""
 
     def __init__(
         self,
         access: AccessState,
         repository: RepoId,
-        author: str,
+        sole_author: str | None,
         may_approve: Callable[[str], bool],
     ) -> None:
         self._access = access
         self._repository = repository
-        self._author = people.present(access, author)
+        self._sole_author = sole_author and people.present(access, sole_author)
         self._may_approve = cache(may_approve)
         self._names = OwnerNames(access, repository)
         self._need_of = cache(self._need_of_owner)
@@ -88,12 +89,12 @@ class Owners:
             writers.add(account)
         name = self._names.resolve(owner)
         has_more = name is not None and len(self._access.members(name)) > MEMBERS_EXAMINED
-        return Needs.ANYBODY if writers == {self._author} and not has_more else Needs.ADMIN
+        return Needs.ANYBODY if writers == {self._sole_author} and not has_more else Needs.ADMIN
 
     def _need_of_admins(self) -> Needs:
         admins = people.admins_of(self._access, self._repository)
-        is_only = self._is_admin(self._author) and all(each == self._author for each in admins)
-        if is_only:
+        author = self._sole_author
+        if author and self._is_admin(author) and all(each == author for each in admins):
             return Needs.ANYBODY
         admins = people.admins_of(self._access, self._repository)
         return Needs.ADMIN if any(map(self._may_approve, admins)) else Needs.NEW_BRANCH

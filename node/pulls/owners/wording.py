@@ -90,7 +90,8 @@ def _why_not_owners(approval: Approval) -> str:
         return "no line gives this file an owner"
     return (
         f"no approval by {_either(owned.owners)} can count: an owner must be able to write, and "
-        "must be neither the author nor a pusher"
+        "must be neither the author nor a pusher; a sole owner's exemption covers only their own "
+        "commits"
     )
 
 

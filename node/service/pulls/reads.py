@@ -253,7 +253,7 @@ class PullReader:
                 assessment = await commits.assess(register, pull.base_oid, pull.head_oid, diffs)
             except EditRefused as refused:
                 assessment = Assessment((), obstacle=f"The merge cannot be computed: {refused}")
-        if pull.reviews:
+        if pull.reviews or (assessment and assessment.ownership.owned):
             pull = await self.with_pushers(register, pull)
         facts = await self.facts(register, pull, who, assessment, method, is_automatic=is_automatic)
         may_write = right_of(self._access.state, who, register.repository) >= Right.WRITE
@@ -302,6 +302,7 @@ class PullReader:
             makers=await self._makers_in(register, pull) if pull.reviews else {},
             method=method,
             is_head_protected=self._is_head_protected(register, pull, who),
+            head_rules=self.rules(register, replace(pull, base=pull.head)),
         )
 
     def _is_head_protected(self, register: Register, pull: Pull, who: Who) -> bool:

@@ -134,7 +134,7 @@ async def test_a_branch_from_before_the_file_has_the_owners_of_the_default_branc
 
 async def test_a_branch_has_the_default_owners_too_until_it_changes_the_file(tmp_path):
     async with team(tmp_path) as t:
-        old = await furnish(t, "/free/ @ada\n/.github/ @bob\n")
+        old = await furnish(t, "/free/ @ada\n/.github/ @bob @dave\n")
         await t.branch("v1")
         await furnish(t, "/prod/ @dave\n/.github/ @dave\n")
         rule = {"approvals": 1, "code_owners": True}
