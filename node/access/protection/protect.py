@@ -345,7 +345,9 @@ class _Rules:
                 found.anyway.setdefault(ref, why)
             elif self._required and not update.deletes and update.old != update.new:
                 for matches, rule in self._required:
-                    is_judged = ref == self._merged and rule.needs_pull_request
+                    is_judged = rule.needs_pull_request and (
+                        ref == self._merged or self._begins_tested(update, rule)
+                    )
                     if rule.statuses and not is_judged and any(map(matches, (ref, *hidden))):
                         found.statuses[ref] = (*found.statuses.get(ref, ()), *required_by(rule))
 
@@ -380,19 +382,43 @@ class _Rules:
             for merge in self._merges.get(update.new, ())
         )
 
+    def _begins_tested(self, update: RefUpdate, rule: Protection) -> bool:
+        """Whether the update creates a branch at a commit that has landed on another, under the
+        statuses that ``rule`` requires. Those were on a pull request's head, as they will be for
+        the new branch."""
+        if update.old != ZERO_OID or not update.ref.startswith("refs/heads/"):
+            return False
+        merges = self._merges.get(update.new, ())
+        branches = [merge.base for merge in merges if merge.result == update.new]
+        tip = self._refs.get(self._head)
+        if tip and tip.oid == update.new:
+            branches.append(self._head)
+        return any(self._is_as_tested(branch, rule) for branch in branches)
+
+    def _is_as_tested(self, branch: RefName, rule: Protection) -> bool:
+        required = {
+            context.casefold()
+            for each in self._trusted_rules(branch)
+            if rule.reporters in (EVERY_WRITER, each.reporters)
+            if set(each.bypass) <= set(rule.bypass)
+            for context in each.statuses or ()
+        }
+        return required.issuperset(map(str.casefold, rule.statuses or ()))
+
+    def _trusted_rules(self, branch: RefName) -> list[Protection]:
+        """A repository's admin could add a rule to an unreviewed branch, so an owner trusts only
+        its own rules."""
+        return [each.protection for each in self._covering(branch) if each.owner or not self._owner]
+
     def _is_as_strict(self, branch: RefName, rule: Protection) -> bool:
-        """Whether the branch needs at least the review that ``rule`` requires. A repository's admin
-        could add a rule to an unreviewed branch, so an owner trusts only its own rules."""
-        rules = (
-            each.protection for each in self._covering(branch) if each.owner or not self._owner
-        )
+        """Whether the branch needs at least the review that ``rule`` requires."""
         return any(
             each.approvals is not None
             and each.approvals >= (rule.approvals or 0)
             and rule.approvers in (EVERY_WRITER, each.approvers)
             and (each.code_owners or not rule.code_owners)
             and set(each.skip_review) <= set(rule.skip_review)
-            for each in rules
+            for each in self._trusted_rules(branch)
         )
 
     def _shares_name(self, update: RefUpdate, written: Container[RefName]) -> str:

@@ -156,3 +156,26 @@ async def test_a_release_branch_can_begin_at_an_outpost(tmp_path):
         bob = await w.clone("bob", w.leader())
         await bob.push(f"{brought}:refs/heads/release/1")
         assert (await w.equal())["refs/heads/release/1"] == brought
+
+
+async def test_a_squash_has_had_the_statuses_that_its_base_requires(tmp_path):
+    async with team(tmp_path) as t:
+
+        async def squash(branch):
+            number = await t.propose(branch)
+            status = {"context": "ci", "state": "success"}
+            await t.carol("POST", f"statuses/{await t.tip(branch)}", status)
+            return await t.land(number, "squash")
+
+        await t.protect(statuses=["ci"], strict=True)
+        earlier = await squash("one")
+        tip = await squash("two")
+        for stricter in {"statuses": ["ci", "audit"]}, {"statuses": ["ci"], "reporters": ["ada"]}:
+            await protect(t, {RELEASES: REVIEWED | stricter})
+            body = {"ref": "refs/heads/release/1", "sha": tip}
+            refusal = await t.bob("POST", "git/refs", body, 422)
+            assert "lacks required statuses" in refusal.json["message"]
+
+        await protect(t, {RELEASES: {"reporters": None}})
+        await begin(t.bob, tip)
+        await begin(t.bob, earlier)
