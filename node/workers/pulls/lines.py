@@ -71,6 +71,10 @@ class _Diff:
     def _rows(self, path: str) -> list[_Row]:
         return list(_rows_of(self.patch(self.files[path], 3)))
 
+    def old_path(self, path: str) -> str:
+        """Returns the name that the file has on the left side."""
+        return self.files[path].old_path if path in self.files else path
+
     def row(self, path: str, side: Side, line: int) -> _Row | None:
         rows = self.rows(path) if path in self.files else ()
         return next((row for row in rows if row.number(side) == line), None)
@@ -157,7 +161,7 @@ def followed(
     """A comment is outdated if one of its lines has changed, if its file has another name, if
     the commit that it was written on is gone, or if its file's diff has become too large. One about
     a whole file lasts while the diff has that file."""
-    present = types_of(git, (each.commit for each in anchored))
+    present = types_of(git, {oid for each in anchored for oid in (each.commit, each.head)})
     paths = [each.path for each in anchored if not each.is_whole_file]
 
     @cache
@@ -170,13 +174,22 @@ def followed(
     def hunks(old: str, new: str, path: str) -> list[tuple[int, int, int]] | None:
         return _hunks(diff_of(old, new, 0), path) if old != new else []
 
+    def left_hunks(anchor: Anchor) -> list[tuple[int, int, int]] | None:
+        """The left side of a renamed file has its lines under the former name."""
+        old_path = diff_of(fork, head, 3).old_path(anchor.path)
+        former = anchor.path
+        if anchor.head in present:
+            former = diff_of(anchor.fork, anchor.head, 3).old_path(anchor.path)
+        return hunks(anchor.fork, fork, old_path) if old_path == former else None
+
     def follow(anchor: Anchor) -> Moved | None:
         if fork and anchor.is_whole_file:
             is_listed = anchor.path in diff_of(fork, head, 3).files
             return Moved(WHOLE_FILE, None, None) if is_listed else None
         if not fork or anchor.commit not in present:
             return None
-        changes = hunks(anchor.commit, fork if anchor.side == "LEFT" else head, anchor.path)
+        is_left = anchor.side == "LEFT"
+        changes = left_hunks(anchor) if is_left else hunks(anchor.head, head, anchor.path)
         first = anchor.start_line or anchor.line
         shift = None if changes is None else _shift(changes, first, anchor.line)
         if shift is None:
