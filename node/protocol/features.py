@@ -15,6 +15,7 @@ class Feature(Enum):
     REMOVED_ASSETS = 10, "keeping the removed assets of a draft release private"
     TXN_CHECKSUMS = 10, "recognizing a mistyped transaction ID"
     SIGN_OUTS = 10, "signing out on every node"
+    READINGS = 10, "remembering which diff a reviewer was shown"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

@@ -33,6 +33,8 @@ DEPARTURES_MAX = 20
 """How many of its latest departures a pull request keeps."""
 DONE_MAX = 200
 """How many people can have marked one pull request as done. The oldest mark gives way."""
+READINGS_MAX = 200
+"""For how many people one pull request remembers the diff. The oldest reading gives way."""
 WHOLE_FILE = 0
 """The line of a comment about a whole file."""
 
@@ -84,6 +86,14 @@ class Review(_Record, frozen=True):
     """The merge base, or an empty string if there was none."""
     at_ms: int
     dismissal: Dismissal | None = None
+
+
+class Reading(Struct, frozen=True, array_like=True):
+    """The diff that an account was last shown."""
+
+    login: str
+    fork: str
+    head: Oid
 
 
 class Anchor(_Record, frozen=True):
@@ -325,6 +335,7 @@ class Pull(_Record, frozen=True):
     asked_owners: tuple[str, ...] = ()
     """The code owners who have been asked for a review. Each is asked only once."""
     reviews: tuple[Review, ...] = ()
+    readings: tuple[Reading, ...] = ()
     comments: tuple[CommentEntry, ...] = ()
     resolutions: tuple[Resolution, ...] = ()
     done: tuple[Done, ...] = ()

@@ -32,7 +32,7 @@ async def _items(work: Work, changes: Json) -> list[Json]:
     first_page, skipped = divmod(part.start, PAGE_MAX)
     found: list[Json] = []
     for page in range(first_page, (part.stop - 1) // PAGE_MAX + 1):
-        found += await work.read(path, costly=True, per_page=PAGE_MAX, page=page + 1)
+        found += await work.read(path, costly=True, names_only=1, per_page=PAGE_MAX, page=page + 1)
     return found[skipped : skipped + part.stop - part.start]
 
 

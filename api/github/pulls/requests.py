@@ -18,7 +18,7 @@ from api.github.pulls.calls import (
 from api.github.request import ApiRequest
 from api.problems import Problem, problem
 from api.rest.bodies import too_large
-from api.web.pulls.calls import commits_of
+from api.web.pulls.calls import commits_of, note_reading
 from api.web.revisions import Rev
 from node.protocol.model.ids import Oid
 from node.pulls.decision import review_decision
@@ -127,7 +127,9 @@ def _is_own_repository(req: ApiRequest, name: str) -> bool:
 async def show(req: ApiRequest) -> Response:
     pull = (await stored_pull(req)).pull
     if req.media in ("diff", "patch"):
-        return req.answer(await _compared(req, pull, "compare"), media_type="text/plain")
+        diff = await _compared(req, pull, "compare")
+        await note_reading(req, await req.target(), pull)
+        return req.answer(diff, media_type="text/plain")
     if not pull.is_open:
         decision = review_decision(req.access_state, pull)
         return req.answer(shapes.of(req).full(pull, pull.size) | {"review_decision": decision})
@@ -143,10 +145,13 @@ async def show(req: ApiRequest) -> Response:
 
 
 async def contents(operation: str, req: ApiRequest) -> Response:
-    """Lists a request's commits or files."""
+    """Lists a request's commits or files. GraphQL passes ``names_only``, as it shows no diff."""
     pull = (await stored_pull(req)).pull
     paging = req.paging()
     result = await _compared(req, pull, operation, page=paging.page, per_page=paging.size)
+    # A later page does not show what a push has changed on the earlier ones.
+    if operation == "files_ahead" and paging.page == 1 and not req.query("names_only"):
+        await note_reading(req, await req.target(), pull)
     req.link(paging, result.total)
     return req.answer(result)
 

@@ -10,7 +10,8 @@ from api.web.contents import jobs_of
 from api.web.page_request import PageRequest
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.pulls.commits import Commits
+from node.pulls.commits import Commits, Diff
+from node.pulls.records import Pull
 from node.service.pulls.writes import Caller
 from node.service.routing import to_first_voter
 from node.workers.pulls.commits import WorkerCommits
@@ -23,6 +24,19 @@ def caller_of(req: PageRequest, name: RepositoryName, key: str | None = None) ->
     is_kept = length is not None and int(length) <= KEPT_BYTES_MAX
     elsewhere = to_first_voter(name.key) if is_kept else None
     return Caller(name, req.by, partial(take_txn, req.request.scope), key, elsewhere)
+
+
+async def note_reading(
+    req: PageRequest, name: RepositoryName, pull: Pull, diff: Diff | None = None
+) -> None:
+    """Notes that the client is shown this diff, or else the present one."""
+    readings = req.service.pulls.readings
+    if req.request.method != "GET" or not readings.are_noted(req.register, pull, req.who):
+        return
+    if diff is None:
+        fork = await commits_of(req).fork(req.register, pull.base_oid, pull.head_oid)
+        diff = Diff(fork, pull.head_oid)
+    await readings.note(name, req.by, pull, req.who, diff)
 
 
 def commits_of(req: PageRequest) -> Commits:

@@ -11,7 +11,7 @@ from api.web import static
 from api.web.forms import UNSENT, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import diff_view
-from api.web.pulls.calls import commits_of
+from api.web.pulls.calls import commits_of, note_reading
 from api.web.pulls.diff_view import DiffView, diff_in
 from api.web.pulls.drafts import Draft, begun_at, drafts_in
 from api.web.pulls.threads import Thread, threads_of
@@ -108,6 +108,8 @@ async def show(
     if shown.diff.fork:
         result = await diff_view.rendered(req, shown, with_buttons=view.viewer.may_comment)
     changes = result.changes
+    if changes:
+        await note_reading(req, req.name, pull, shown.diff)
     threads = await _threads(req, view, shown)
     if shown.file and changes:
         path = changes.shown[0].path
@@ -190,8 +192,10 @@ async def _omitted_forks(req: PageRequest, view: Viewed) -> str:
 
 
 def _earlier_review(view: Viewed, diff: Diff) -> Review | None:
-    """Returns the viewer's latest review, if that was of another diff."""
+    """Returns the viewer's latest verdict, if that was of another diff. A review without a verdict
+    does not show that the diff was read, so it counts only for somebody who has given none."""
     own = [each for each in view.pull.reviews if view.viewer.wrote(each.author)]
+    own = [each for each in own if each.verdict != "commented"] or own
     return own[-1] if own and Diff(own[-1].fork, own[-1].head) != diff else None
 
 

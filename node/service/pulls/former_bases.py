@@ -1,7 +1,7 @@
 """Finds out whether a commit could be read in a smaller diff, before its base changed or moved.
 
-An approval through the API names only its commit, and no node knows when its author has read the
-diff. The repository's history shows which bases the request has had, and where they have been.
+An approval through the API names only its commit, whose diff its author may have read at any time.
+The repository's history shows which bases the request has had, and where they have been.
 """
 
 from collections import defaultdict
@@ -10,12 +10,13 @@ from contextlib import aclosing
 from typing import NamedTuple
 
 from cachetools import FIFOCache
+from msgspec.structs import replace
 
 from node.ports.errors import EditRefused
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.register import Register
 from node.pulls import notes
-from node.pulls.commits import Commits, Diff
+from node.pulls.commits import Assessment, Commits, Diff
 from node.pulls.records import Pull, Review, branch_ref
 from node.replica.history import PAGE_MAX, HistoryReader
 from node.service.pulls.pushers import CHANGES_MAX, SEARCHES_MAX
@@ -43,14 +44,52 @@ class FormerBases:
         self._history = history
         self._searches = FIFOCache[object, tuple[int, Sequence[_Write]]](SEARCHES_MAX)
 
-    async def hiding(
+    async def narrowed(
+        self,
+        register: Register,
+        pull: Pull,
+        review: Review,
+        earlier: Review | None,
+        commits: Commits,
+    ) -> Review:
+        """Returns the approval of the smallest diff that the reviewer may have read. If that does
+        not give the present result, the approval is for the former base, or has no merge base, and
+        does not count. ``earlier`` is the reviewer's last approval of the same commit."""
+        head = review.head
+        hiding = await self._hiding(register, pull, head, earlier, commits)
+        void = replace(review, base=next(iter(hiding))) if hiding else replace(review, fork="")
+        if not all(0 < len(tips) <= TIPS_MAX for tips in hiding.values()):
+            return void
+
+        forks = _Forks(commits, register, head, {pull.base_oid: review.fork})
+        try:
+            for tips in hiding.values():
+                await forks.each(list(tips))
+            await self._add_shown(forks, register, pull, head, earlier)
+            others = [Diff(fork, head) for fork in forks.found - {review.fork}]
+            if not others:
+                return void if hiding else review
+            if len(others) >= FORKS_MAX:
+                return void
+            now = await covered_by(commits, register, pull, head, others)
+            if now is None:
+                return void
+            if not (hiding or now.outgrown):
+                return review
+            # A base that was squashed has brought its files, but not its commits.
+            latest = await forks.latest()
+        except EditRefused:  # a tip is gone, or the comparison is too large
+            return void
+        return void if latest in ("", review.fork) else replace(review, fork=latest)
+
+    async def _hiding(
         self, register: Register, pull: Pull, head: Oid, earlier: Review | None, commits: Commits
-    ) -> str:
-        """Returns a former base that has had commits of ``head`` which the present base lacks, or
-        an empty string. ``earlier`` is the reviewer's last approval of ``head``. A reviewer who
-        approves the same commit again knows that the base of that approval is gone."""
+    ) -> dict[str, set[Oid]]:
+        """Returns the tips of each former base that has had commits of ``head`` which the present
+        base lacks. A reviewer who approves the same commit again knows that the base of the earlier
+        approval is gone."""
         if pull.updated_ms == pull.created_ms and not pull.is_base_unconfirmed:
-            return ""
+            return {}
         writes = await self._writes(register, pull)
         known = {pull.base, ""}
         for at, write in enumerate(writes):
@@ -60,40 +99,30 @@ class FormerBases:
                 break
 
         names = (name for write in writes for name in (write.former_base, write.base))
+        hiding = {}
         for name in dict.fromkeys(name for name in names if name not in known):
             tips = await self._tips(register, name, writes[0].version)
             if len(tips) > TIPS_MAX or await adds_commits(commits, register, pull, head, tips):
-                return name
-        return ""
+                hiding[name] = tips
+        return hiding
 
-    async def has_shown_less(
-        self, register: Register, pull: Pull, diff: Diff, earlier: Review | None, commits: Commits
-    ) -> bool:
-        """Whether the request has shown this head in a diff that does not cover what would land
-        now. A branch can contain a commit and drop its change. Once the base has that commit, the
-        same head undoes it. ``earlier`` is as in ``hiding``."""
+    async def _add_shown(
+        self, forks: _Forks, register: Register, pull: Pull, head: Oid, earlier: Review | None
+    ) -> None:
+        """Adds the merge bases with which the request has shown this head. A branch can contain a
+        commit and drop its change. Once the base has that commit, the same head undoes it."""
         writes = await self._writes(register, pull)
         for at, write in enumerate(writes):
             if earlier and write.review == earlier.id:
                 writes = writes[at:]
                 break
         if not writes:
-            return False
-
-        forks = _Forks(commits, register, diff.head, {pull.base_oid: diff.fork})
-        try:
-            for name, tips in (await self._tips_below(register, pull, diff.head, writes)).items():
-                if name == pull.base:
-                    await forks.along(tips)
-                elif not (earlier and name == earlier.base):
-                    await forks.each(tips)
-            others = [Diff(fork, diff.head) for fork in forks.found - {diff.fork}]
-            if not others or len(others) >= FORKS_MAX:
-                return bool(others)
-            now = await commits.assess(register, pull.base_oid, diff.head, others)
-        except EditRefused:  # a tip is gone, or the comparison is too large
-            return True
-        return set(now.equal).difference(now.displaced, now.outgrown) != set(others)
+            return
+        for name, tips in (await self._tips_below(register, pull, head, writes)).items():
+            if name == pull.base:
+                await forks.along(tips)
+            elif not (earlier and name == earlier.base):
+                await forks.each(tips)
 
     async def _tips_below(
         self, register: Register, pull: Pull, head: Oid, writes: Sequence[_Write]
@@ -191,10 +220,31 @@ class _Forks:
             await self.along(tips[: middle + 1])
             await self.along(tips[middle:])
 
+    async def latest(self) -> str:
+        """Returns the merge base that descends from all others, or an empty string."""
+        latest, *others = map(Oid, self.found)
+        for fork in others:
+            common = await self._commits.fork(self._register, latest, fork)
+            if common not in (latest, fork):
+                return ""
+            if common == latest:
+                latest = fork
+        return latest
+
     async def _of(self, tip: Oid) -> str:
         if tip not in self._known:
             self._known[tip] = await self._commits.fork(self._register, tip, self._head)
         return self._known[tip]
+
+
+async def covered_by(
+    commits: Commits, register: Register, pull: Pull, head: Oid, diffs: Sequence[Diff]
+) -> Assessment | None:
+    """Assesses a merge of ``head``. Returns ``None`` unless each of the diffs gives its result."""
+    if not all(each.fork for each in diffs):
+        return None
+    now = await commits.assess(register, pull.base_oid, head, diffs)
+    return now if set(now.equal).difference(now.displaced) == set(diffs) else None
 
 
 async def adds_commits(

@@ -27,7 +27,8 @@ from node.pulls.requirements import standing_verdicts
 from node.pulls.review_requests import answered_by
 from node.pulls.stale import check_text_seen
 from node.service.access.authorizer import Access
-from node.service.pulls.former_bases import FormerBases
+from node.service.pulls.former_bases import FormerBases, covered_by
+from node.service.pulls.readings import last_shown
 from node.service.pulls.reads import PullReader
 from node.service.pulls.store import Stored
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
@@ -51,7 +52,8 @@ class NewReview:
     verdict: Verdict
     body: str = ""
     head: Oid | None = None
-    """The commit that was read. The default is the present head."""
+    """The commit that was read. The default is the present head. An approval without one is of the
+    diff that its author was last shown."""
     comments: Sequence[LineComment] = ()
     fork: str | None = None
     """The commit that ``head`` was compared with. The default is the present merge base."""
@@ -116,8 +118,8 @@ class Reviews:
                 fork=diff.fork,
                 at_ms=attempt.now_ms,
             )
-            if new.verdict == "approved" and new.head and not new.fork:
-                review = await self._as_seen(attempt, pull, review)
+            if new.verdict == "approved" and not new.fork:
+                review = await self._as_seen(attempt, pull, review, names_commit=bool(new.head))
             edited.add_review(review)
             if new.body.strip():
                 edited.put(_comment(attempt, review.id, new.body, kind="review"))
@@ -159,20 +161,27 @@ class Reviews:
     def _is_by(self, attempt: Attempt, review: Review) -> bool:
         return people.is_among(self._access.state, attempt.login, [review.author])
 
-    async def _as_seen(self, attempt: Attempt, pull: Pull, review: Review) -> Review:
-        """An approval that names only its commit may be of an earlier diff. If that was smaller,
-        the approval is stored for the former base, or without a merge base, and does not count."""
-        approvals = (each for each in reversed(pull.reviews) if each.verdict == "approved")
-        same = (each for each in approvals if each.head == review.head)
-        earlier = next((each for each in same if self._is_by(attempt, each)), None)
-        register = attempt.register
-        bases = self._former_bases
-        if former := await bases.hiding(register, pull, review.head, earlier, attempt.commits):
-            return replace(review, base=former)
-        diff = Diff(review.fork, review.head)
-        if await bases.has_shown_less(register, pull, diff, earlier, attempt.commits):
-            return replace(review, fork="")
-        return review
+    async def _as_seen(
+        self, attempt: Attempt, pull: Pull, review: Review, *, names_commit: bool
+    ) -> Review:
+        """An approval that does not name both ends of its diff may be of an earlier one."""
+        shown = last_shown(self._access.state, pull, review.author)
+        if shown == Diff(review.fork, review.head):
+            return review
+        if names_commit:
+            approvals = (each for each in reversed(pull.reviews) if each.verdict == "approved")
+            same = (each for each in approvals if each.head == review.head)
+            earlier = next((each for each in same if self._is_by(attempt, each)), None)
+            bases = self._former_bases
+            return await bases.narrowed(attempt.register, pull, review, earlier, attempt.commits)
+        if shown is None:
+            return review
+        if not await covered_by(attempt.commits, attempt.register, pull, review.head, [shown]):
+            raise EditRefused(
+                f"#{pull.number} has changed since you were shown its diff at {shown.head[:12]}, "
+                "so nothing was approved: read the diff again, or name the commit that you approve"
+            )
+        return replace(review, fork=shown.fork, head=shown.head)
 
     async def dismiss(
         self, caller: Caller, number: int, identifier: int, reason: str

@@ -32,6 +32,7 @@ from node.service.pulls.owner_requests import OwnerRequests
 from node.service.pulls.pushers import Pushers
 from node.service.pulls.queue_runner import QueueRunner
 from node.service.pulls.queue_steps import QueueSteps
+from node.service.pulls.readings import Readings
 from node.service.pulls.reads import PullReader
 from node.service.pulls.report import ReviewReport
 from node.service.pulls.requests import Requests
@@ -64,6 +65,7 @@ class PullService:
     advice: Advice
     requests: Requests
     owners: OwnerRequests
+    readings: Readings
     reviews: Reviews
     merges: Merges
     auto_merges: AutoMerges
@@ -115,6 +117,7 @@ def pull_service(
         advice=Advice(reader, access),
         requests=Requests(reader, writer, pushers, access, owners),
         owners=owners,
+        readings=Readings(store, writer, metadata, access),
         reviews=Reviews(reader, writer, FormerBases(history), access),
         merges=merges,
         auto_merges=AutoMerges(env.clock, reader, writer, checks, candidates),
