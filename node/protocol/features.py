@@ -16,6 +16,7 @@ class Feature(Enum):
     TXN_CHECKSUMS = 10, "recognizing a mistyped transaction ID"
     SIGN_OUTS = 10, "signing out on every node"
     READINGS = 10, "remembering which diff a reviewer was shown"
+    WAITING_REASONS = 10, "listing declined reviews, group mentions and idle pull requests"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level
