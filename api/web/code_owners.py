@@ -27,9 +27,11 @@ async def notice(req: PageRequest, jobs: RepositoryJobs, commit: str, path: str)
     return b""
 
 
-async def outline_of(req: PageRequest, jobs: RepositoryJobs, commit: str) -> Outline:
+async def outline_of(
+    req: PageRequest, jobs: RepositoryJobs, commit: str, since: str = ""
+) -> Outline:
     """A guest does not learn which of the owners may write. Raises ``EditRefused``."""
-    outline = await WorkerCommits(jobs.run).outline(req.register, Oid(commit))
+    outline = await WorkerCommits(jobs.run).outline(req.register, Oid(commit), since)
     access = req.service.access
     repository = req.register.repository
     if access.open or not req.has_role(repository):

@@ -4,6 +4,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.browser.colleagues import colleagues
+from tests.browser.examination import examine
 
 pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("browser")]
 
@@ -53,3 +54,18 @@ def test_a_plain_comment_does_not_shorten_the_changes_since_a_verdict(people):
         page.wait_for_url("**since=*")
         expect(page.locator(".change")).to_contain_text(["second", "third"])
         expect(page.locator(".change")).to_have_count(2)
+
+
+def test_a_pull_request_names_the_unusable_lines_that_it_brings(people):
+    files = {"CODEOWNERS": "/ok/ @rob\n(live|test)/.* @rob\n/db/ @nobody\n"}
+    _, address = people.propose("owners", files | {".gitlab/CODEOWNERS": "* @rob\n"})
+    with people.tab(people.rob) as page:
+        for tab, part in ("/files", "main"), ("", "#merge"):
+            page.goto(address + tab)
+            shown = page.locator(part)
+            expect(shown.get_by_text("looks like a regular expression")).to_be_visible()
+            expect(shown).to_contain_text("Line 3 of CODEOWNERS: @nobody is not an account")
+            expect(shown).to_contain_text(".gitlab/CODEOWNERS: the file has no effect")
+            examine(page)
+        page.get_by_role("link", name="Line 2 of CODEOWNERS").click()
+        expect(page.locator("#L2")).to_contain_text("(live|test)")

@@ -19,9 +19,11 @@ async def errors(req: ApiRequest) -> Response:
     if rev.oid:
         with suppress(EditRefused):
             outline = await outline_of(req, jobs_of(req), rev.oid)
-    if not outline.file:
+    if not (outline.file or outline.ignored):
         raise problem("content-absent", f"Not Found: {rev.word} has no CODEOWNERS file")
-    return req.answer({"errors": [_shown(outline.file, each) for each in outline.problems]})
+    shown = [_shown(outline.file, each) for each in outline.problems]
+    shown += [_shown(path, Problem(0, outline.why_ignored)) for path in outline.ignored]
+    return req.answer({"errors": shown})
 
 
 def _shown(path: str, found: Problem) -> Json:

@@ -14,6 +14,7 @@ from api.web.pulls import forms as pull_forms
 from api.web.pulls import merge_box, repeats, waiting
 from api.web.pulls.events import events_of
 from api.web.pulls.forms import PullForm
+from api.web.pulls.owners_file import flaws_of
 from api.web.pulls.texts import rendered
 from api.web.pulls.threads import Thread, threads_of
 from api.web.pulls.viewed import number_of, pull_page, viewed
@@ -59,6 +60,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         happened=happened,
         texts=texts,
         box=await merge_box.box_of(req, view),
+        flaws=await flaws_of(req, pull),
         waiting=awaited.get(pull.number),
         may_mark=waiting.may_mark_as_done(req),
         typed=typed,

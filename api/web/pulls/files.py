@@ -14,6 +14,7 @@ from api.web.pulls import diff_view
 from api.web.pulls.calls import commits_of, note_reading
 from api.web.pulls.diff_view import DiffView, diff_in
 from api.web.pulls.drafts import Draft, begun_at, drafts_in
+from api.web.pulls.owners_file import flaws_of
 from api.web.pulls.threads import Thread, threads_of
 from api.web.pulls.viewed import Viewed, pull_page, viewed
 from node.ports.errors import Busy, EditRefused, HistorySkipped
@@ -121,6 +122,7 @@ async def show(
 
     of_forks = await _omitted_forks(req, view) if shown.diff == present else ""
     why_not_counted = await _why_not_counted(req, view)
+    flaws = await flaws_of(req, pull)
     printed = {"body", *drafts}
     if view.viewer.may_comment:
         printed |= {thread.field for thread in threads}
@@ -141,6 +143,7 @@ async def show(
             typed=typed,
             has_written=has_written,
             why_not_counted=why_not_counted,
+            flaws=flaws,
             shown=shown,
             present=present,
             # A refusal has named the present base.

@@ -59,7 +59,7 @@ class Owners:
         self._without_owner = cache(self._need_of_admins)
 
     def approvals(self, ownership: Ownership, approvers: Sequence[str]) -> list[Approval]:
-        return [self._approval(each, approvers) for each in ownership.owned]
+        return [self._approval(each, approvers) for each in ownership.owned if not each.is_optional]
 
     def _approval(self, owned: Owned, approvers: Sequence[str]) -> Approval:
         by_owners = tuple(

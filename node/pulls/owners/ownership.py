@@ -20,6 +20,8 @@ class Owned(Struct, frozen=True):
     problem: str = ""
     file: str = ""
     """How messages name the file that has the line."""
+    is_optional: bool = False
+    """Whether the owners are only asked for a review."""
 
 
 class Ownership(Struct, frozen=True):
@@ -46,3 +48,11 @@ class Outline(Struct, frozen=True):
     owners: dict[str, tuple[int, ...]] = {}
     """The lines that name each owner."""
     is_cut: bool = False
+    ignored: tuple[str, ...] = ()
+    """The other files that some host would read, and that have no effect."""
+
+    @property
+    def why_ignored(self) -> str:
+        if self.file:
+            return f"the file has no effect, because {self.file} comes first: keep only one"
+        return "the file has no effect in this folder: move it to .gitea/"

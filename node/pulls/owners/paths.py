@@ -4,9 +4,11 @@ import unicodedata
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from node.pulls.owners.file import PLACES, Line
+from node.pulls.owners.expressions import Expressions
+from node.pulls.owners.file import PLACES
+from node.pulls.owners.lines import Line
 from node.pulls.owners.ownership import Owned, Ownership
-from node.pulls.owners.patterns import Matcher, Pattern, TooCostly
+from node.pulls.owners.patterns import Matcher, Pattern, Steps, TooCostly
 
 PATHS_SHOWN = 5
 PATH_LENGTH_SHOWN = 200
@@ -16,6 +18,9 @@ on its event loop."""
 _AFTER_ALL_LINES = 10**9
 _WITHOUT_OWNER = Line(0, "")
 """Whoever can change the file can remove every owner. So it needs an admin if it has no owner."""
+
+type _Place = tuple[Hashable, int]
+"""A line's section, and its rank there."""
 
 
 class Changed(NamedTuple):
@@ -43,7 +48,7 @@ def ownership(files: Sequence[OwnersFile], changes: Iterable[Changed]) -> Owners
     try:
         for change in changes:
             found = {
-                line.owners or (name if line.problem else "", line.number): (name, line)
+                _key(name, line): (name, line)
                 for name, finder in finders
                 for line in _deciding(finder, change)
             }
@@ -57,40 +62,56 @@ def ownership(files: Sequence[OwnersFile], changes: Iterable[Changed]) -> Owners
     return Ownership(files[0].path, tuple(_owned(*first[key], paths[key]) for key in paths))
 
 
+def _key(file: str, line: Line) -> Hashable:
+    """Paths are listed together if they need the same approval."""
+    return line.is_optional, line.owners or (file if line.problem else "", line.number)
+
+
 def _deciding(finder: Finder, change: Changed) -> list[Line]:
     lines = list(finder.lines_of(change))
-    return lines or ([_WITHOUT_OWNER] if change.path in PLACES else [])
+    is_unguarded = change.path in PLACES and all(line.is_optional for line in lines)
+    return [*lines, _WITHOUT_OWNER] if is_unguarded else lines
 
 
 class Finder:
+    """The unusable lines of a section are matched as another section, so they override nothing."""
+
     def __init__(self, file: str, lines: Sequence[Line]) -> None:
         self._file = file
-        usable = {line.number: line for line in lines if not line.problem}
-        unusable = {_rank(line): line for line in reversed(lines) if line.problem}
-        self._lines = usable | unusable
-        self._usable = Matcher(Pattern(rank, line.pattern) for rank, line in usable.items())
-        self._unusable = Matcher(Pattern(rank, line.pattern) for rank, line in unusable.items())
-        self._has_unusable = bool(unusable)
+        steps = Steps()
+        self._lines: dict[_Place, Line] = {}
+        globs = []
+        expressions: dict[_Place, str] = {}
+        for line in lines:
+            section = line.section, bool(line.problem)
+            rank = line.number + (_AFTER_ALL_LINES if line.is_final else 0)
+            self._lines[section, rank] = line
+            if line.is_expression:
+                expressions[section, rank] = line.pattern
+            else:
+                globs.append(Pattern(rank, line.pattern, section, line.is_exact))
+        self._globs = Matcher(globs, steps)
+        self._expressions = Expressions(expressions, steps)
 
     def lines_of(self, change: Changed) -> Iterator[Line]:
         """Yields the lines whose owners must approve, and the unusable ones that may be meant."""
         path = unicodedata.normalize("NFC", change.path)
-        ranks = self._of_file(path)
+        places = self._of_file(path)
         if path in PLACES:  # a new file in an earlier place would replace the present one
-            ranks |= self._of_file(self._file)
+            places |= self._of_file(self._file)
         if change.may_be_folder:
-            ranks |= self._usable.of_folder(path) | self._unusable.of_folder(path)
-        lines = (self._lines[rank] for rank in sorted(ranks) if rank)
+            places |= {*self._globs.of_folder(path), *self._expressions.of_folder(path)}
+        lines = sorted(self._lines[place] for place in places)
         return (line for line in lines if line.owners or line.problem)
 
-    def _of_file(self, path: str) -> set[int]:
-        usable = self._usable.of_file(path)
-        unusable = self._unusable.of_file(path) if self._has_unusable else 0
-        return {usable, max(usable, unusable)}
-
-
-def _rank(line: Line) -> int:
-    return _AFTER_ALL_LINES if line.is_final else line.number
+    def _of_file(self, path: str) -> set[_Place]:
+        matches = self._globs.of_file(path)
+        places = set(self._expressions.of_file(path))
+        for section, rank in matches.items():
+            usable = self._lines[section, rank].section, False
+            if rank >= matches.get(usable, 0):
+                places.add((section, rank))
+        return places
 
 
 def _owned(file: str, line: Line, paths: Sequence[str]) -> Owned:
@@ -98,4 +119,6 @@ def _owned(file: str, line: Line, paths: Sequence[str]) -> Owned:
         each.encode(errors="surrogateescape").decode(errors="backslashreplace")[:PATH_LENGTH_SHOWN]
         for each in paths[:PATHS_SHOWN]
     )
-    return Owned(line.number, line.owners, tuple(shown), len(paths), line.problem, file)
+    return Owned(
+        line.number, line.owners, tuple(shown), len(paths), line.problem, file, line.is_optional
+    )

@@ -73,9 +73,10 @@ class WorkerCommits:
         result = await self._run(register, "owners", base, head, default_tip=_default_tip(register))
         return result.ownership
 
-    async def outline(self, register: Register, commit: Oid) -> Outline:
-        """Describes the commit's ``CODEOWNERS``. The caller checks that the client may read it."""
-        return (await self._run(register, "outline", "", commit)).outline
+    async def outline(self, register: Register, commit: Oid, since: str = "") -> Outline:
+        """Describes the commit's ``CODEOWNERS``, unless the commit ``since`` has the same. The
+        caller checks that the client may read it."""
+        return (await self._run(register, "outline", since, commit)).outline
 
     async def anchor(
         self, register: Register, diff: Diff, places: Sequence[Place]

@@ -38,7 +38,7 @@ def _answer(git: Git, job: PullJob) -> PullResult:
     if job.operation == "descendants":
         return descendants(git, job)
     if job.operation == "outline":
-        return PullResult(outline=owners.outline(git, job.oid))
+        return PullResult(outline=owners.outline(git, job.oid, job.base))
     if job.operation == "owners":
         return PullResult(ownership=owners.of_change(git, job, lambda: _diff(git, job)))
 

@@ -2,10 +2,12 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from itertools import islice
 
 from node.pulls.owners import file
-from node.pulls.owners.file import BYTES_MAX, PLACES, Line
+from node.pulls.owners.file import BYTES_MAX, PATHS, PLACES
+from node.pulls.owners.lines import Line, unusable
 from node.pulls.owners.ownership import PROBLEMS_MAX, Outline, Ownership, Problem
 from node.pulls.owners.paths import Changed, OwnersFile, ownership
 from node.workers.charsets import decode, diff_charset, text_of, visible
@@ -27,7 +29,8 @@ def of_change(git: Git, job: PullJob, changes: Callable[[], Changes]) -> Ownersh
     if not any(each.lines for each in files):
         return Ownership(files[0].path)
     try:
-        return ownership(files, _changed(changes()))
+        changed = list(_changed(changes()))
+        return ownership(files, changed) if changed else Ownership(files[0].path)
     except TooMuch:
         return Ownership(files[0].path, is_too_large=True)
 
@@ -48,40 +51,60 @@ def _applying(git: Git, job: PullJob) -> Iterator[OwnersFile]:
         yield OwnersFile(default.path, _lines(git, default), is_of_default=True)
 
 
-def outline(git: Git, commit: str) -> Outline:
-    entry = _find(git, commit)
-    if entry is None:
+def outline(git: Git, commit: str, since: str = "") -> Outline:
+    """The outline is empty if the files are as in the commit ``since``."""
+    entries = _entries(git, commit)
+    if not entries or (since and entries == _entries(git, since)):
         return Outline()
+    entry = _first(entries)
+    ignored = tuple(path for path, each in entries.items() if each is not entry)
+    if entry is None:
+        return Outline(ignored=ignored)
     lines = _lines(git, entry)
+    unusable_lines = {line.number: line for line in lines if line.problem}
     problems = [
-        Problem(line.number, line.problem, visible(line.source)) for line in lines if line.problem
+        Problem(line.number, line.problem, visible(line.source))
+        for line in islice(unusable_lines.values(), PROBLEMS_MAX + 1)
     ]
-    numbers = defaultdict[str, list[int]](list)
+    numbers = defaultdict[str, dict[int, None]](dict)
     for line in lines:
         for owner in line.owners:
-            numbers[owner].append(line.number)
+            numbers[owner][line.number] = None
     named = islice(numbers.items(), OWNERS_MAX)
     return Outline(
         entry.path,
         tuple(problems[:PROBLEMS_MAX]),
-        {owner: tuple(each[:PROBLEMS_MAX]) for owner, each in named},
+        {owner: tuple(islice(each, PROBLEMS_MAX)) for owner, each in named},
         is_cut=len(problems) > PROBLEMS_MAX or len(numbers) > OWNERS_MAX,
+        ignored=ignored,
     )
 
 
 def _find(git: Git, commit: str) -> Entry | None:
-    entries = {each.path: each for each in git.entries(commit, "--", *PLACES) if each.is_file}
+    return _first(_entries(git, commit))
+
+
+def _entries(git: Git, commit: str) -> dict[str, Entry]:
+    return {each.path: each for each in git.entries(commit, "--", *PATHS) if each.is_file}
+
+
+def _first(entries: dict[str, Entry]) -> Entry | None:
     return next((entries[place] for place in PLACES if place in entries), None)
 
 
 def _lines(git: Git, entry: Entry) -> list[Line]:
     """The encoding is never a guess, because a wrong one would leave paths without an owner."""
     if entry.mode == LINK:
-        return file.unusable("it is a symbolic link: replace it with the file itself")
+        return unusable("it is a symbolic link: replace it with the file itself")
     if entry.size > BYTES_MAX:
-        return file.unusable(f"it has more than {BYTES_MAX >> 20} MiB: shorten it")
-    content = git.blob(entry.oid, BYTES_MAX + 1)
-    return file.parse(decode(content, diff_charset(content)))
+        return unusable(f"it has more than {BYTES_MAX >> 20} MiB: shorten it")
+    return _parsed(git.blob(entry.oid, BYTES_MAX + 1), entry.path)
+
+
+@lru_cache(maxsize=1)
+def _parsed(content: bytes, path: str) -> list[Line]:
+    """One merge reads the file twice."""
+    return file.parse(decode(content, diff_charset(content)), path)
 
 
 def _changed(changes: Changes) -> Iterator[Changed]:

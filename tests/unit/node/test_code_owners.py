@@ -8,7 +8,7 @@ from codeowners import CodeOwners
 
 from node.pulls.owners import patterns
 from node.pulls.owners.approvals import Needs, Owners
-from node.pulls.owners.file import PLACES, parse
+from node.pulls.owners.file import BYTES_MAX, LINES_MAX, PLACES, parse
 from node.pulls.owners.names import MEMBERS_EXAMINED, OwnerNames
 from node.pulls.owners.paths import Changed, Finder, OwnersFile, ownership
 from node.pulls.owners.wording import EVIDENCE_MAX, evidence_of, missing
@@ -139,17 +139,21 @@ def test_a_line_whose_meaning_is_unknown_covers_everything(line):
     assert needed(line, "any/path") == [1]
 
 
-def test_no_later_line_overrides_a_section_whose_owners_it_would_inherit():
-    assert needed("[Operations] @bob\n/prod/\n", "prod/a") == [1]
-
-
 @pytest.mark.parametrize(
     "text",
-    ["*\0 \0@\0a\0", "version https://git-lfs.github.com/spec/v1\n", ("a/" * 400 + "\n") * 200],
-    ids=["UTF-16 without a mark", "a pointer", "too many names"],
+    ["*\0 \0@\0a\0", "version https://git-lfs.github.com/spec/v1\n", "a\n" * (LINES_MAX + 1)],
+    ids=["UTF-16 without a mark", "a pointer", "too many lines"],
 )
 def test_a_file_that_cannot_be_read_covers_everything(text):
     assert needed(text, "any/path") == [0]
+
+
+def test_the_last_line_of_a_file_of_the_greatest_size_counts():
+    line = "/services/s{:02}/src/mod{:06}/ @carol\n"
+    count = BYTES_MAX // len(line.format(0, 0))
+    text = "".join(line.format(at % 97, at) for at in range(count))
+    path = line.format((count - 1) % 97, count - 1).split()[0].lstrip("/")
+    assert needed(text, f"{path}a") == ["@carol"]
 
 
 def test_a_link_or_a_submodule_needs_the_owners_of_what_it_may_stand_for():

@@ -227,9 +227,10 @@ async def test_what_cannot_be_used_is_named_and_needs_an_admin(tmp_path):
         await t.site.commit(WEB, {FILE: "#" * (BYTES_MAX + 1)}, branch="large", onto=base)
         link = b"M 120000 inline %b\ndata 1\nx\n" % FILE.encode()
         await t.site.commit(WEB, {"CODEOWNERS": ""}, branch="link", onto=base, more=link)
-        for branch in ("large", "link"):
-            found = await t.bob.get(f"codeowners/errors?ref={branch}")
-            assert [each["kind"] for each in found["errors"]] == ["Invalid file"]
+        for branch, paths in ("large", [FILE]), ("link", [FILE, "CODEOWNERS"]):
+            found = (await t.bob.get(f"codeowners/errors?ref={branch}"))["errors"]
+            assert {each["kind"] for each in found} == {"Invalid file"}
+            assert [each["path"] for each in found] == paths
         assert "has no effect" in await bob.reads(f"/{WEB}/files/link/CODEOWNERS")
 
         await t.review(number, by=t.ada)
