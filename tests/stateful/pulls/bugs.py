@@ -6,7 +6,7 @@ from node.access.protection import protect
 from node.access.protection.shown_refs import ShownRefs
 from node.pulls import people, queue, requirements, unanswered
 from node.pulls.owners.approvals import Owners
-from node.service.pulls import merging, pushers, reads, requests, reviews, writes
+from node.service.pulls import former_bases, merging, pushers, reads, requests, reviews, writes
 from node.service.pulls.intent_checks import IntentChecks
 from node.service.pulls.makers import CredentialMakers
 from node.service.write import pusher
@@ -41,7 +41,7 @@ async def _finds_no_maker(*_):
     return people.Makers((), is_complete=True)
 
 
-async def _keeps_the_review(_self, _attempt, _pull, review):
+async def _keeps_the_review(_self, _attempt, _pull, review, **_):
     return review
 
 
@@ -199,7 +199,13 @@ _BUGS = (
         "moved-base-widens-approval",
         "move_the_base_of_a_reader",
         "An approval of a commit does not cover what a move of the base has added.",
-        rewritten(reviews.Reviews, "_as_seen", ('replace(review, fork="")', "review")),
+        rewritten(former_bases.FormerBases, "narrowed", ('replace(review, fork="")', "review")),
+    ),
+    _bug(
+        "approval-covers-later-push",
+        "push_behind_a_reader",
+        "An approval that names no commit is of the diff that was shown.",
+        replaced(reviews, "last_shown", lambda *_: None),
     ),
     _bug(
         "token-maker-approves",
@@ -279,6 +285,12 @@ _BUGS = (
         "avoid_the_owner",
         "Each changed path needs the approval of one of its owners.",
         replaced(Owners, "_stands_for", lambda *_: True),
+    ),
+    _bug(
+        "exemption-covers-others",
+        "use_the_owners_request",
+        "A path's only owner is exempt only for their own commits.",
+        replaced(requirements, "_sole_author", lambda _access, facts, _merger: facts.pull.author),
     ),
     _bug(
         "client-writes-candidate",

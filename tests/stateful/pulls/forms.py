@@ -69,7 +69,7 @@ class Forms:
         path = f"pulls/{s.request.number}"
         if s.request.state != "open" or not all(s.tips):
             return
-        files = await s.team.ada.get(f"{path}/files")
+        files = await s.team.ada.get(f"{path}/files?names_only=1")
         kind = self.random.choice(("line", "file"))
         names = [each["filename"] for each in files if kind == "file" or each.get("patch")]
         if not names:
@@ -194,7 +194,8 @@ class Forms:
         on_files = [each for each in comments if each["subject_type"] == "file"]
         if not on_files or not s.git.merge_bases(*s.tips):
             return
-        names = {each["filename"] for each in await s.team.ada.get(f"{path}/files?per_page=100")}
+        files = await s.team.ada.get(f"{path}/files?per_page=100&names_only=1")
+        names = {each["filename"] for each in files}
         for each in on_files:
             is_current = each["line"] is not None
             require(is_current == (each["path"] in names), f"{each['path']}: {is_current=}")

@@ -18,6 +18,10 @@ OWNED = "docs/"
 CANDIDATES = "gh-readonly-queue/"
 
 
+def is_owned(path):
+    return path.startswith((OWNED, CODEOWNERS))
+
+
 @dataclass(eq=False)
 class Person:
     """People are compared by identity, so a new login changes nothing."""
@@ -105,7 +109,7 @@ class Review:
     base: str
     fork: str
     reading: object
-    """What the reviewer was shown. The model uses only its head."""
+    """What the reviewer was shown. The model uses only the ends of that diff."""
     at: Moment
     is_doubtful: bool = False
     """Whether the server may take it for the approval of an earlier diff."""
@@ -316,10 +320,10 @@ class Model:
         surely = unmet | ({"approvals"} if len(valid) < wanted else set())
         possibly = unmet | ({"approvals"} if len(certain) < wanted else set())
         needs_owners = rule.code_owners and not merger.is_among(rule.skip_review)
-        if needs_owners and self._is_owned(request, with_commits=method != "squash"):
+        if needs_owners and self.changes_owned(request, with_commits=method != "squash"):
             could_do, would_do = self._owners(request)
             # A rebase drops some commits.
-            is_sure = self._is_owned(request, with_commits=method == "merge")
+            is_sure = self.changes_owned(request, with_commits=method == "merge")
             if is_sure and could_do.isdisjoint(each.by for each in valid):
                 surely.add("owners")
                 situations.append("no owner")
@@ -338,7 +342,7 @@ class Model:
             situations.append("approval of an earlier head")
         return Judgment(surely, possibly, tuple(situations))
 
-    def _is_owned(self, request, *, with_commits):
+    def changes_owned(self, request, *, with_commits):
         """The base's file decides, or else that of ``main``, whatever the request does to it."""
         base = self.tips[self.base_of(request)]
         head = self.tips[request.head]
@@ -347,7 +351,7 @@ class Model:
             parents = self.git.git("rev-parse", f"{commit}^@").split()
             changed |= self.git.change(parents, commit).paths
         has_file = any(CODEOWNERS in self.git.files(each) for each in (base, self.tips[MAIN]))
-        return has_file and any(each.startswith((OWNED, CODEOWNERS)) for each in changed)
+        return has_file and any(map(is_owned, changed))
 
     def _owners(self, request):
         """Returns whose approval possibly satisfies the owned paths, and whose surely does."""
@@ -356,11 +360,22 @@ class Model:
         admins = {each for each in writers if each.role == "admin"}
         if leads & set(self.second_people(request)):
             return leads, leads
+        stand_ins = writers if self._is_surely_the_authors(request) else admins
         if leads == {request.author}:
-            return writers, writers
+            return writers, stand_ins
         if admins == {request.author}:
-            return writers, leads or writers
+            return writers, leads or stand_ins
         return leads | admins, leads or admins
+
+    def _is_surely_the_authors(self, request):
+        """Whether nobody else can have brought a commit into the request."""
+        moves = self.moves[request.head][request.opened_after :]
+        clients = {each.client for each in moves if each.new and each.updated is not request}
+        return (
+            clients | request.suspects | request.contributors <= {request.author}
+            and request.proposed_base == self.base_of(request)
+            and request.head not in self.rules
+        )
 
     def rule_for(self, request):
         return self.rules.get(self.base_of(request), Rule())
@@ -403,11 +418,18 @@ class Model:
         base = self.tips[name]
         head = self.tips[request.head]
         tree = git.merged(base, head)
-        if git.applied(approval.fork, approval.head, base) != tree:
-            return "other result of the same head" if approval.head == head else "other result"
-        if git.change([base], tree).paths - git.change([approval.fork], approval.head).paths:
-            return "unlisted path"
-        return None
+
+        def flaw_from(fork):
+            if git.applied(fork, approval.head, base) != tree:
+                return "other result of the same head" if approval.head == head else "other result"
+            if git.change([base], tree).paths - git.change([fork], approval.head).paths:
+                return "unlisted path"
+            return None
+
+        # A doubtful approval may be taken for one of the diff that was really read.
+        if approval.is_doubtful and not flaw_from(approval.reading.fork):
+            return None
+        return flaw_from(approval.fork)
 
     def _doubt(self, request, approval, method):
         """Returns why an approval without a flaw need not count."""

@@ -25,6 +25,7 @@ class Reading(NamedTuple):
     files: list
     """The entries of ``GET …/pulls/N/files``."""
     commits: list
+    fork: str
 
     @property
     def paths(self):
@@ -85,6 +86,19 @@ def check_second_person(git, person, request, moves, base_tips):
         else:
             others |= brought
     require(not proposed & own - others, f"{person.login} has brought a commit in by a push")
+
+
+def check_own_commits(git, author, moves, base_tips, is_owned):
+    """An owned path changes only with its owner, or by the owner's own commits. This is for a merge
+    that neither an owner nor an admin has approved. ``moves`` are those of the request's branch."""
+    require(author.is_lead or author.role == "admin", "an owned path changes only with its owner")
+    own = set()
+    for move in moves:
+        if move.new and (move.updated or (move.client is author and not move.is_reviewed)):
+            own |= git.without(move.new, [move.old] if move.old else [])
+    for commit in git.without(moves[-1].new, base_tips) - own:
+        paths = sorted(filter(is_owned, git.change(git.parents(commit), commit).paths))
+        require(not paths, f"{paths} change without their owner, and not by the owner's commits")
 
 
 async def check_name(git, api, refs, branch, tip):

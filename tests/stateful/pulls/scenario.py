@@ -4,7 +4,7 @@ import random
 from collections import Counter
 
 from tests.stateful.pulls import oracle
-from tests.stateful.pulls.model import CANDIDATES, GROUP, Model, Person
+from tests.stateful.pulls.model import CANDIDATES, GROUP, Model, Person, is_owned
 from tests.stateful.pulls.oracle import Reading, require
 from tests.support.asgi import ask
 from tests.support.github import WEB
@@ -184,6 +184,14 @@ class Scenario:
             moves = model.moves[request.head]
             oracle.check_second_person(self.git, approval.by, request, moves, base_tips)
             self.counts["oracle: approvals checked"] += 1
+
+        approvers = [approvals[login].by for login in row["approvers"]]
+        has_owner = any(each.is_lead or each.role == "admin" for each in approvers)
+        needs_owner = rule.code_owners and not merger.is_among(rule.skip_review)
+        if needs_owner and not has_owner and model.changes_owned(request, with_commits=False):
+            moves = model.moves[request.head]
+            oracle.check_own_commits(self.git, request.author, moves, base_tips, is_owned)
+            self.counts["oracle: own commits checked"] += 1
         return row["finding"] == "reviewed"
 
     async def _row_of_the_merge(self):
@@ -212,18 +220,22 @@ class Scenario:
             parents = [base, head] if method == "merge" else [base]
             require(git.parents(landed) == parents, f"the parents of a {method} are {parents}")
 
-    async def read(self):
-        """Returns what the request shows now, and checks that this is git's diff."""
+    async def read(self, person):
+        """Returns what the request shows this person now, and checks that this is git's diff."""
+        self.readings.pop((self.request, person), None)
         base, head = self.tips
         path = f"pulls/{self.request.number}"
-        files = await self.team.ada.get(f"{path}/files?per_page=100")
+        if person.is_disabled:  # the node must not take this for a reading by the admin
+            files = await self.team.ada.get(f"{path}/files?per_page=100&names_only=1")
+        else:
+            files = await self.apis[person].get(f"{path}/files?per_page=100")
         commits = await self.team.ada.get(f"{path}/commits?per_page=100")
         fork = self.git.merge_bases(base, head)[0]
         shown = sorted((each["additions"], each["deletions"]) for each in files)
         lines = self.git.git("diff", "--numstat", "--find-renames", fork, head).splitlines()
         counted = sorted(tuple(map(int, line.split()[:2])) for line in lines)
         require(shown == counted, f"the request shows the diff from {fork} to {head}")
-        return Reading(head, files, [each["sha"] for each in commits])
+        return Reading(head, files, [each["sha"] for each in commits], fork)
 
     async def check(self):
         """No branch has moved in another way, and the request shows what the model expects."""

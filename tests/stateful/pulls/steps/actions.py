@@ -93,7 +93,7 @@ async def give_verdict(s, person, *, approves, reading=None):
     body = {"event": "APPROVE" if approves else "REQUEST_CHANGES", "body": "Read it."}
     if reading:
         body["commit_id"] = reading.head
-    shown = reading or await s.read()
+    shown = reading or await s.read(person)
     answer = await write(s, person, "POST", "/reviews", body, must=person is not request.author)
     if answer:
         s.model.note_review(

@@ -70,7 +70,7 @@ async def promote(s):
 async def _land(s, author, reviewer, base, tip, method):
     await s.push(author, FRESH, tip)
     await open_request(s, author, FRESH, base)
-    await give_verdict(s, reviewer, approves=True, reading=await s.read())
+    await give_verdict(s, reviewer, approves=True, reading=await s.read(reviewer))
     mergers = [each for each in (author, reviewer) if s.model.may_merge_into(each, base)]
     require(await s.merge(s.random.choice(mergers), method), "two writers can land a change")
     await s.push(author, FRESH, None)

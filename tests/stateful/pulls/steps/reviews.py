@@ -15,7 +15,8 @@ from tests.stateful.pulls.steps.requests import close, toggle_draft
 @step(2)
 async def read(s):
     """The reviewer approves later, when the request may show something else."""
-    s.readings[s.request, s.anybody()] = await s.read()
+    person = s.anybody()
+    s.readings[s.request, person] = await s.read(person)
 
 
 @step(4)
@@ -25,7 +26,7 @@ async def approve(s):
     person = readers[0] if readers else s.anybody()
     reading = s.readings.pop((s.request, person), None)
     if reading is None or s.request.approvals_of(reading.head, person):
-        reading = await s.read() if s.chance(0.5) else None
+        reading = await s.read(person) if s.chance(0.5) else None
     await give_verdict(s, person, approves=True, reading=reading)
 
 

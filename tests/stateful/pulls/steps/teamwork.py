@@ -29,14 +29,19 @@ async def begin(s):
     await protect(s, MAIN, QUEUE_RULE)
 
 
-async def propose_and_ask(s):
-    """Keeps several entries in the queue. Their changes are often to the same lines."""
+async def _free_branch(s):
+    """Makes room for another request, and returns a name for its branch."""
     if len(s.model.open_requests()) > OPEN_MAX:
         s.request = s.model.open_requests()[0]
         await write(s, s.admin, "PATCH", "", {"state": "closed"}, must=True)
         s.request.state = "closed"
     taken = {each.head for each in s.model.open_requests()}
-    head = s.random.choice([each for each in BRANCHES if each not in taken])
+    return s.random.choice([each for each in BRANCHES if each not in taken])
+
+
+async def propose_and_ask(s):
+    """Keeps several entries in the queue. Their changes are often to the same lines."""
+    head = await _free_branch(s)
     author = s.anybody()
     start = s.model.tips[MAIN]
     if s.chance(0.25):
@@ -83,6 +88,38 @@ async def avoid_the_owner(s):
     for person in [each for each in s.model.second_people(request) if not each.is_lead][:2]:
         await give_verdict(s, person, approves=True)
     await (try_to_merge(s) if s.chance(0.5) else ask_for_a_merge(s))
+    return True
+
+
+async def use_the_owners_request(s):
+    """The only owner proposes a change. Often it is somebody else who then changes an owned path in
+    that request, which may be closed at the time."""
+    writers = [each for each in s.model.people if each.may_write]
+    others = [each for each in writers if each is not s.admin]
+    if not others:
+        return False
+    owner = s.random.choice([each for each in others if each.is_lead] or others)
+    for person in others:
+        if person.is_lead != (person is owner):
+            await s.edit(person, is_lead=person is owner)
+    head = await _free_branch(s)
+    await s.push(s.admin, head, None)
+    await s.push(owner, head, s.git.commit([s.model.tips[MAIN]], files={"typo": f"{len(s.trace)}"}))
+    await open_request(s, owner, head, MAIN)
+
+    pusher = s.admin if s.chance(0.4) else s.random.choice(writers)
+    is_closed = s.chance(0.3)
+    if is_closed:
+        await write(s, owner, "PATCH", "", {"state": "closed"}, must=True)
+    files = {f"{OWNED}five": f"{len(s.trace)}\n"}
+    await s.push(pusher, head, s.git.commit([s.tips[1]], files=files))
+    if is_closed:
+        await write(s, pusher, "PATCH", "", {"state": "open"}, must=True)
+    await _report(s, s.tips[1], "success")
+    for person in s.model.second_people(s.request):
+        if person.role != "admin":
+            await give_verdict(s, person, approves=True)
+    await try_to_merge(s)
     return True
 
 
@@ -215,6 +252,7 @@ WEIGHTS = {
     get_ready_and_ask: 8,
     approve_as_owner: 2,
     avoid_the_owner: 4,
+    use_the_owners_request: 3,
     restore_the_owners: 2,
     ask_for_a_merge: 3,
     cancel_a_merge: 1,

@@ -68,11 +68,12 @@ async def change_the_base_of_a_reader(s):
     await s.push(request.author, request.head, edited(s, [head]))
     if not await set_base(s, request.author, "side"):
         return False
-    reading = await s.read()
+    reader = s.random.choice(readers)
+    reading = await s.read(reader)
     await set_base(s, request.author, base)
     if s.chance(0.3):
         await s.push(s.admin, "side", None)
-    return await _approve_late(s, s.random.choice(readers), reading)
+    return await _approve_late(s, reader, reading)
 
 
 @step(2)
@@ -88,9 +89,26 @@ async def move_the_base_of_a_reader(s):
         return False
     if not await s.push(s.request.author, s.request.head, git.commit([head, part], tree)):
         return False
-    reading = await s.read()
+    reader = s.random.choice(readers)
+    reading = await s.read(reader)
     await push_with_exemption(s, s.base, part)
-    return await _approve_late(s, s.random.choice(readers), reading)
+    return await _approve_late(s, reader, reading)
+
+
+@step(2)
+async def push_behind_a_reader(s):
+    """A commit arrives between the reading and an approval that names none, as gh sends it."""
+    readers = s.model.second_people(s.request)
+    if not readers or s.git.contains(*s.tips):
+        return False
+    reader = s.random.choice(readers)
+    await s.read(reader)
+    unread = s.git.commit([s.tips[1]], files={"late": _unread_line(s)})
+    if not await s.push(s.request.author, s.request.head, unread):
+        return False
+    path = f"pulls/{s.request.number}/reviews"
+    await s.send(reader, "POST", path, {"event": "APPROVE"}, must=False)
+    return True
 
 
 async def _approve_late(s, person, reading):
@@ -99,7 +117,7 @@ async def _approve_late(s, person, reading):
         return False
     await give_verdict(s, person, approves=True, reading=reading)
     if not await s.merge(s.request.author, s.random.choice(METHODS)) and s.chance(0.5):
-        await give_verdict(s, person, approves=True, reading=await s.read())
+        await give_verdict(s, person, approves=True, reading=await s.read(person))
         await s.merge(s.request.author, s.random.choice(METHODS))
     return True
 
