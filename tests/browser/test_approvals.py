@@ -56,6 +56,7 @@ def test_a_plain_comment_does_not_shorten_the_changes_since_a_verdict(people):
         expect(page.locator(".change")).to_have_count(2)
 
 
+@pytest.mark.long
 def test_a_pull_request_names_the_unusable_lines_that_it_brings(people):
     files = {"CODEOWNERS": "/ok/ @rob\n(live|test)/.* @rob\n/db/ @nobody\n"}
     _, address = people.propose("owners", files | {".gitlab/CODEOWNERS": "* @rob\n"})

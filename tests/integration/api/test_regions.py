@@ -19,6 +19,7 @@ from tests.support.in_process.moves import node_ids
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site as single_site
 from tests.support.in_process.terminal import Terminal, terminal
+from tests.support.pulls import ROLES, Team
 from tests.support.waiting import until
 
 WEB = "acme/web"
@@ -199,3 +200,16 @@ async def test_a_cluster_recovers_the_repositories_of_a_lost_remote_region(tmp_p
         assert WEB in (await shell.run("repo recover --all --from us --accept-loss")).out
         assert (await shell.rest("GET", f"/repos/{WEB}/voters")).body["voters"] == HOME
         assert (await shell.rest("GET", f"/repos/{WEB}/refs")).body["refs"][0]["oid"] == tip
+
+
+@pytest.mark.long
+async def test_a_diff_that_a_read_replica_is_asked_for_counts_as_shown(tmp_path):
+    async with two_regions(tmp_path) as site:
+        site.auth = {"Authorization": f"Bearer {(await site.account('root', admin=True)).token}"}
+        t = Team(site, {name: (await site.account(name)).token for name in ROLES})
+        await site.create(WEB, {"README.md": "hello\n"}, grants=ROLES)
+        number = await t.propose("topic")
+        replica, _ = await copied(site, WEB)
+        assert await t.at(replica, "carol").get(f"pulls/{number}/files")
+        await t.write("topic", "unseen", "1\n")
+        await t.review(number, status=422)
