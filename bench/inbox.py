@@ -88,6 +88,7 @@ class Site:
             self._call(author, "POST", name, "pulls", body)
         client.close()
         self._call(AUTHOR, "POST", name, "pulls/1/requested_reviewers", {"reviewers": [REVIEWER]})
+        self._call(REVIEWER, "POST", name, "pulls/2/requested_reviewers", {"reviewers": [AUTHOR]})
 
     def _call(
         self, by: str, method: str, name: str, path: str, body: Mapping[str, Any] | None = None

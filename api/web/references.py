@@ -5,8 +5,9 @@
 <!--ref-->#12<!--/ref-->        a pull request
 <!--ref-->1a2b3c4<!--/ref-->    a commit
 
-A reference stays text if it leads nowhere, or to something that the reader may not see. Guests get
-a link for every name, so that they cannot tell which names exist.
+A reference stays text if it leads nowhere, or to something that the reader may not see. So does
+a name whose mention tells nobody. Guests get a link for every name, so that they cannot tell which
+names exist.
 """
 
 import re
@@ -21,6 +22,7 @@ from node.common.lru_cache import LruCache
 from node.ports.errors import NodeError
 from node.protocol.model.ids import Position, RepoId
 from node.pulls.owners.names import OwnerNames
+from node.pulls.review_requests import may_be_asked
 from node.service.pulls.store import closed_ref, open_ref
 from node.workers.html.commit_ids import CommitIdsJob
 
@@ -73,7 +75,7 @@ def _of_names(req: PageRequest, words: Collection[str]) -> dict[str, str]:
     targets = {}
     for word in words:
         name = owners.resolve(word.lower())
-        if name:
+        if name and may_be_asked(access, repository, name):
             term = "author" if access.user(name) else "review-requested"
             targets[word] = f"{search}{term}:{name}"
     return targets

@@ -3,8 +3,10 @@
     event                                  who is told
     a review is requested                  that account, or the group's members
     a review or a comment                  the author, whoever is mentioned, the thread's writers
-    a push after a veto, or one that       that reviewer
-      outdates an approval
+    an edit that adds a mention            that account, or the group's members
+    a push after a veto, or a push or a    that reviewer
+      new base that outdates an approval
+    a request for a review is declined     the author
     a required status fails, or an         the author, and whoever has asked for the merge
       automatic merge ends unmerged
     a merge or a close                     the author
@@ -19,10 +21,11 @@ from enum import Enum
 from typing import NamedTuple
 
 from node.access.state import AccessState
+from node.access.teams import by_slug
 from node.protocol.model.ids import RepoId
 from node.pulls import people
 from node.pulls.records import IDS_PER_REQUEST, Comment, Pull, Review
-from node.pulls.review_requests import accounts_behind
+from node.pulls.review_requests import accounts_behind, may_be_asked
 
 _CONVERSATION = 0
 """The conversation counts as one thread."""
@@ -39,12 +42,23 @@ class Reason(Enum):
     STATUS_FAILED = "status-failed"
     VETOED = "vetoed"
     APPROVED = "approved"
+    DECLINED = "declined"
     MENTIONED = "mentioned"
+    GROUP_MENTIONED = "group-mentioned"
     ANSWERED = "answered"
     """Somebody has written in a thread in which this person had written."""
     COMMENTED = "commented"
     MERGED = "merged"
     CLOSED = "closed"
+    NOBODY_ASKED = "nobody-asked"
+    """This and the following reasons apply only if no other does (``last_resort.py``)."""
+    DRAFT = "draft"
+    AUTHOR_GONE = "author-gone"
+    CI = "ci"
+
+    @property
+    def is_for_group(self) -> bool:
+        return self in (Reason.GROUP_REQUESTED, Reason.GROUP_MENTIONED)
 
 
 _RANKS = {reason: rank for rank, reason in enumerate(Reason)}
@@ -52,7 +66,7 @@ _RANKS = {reason: rank for rank, reason in enumerate(Reason)}
 
 class Notice(NamedTuple):
     name: str
-    """An account, or for ``GROUP_REQUESTED`` a group. It may be a former name."""
+    """An account, or a group if the reason is for one. It may be a former name."""
     reason: Reason
     by: str = ""
     """Who has acted, if that is known."""
@@ -106,15 +120,38 @@ def told(
     """Returns the accounts that the notices reach, by their present names, each with one notice.
     Nobody is told of their own action, or of what they may not read."""
     reached: dict[str, Notice] = {}
-    for notice in by_rank(notices):
-        is_for_group = notice.reason is Reason.GROUP_REQUESTED
-        if not is_for_group and not access.user(people.present(access, notice.name)):
+    for notice in by_rank(resolved(access, each) for each in notices):
+        if not notice.reason.is_for_group and not access.user(people.present(access, notice.name)):
             continue
-        excluded = [notice.by, pull.author] if is_for_group else [notice.by]
+        if is_for_outsiders(access, repository, notice):
+            continue
+        is_request = notice.reason is Reason.GROUP_REQUESTED
+        excluded = [notice.by, pull.author] if is_request else [notice.by]
         for account in accounts_behind(access, repository, notice.name):
             if not people.is_among(access, account, filter(None, excluded)):
                 reached.setdefault(account, notice)
     return reached
+
+
+def resolved(access: AccessState, notice: Notice) -> Notice:
+    """Turns the mention of a group, or of ``ORGANIZATION/TEAM``, into a notice for that group."""
+    if notice.reason is not Reason.MENTIONED:
+        return notice
+    first, _, slug = notice.name.partition("/")
+    name = access.present_owner(first)
+    if slug:
+        team = by_slug(access, name, slug)
+        name = team.group if team else ""
+    if name and access.members(name):
+        return notice._replace(name=name, reason=Reason.GROUP_MENTIONED)
+    return notice
+
+
+def is_for_outsiders(access: AccessState, repository: RepoId, notice: Notice) -> bool:
+    """A group can be mentioned only where it could be asked for a review."""
+    if notice.reason is not Reason.GROUP_MENTIONED:
+        return False
+    return not may_be_asked(access, repository, people.present(access, notice.name))
 
 
 def by_rank(notices: Iterable[Notice]) -> list[Notice]:
@@ -124,6 +161,21 @@ def by_rank(notices: Iterable[Notice]) -> list[Notice]:
 
 def of_request(name: str, by: str = "", *, is_group: bool = False) -> list[Notice]:
     return [Notice(name, Reason.GROUP_REQUESTED if is_group else Reason.REQUESTED, by)]
+
+
+def of_decline(pull: Pull, by: str) -> list[Notice]:
+    """``by`` has declined a review, or has removed the request to somebody else."""
+    return [Notice(pull.author, Reason.DECLINED, by)]
+
+
+def of_edit(remarks: Sequence[Remark], identifier: int, names: Iterable[str]) -> list[Notice]:
+    """``names`` are the mentions that an edit of this text has added."""
+    return [
+        Notice(name, Reason.MENTIONED, each.author, identifier, each.kind)
+        for each in remarks
+        if each.id == identifier
+        for name in names
+    ]
 
 
 def of_text(pull: Pull, remarks: Sequence[Remark], identifier: int) -> list[Notice]:
@@ -171,7 +223,8 @@ def _invites_answer(review: Review, texts: Collection[int]) -> bool:
 
 
 def of_push(verdicts: Iterable[Review], by: str = "") -> list[Notice]:
-    """``verdicts`` are the vetoes that the push follows, and the approvals that it outdates."""
+    """``verdicts`` are the vetoes that the push follows, and the approvals that it or a new base
+    outdates."""
     reasons = {"approved": Reason.APPROVAL_OUTDATED, "changes_requested": Reason.PUSHED_AFTER_VETO}
     return [Notice(each.author, reasons[each.verdict], by, each.id) for each in verdicts]
 

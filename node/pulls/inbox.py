@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from node.access.rules import Right, Who, is_guest, right_of
 from node.access.state import AccessState
+from node.protocol.features import Feature
 from node.protocol.model.ids import RepoId
 from node.protocol.queries import (
     AWAITED_MAX,
@@ -18,11 +19,21 @@ from node.protocol.queries import (
     StandingVerdict,
 )
 from node.pulls.attention import Notice, Reason
+from node.pulls.last_resort import Turn, turn_of
 from node.pulls.records import Pull
 from node.pulls.requirements import standing_verdicts
 from node.pulls.unanswered import Names, Unanswered
 
 REQUESTS = (Reason.REQUESTED, Reason.GROUP_REQUESTED)
+_NEW_REASONS = (
+    Reason.DECLINED,
+    Reason.GROUP_MENTIONED,
+    Reason.NOBODY_ASKED,
+    Reason.DRAFT,
+    Reason.AUTHOR_GONE,
+    Reason.CI,
+)
+"""A reply has these only with ``Feature.WAITING_REASONS``."""
 
 
 class Item(NamedTuple):
@@ -48,7 +59,8 @@ class Known(NamedTuple):
 
     @property
     def names(self) -> set[str]:
-        """It matches only a query that has one of these among its ``names_in``."""
+        """It matches only a query that has one of these among its ``names_in``, unless its author
+        can no longer write."""
         pull = self.pull
         notified = (each.name for each in self.unanswered.notices)
         return {pull.author, *notified, *(each.author for each in pull.verdicts)}
@@ -70,14 +82,12 @@ def reported(
     authored = []
     waiting = []
     for repository, each in pulls:
-        unanswered = each.unanswered
-        if not may_wait(access, repository):
-            unanswered = Unanswered(withheld=unanswered.withheld)
+        turn = _at_level(access.level, turn_of(access, repository, each.unanswered))
         if is_about_another and is_guest(access, query.reader, repository):
-            notice = unanswered.for_guests().notice_for(reviewer)
+            notice = turn.for_guests().notice_for(reviewer)
         else:
-            notice = unanswered.notice_for(reviewer)
-        known[repository, each.pull.number] = unanswered, notice
+            notice = turn.notice_for(reviewer)
+        known[repository, each.pull.number] = turn, notice
         if notice:
             waiting.append(Item(repository, each.pull, notice))
         if each.pull.author in authors:
@@ -85,18 +95,18 @@ def reported(
 
     def completed(item: Item) -> Item:
         repository = item.repository
-        unanswered, notice = known[repository, item.pull.number]
+        turn, notice = known[repository, item.pull.number]
         for_guest = is_guest(access, query.reader, repository)
-        withheld = unanswered.withheld if for_guest else frozenset()
+        withheld = turn.unanswered.withheld if for_guest else frozenset()
         shown = []
         if item.pull.author in authors:
-            shown = awaited(access, repository, unanswered, AWAITED_MAX + 1, for_guest=for_guest)
+            shown = awaited(access, repository, turn, AWAITED_MAX + 1, for_guest=for_guest)
         pull = replace(
             item.pull,
             reviewers=tuple(each for each in item.pull.reviewers if each not in withheld),
             notice=_encoded(notice) if notice else None,
             awaited=tuple(map(_encoded, shown)),
-            seen=unanswered.seen_by(reviewer),
+            seen=turn.unanswered.seen_by(reviewer),
         )
         return item._replace(pull=pull)
 
@@ -121,19 +131,21 @@ def matches(
 def awaited(
     access: AccessState,
     repository: RepoId,
-    unanswered: Unanswered,
+    turn: Turn,
     count: int,
     *,
     for_guest: bool,
 ) -> list[Notice]:
     """Returns the first of those who are waited for."""
-    shown = unanswered.for_guests() if for_guest else unanswered
+    shown = turn.for_guests() if for_guest else turn
     return list(islice(shown.awaited(access, repository), count))
 
 
-def may_wait(access: AccessState, repository: RepoId) -> bool:
-    """Nobody can do anything in an archived repository."""
-    return not access.repository(repository).archived
+def _at_level(level: int, turn: Turn) -> Turn:
+    if Feature.WAITING_REASONS.allowed_at(level):
+        return turn
+    notices = tuple(each for each in turn.unanswered.notices if each.reason not in _NEW_REASONS)
+    return Turn(replace(turn.unanswered, notices=notices))
 
 
 def is_shown(access: AccessState, who: Who, repository: RepoId) -> bool:

@@ -27,7 +27,11 @@ _DELIMITERS = re.compile("[*_~]+")
 
 
 def mentioned_names(text: str) -> tuple[str, ...]:
-    """Returns the first ``MENTIONS_MAX`` distinct names, in lower case and without the ``@``.
+    return all_mentioned_names(text)[:MENTIONS_MAX]
+
+
+def all_mentioned_names(text: str) -> tuple[str, ...]:
+    """Returns the distinct names, in lower case and without the ``@``.
     A name may be of the form ``owner/team``, and need not exist.
 
     Code, links, HTML comments and quotations mention nobody. A text that exceeds ``STEPS_MAX`` is
@@ -41,7 +45,7 @@ def mentioned_names(text: str) -> tuple[str, ...]:
         for found in REFERENCE.finditer(part)
         if found["name"]
     )
-    return tuple(names)[:MENTIONS_MAX]
+    return tuple(names)
 
 
 def _own_words(text: str) -> Iterable[str]:

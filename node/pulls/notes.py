@@ -76,6 +76,8 @@ class Note(Struct, frozen=True, omit_defaults=True):
     The record has those under the same ID."""
     giver: str = ""
     """Who has asked for the automatic merge that this write enables, enqueues or lands."""
+    mentioned: tuple[str, ...] = ()
+    """The accounts and groups that an edited text mentions now, and did not mention before."""
 
     @property
     def was_open(self) -> bool:
@@ -117,7 +119,9 @@ def combining(actors: Sequence[str]) -> str:
     return msgspec.json.encode(_Combined(actors[:ACTORS_MAX])).decode()
 
 
-def encode(before: Pull | None, edited: Edited, removed: Sequence[Comment]) -> str:
+def encode(
+    before: Pull | None, edited: Edited, removed: Sequence[Comment], mentioned: Sequence[str] = ()
+) -> str:
     """Returns the note for a write, or an empty string if it has nothing to announce.
     ``removed`` has the comments and the texts of reviews that the write removes."""
     pull = edited.pull
@@ -149,6 +153,7 @@ def encode(before: Pull | None, edited: Edited, removed: Sequence[Comment]) -> s
         former_base=former_base,
         departure=departure,
         giver=_giver(pull, acts),
+        mentioned=tuple(mentioned) if any(act.action == "edited" for act in acts) else (),
     )
     return msgspec.json.encode(note).decode()
 

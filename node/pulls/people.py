@@ -1,7 +1,7 @@
 """Who may do what in a pull request. People are compared by their accounts' present names."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, islice
 from typing import NamedTuple
 
 from node.access.actors import Actor
@@ -11,6 +11,8 @@ from node.access.rules import CLUSTER, Right, Who, client_of, right_of
 from node.access.state import AccessState
 from node.protocol.model.ids import RepoId
 from node.pulls.records import Pull, branch_ref
+
+NEAREST_ADMINS_MAX = 5
 
 
 class Makers(NamedTuple):
@@ -73,6 +75,19 @@ def admins_of(access: AccessState, repository: RepoId) -> Iterator[str]:
     )
     admins = (name for name in names if right_now(access, name, repository) >= Right.ADMIN)
     return map(access.present_owner, admins)
+
+
+def nearest_admins(
+    access: AccessState, repository: RepoId, qualifies: Callable[[str], bool] = bool
+) -> tuple[str, ...]:
+    """Returns the admins to turn to. The cluster's admins are left alone if one of the repository's
+    own qualifies."""
+    admins = dict.fromkeys(admins_of(access, repository))
+    of_cluster = set(access.admins())
+    for names in ([each for each in admins if each not in of_cluster], admins):
+        if nearest := tuple(islice(filter(qualifies, names), NEAREST_ADMINS_MAX)):
+            return nearest
+    return ()
 
 
 def is_approver(

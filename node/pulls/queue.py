@@ -185,11 +185,9 @@ def _while_unmet(intent: Intent, unmet: Sequence[Unmet]) -> Step | None:
     first = unmet[0].requirement
     if first in _FINAL:
         return End(Why("unmet", detail))
-    if not intent.is_queued:
-        return None
     if first is Requirement.CONFLICT:
         return End(Why("conflict", detail))
-    return Dequeue(Why("unmet", detail))
+    return Dequeue(Why("unmet", detail)) if intent.is_queued else None
 
 
 def _as_first(build: Build, waited_ms: int) -> Step | None:

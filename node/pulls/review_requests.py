@@ -1,9 +1,9 @@
 """Who is asked for a review. A request names an account or a group.
 
-A request to a group goes to all of its present members, and the review of any of them answers it.
+A request to a group goes to all of its present members, and the verdict of any of them answers it.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Set
 from itertools import islice
 
 from msgspec.structs import replace
@@ -14,6 +14,7 @@ from node.ports.errors import EditRefused
 from node.protocol.model.ids import RepoId
 from node.pulls import people
 from node.pulls.edits import custom, joined
+from node.pulls.owners.approvals import Owners
 from node.pulls.owners.names import MEMBERS_EXAMINED, OwnerNames
 from node.pulls.owners.ownership import Ownership
 from node.pulls.records import REVIEWERS_MAX, Pull
@@ -67,7 +68,7 @@ def with_asked(access: AccessState, repository: RepoId, pull: Pull, typed: Colle
             continue
         if people.is_among(access, name, [pull.author]):
             raise custom("Review cannot be requested from pull request author")
-        if not _may_be_asked(access, repository, name):
+        if not may_be_asked(access, repository, name):
             raise custom(f"Reviews may only be requested from collaborators, not {each.lower()}")
     pull = _with(access, pull, wanted)
     owners = {people.present(access, each) for each in pull.asked_owners}
@@ -84,19 +85,29 @@ def without_asked(
 
 
 def answered_by(access: AccessState, pull: Pull, login: str) -> Pull:
-    """Ends the requests that this person's review answers. The author answers for no group."""
+    """Ends the requests that the latest review, which is this person's, answers. The other members
+    of a group stay asked after a comment, and after an approval that cannot count."""
     if people.is_among(access, login, [pull.author]):
         return pull
+    verdict = pull.reviews[-1].verdict
+    is_void = verdict == "approved" and people.is_among(access, login, pull.pushers)
+    if verdict == "commented" or is_void:
+        return _without(pull, access.all_names(login))
     return _without(pull, names_for(access, login))
 
 
-def with_owners(access: AccessState, repository: RepoId, pull: Pull, ownership: Ownership) -> Pull:
-    """Asks each owner once. It skips those who cannot approve, and those who have a verdict on the
-    present head."""
+def with_owners(
+    access: AccessState, repository: RepoId, pull: Pull, ownership: Ownership, *, are_required: bool
+) -> Pull:
+    """Asks each owner once, and the admins if a rule needs one in place of an owner. It skips those
+    who cannot approve, and those who have a verdict on the present head."""
     names = OwnerNames(access, repository)
     known = {people.present(access, each) for each in pull.asked_owners}
     barred = {people.present(access, each) for each in (pull.author, *pull.pushers)}
     owners = dict.fromkeys(owner for each in ownership.owned for owner in each.owners)
+    if are_required:
+        admins = _needed_admins(access, repository, pull, ownership, barred)
+        owners = dict.fromkeys(f"@{each}" for each in admins) | owners
     new: list[str] = []
     for owner in owners:
         if len(known) >= OWNERS_ASKED_MAX:
@@ -120,7 +131,15 @@ def with_owners(access: AccessState, repository: RepoId, pull: Pull, ownership: 
     return replace(pull, asked_owners=(*pull.asked_owners, *new))
 
 
-def _may_be_asked(access: AccessState, repository: RepoId, name: str) -> bool:
+def _needed_admins(
+    access: AccessState, repository: RepoId, pull: Pull, ownership: Ownership, barred: Set[str]
+) -> list[str]:
+    sole_author = pull.author if len(barred) == 1 else None
+    owners = Owners(access, repository, sole_author, lambda account: account not in barred)
+    return [name for each in owners.approvals(ownership, ()) for name in each.admins]
+
+
+def may_be_asked(access: AccessState, repository: RepoId, name: str) -> bool:
     """A group needs a member with a role. Otherwise the writer of any public repository could
     send mail to every group."""
     if access.user(name):

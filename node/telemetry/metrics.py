@@ -372,9 +372,8 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         gauge("mail_configured", "1 if this node has the settings for mail."),
         counter(
             "mails_total",
-            "Mails about pull requests: accepted, to be retried, given up, or beyond the limit on "
-            "mentions.",
-            result=("ok", "failed", "dropped", "limited"),
+            "Mails about pull requests: accepted, to be retried, or given up.",
+            result=("ok", "failed", "dropped"),
         ),
         optional(gauge("mail_oldest_seconds", "Age of the oldest unsent mail. Absent if unknown.")),
         counter(

@@ -23,4 +23,4 @@ def test_the_count_appears_after_the_page_and_follows_a_mark(browser, scene, tmp
         press(page, "Mark as done")
         expect(page.locator("#count strong")).to_have_text(str(earlier))
         expect(page.locator("#count")).to_be_visible(visible=earlier > 0)
-        expect(page.locator("#waiting")).to_have_count(0)
+        expect(page.locator("#waiting")).to_contain_text("Waiting for pia: nobody else is asked")

@@ -34,7 +34,7 @@ def populate(cluster: Lab, mark: str, admin: Browser) -> Guesses:
     assert all(each.fate is Fate.ACKNOWLEDGED for each in pushes), pushes
     must(admin, Call("DELETE", f"/api/v3/repos/{NAME}/git/refs/heads/removed"))
     records = {
-        "insiders": {"kind": "group"},
+        "insiders": {"kind": "group", "members": {"chief": "read"}},
         "town": {"autolinks": {"IN-": {"url": f"https://{mark}.example/<num>"}}},
         NAME: {"public": True},
     }

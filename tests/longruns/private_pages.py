@@ -54,8 +54,9 @@ GIVEN = "viewer/given"
 """It is transferred to the private owner."""
 
 COUNT = "/-/pulls/count"
-READABLE_WAITING = 2
-"""Of the pull requests that wait for the viewer, those in ``PUBLIC`` and ``OWN`` stay readable."""
+READABLE_WAITING = 4
+"""Of the pull requests that wait for the viewer, two each in ``PUBLIC`` and ``OWN`` stay
+readable."""
 
 OF_THE_SITE = (
     "/",

@@ -80,7 +80,7 @@ async def _own_row(req: PageRequest, item: Item) -> Row:
     pull = item.pull
     row = _row(req, item)
     own = decoded(pull.notice) if pull.notice else None
-    others = [decoded(each) for each in pull.awaited or () if each.name != row.author]
+    others = [decoded(each) for each in pull.awaited or () if not own or each.name != row.author]
     row = row._replace(waiting=in_words(state, own, others))
 
     local = await _local_copy(req, item)

@@ -16,6 +16,7 @@ from node.ports.errors import NodeError
 from node.protocol.queries import AWAITED_MAX
 from node.pulls import inbox, people
 from node.pulls.attention import Notice, Reason
+from node.pulls.last_resort import turn_of
 from node.pulls.unanswered import Names, Unanswered
 from node.service.pulls.store import Stored
 
@@ -34,9 +35,21 @@ _WORDS = {
     Reason.STATUS_FAILED: ("A required status has failed", "a required status has failed"),
     Reason.VETOED: ("{by} requested changes", "{by} requested changes"),
     Reason.APPROVED: ("{by} approved", "{by} approved"),
+    Reason.DECLINED: ("{by} declined to review it", "{by} declined to review it"),
     Reason.MENTIONED: ("{by} mentioned you", "mentioned by {by}"),
+    Reason.GROUP_MENTIONED: ("{by} mentioned {name}", "mentioned by {by}"),
     Reason.ANSWERED: ("{by} answered", "{by} answered"),
     Reason.COMMENTED: ("{by} commented", "{by} commented"),
+    Reason.NOBODY_ASKED: (
+        "Nobody else is asked. Request a review, merge it, or make it a draft",
+        "nobody else is asked",
+    ),
+    Reason.DRAFT: ("It is a draft", "it is a draft"),
+    Reason.AUTHOR_GONE: (
+        "Its author can no longer write here. Request a review, merge it, or close it",
+        "its author can no longer write here",
+    ),
+    Reason.CI: ("", "the automatic merge needs its result"),
 }
 """The words for the person who is waited for, and those for everybody else."""
 _FRAGMENTS = {
@@ -61,7 +74,7 @@ class Waiting(NamedTuple):
     others: Sequence[Awaited] = ()
     has_more: bool = False
     seen: str = ""
-    """It is sent back with "Mark as done"."""
+    """It is sent back with "Mark as done", and is empty if a mark would end nothing."""
 
 
 async def waiting_for(
@@ -72,18 +85,18 @@ async def waiting_for(
     repository = req.register.repository
     found: Sequence[Unanswered] = ()
     with suppress(NodeError):
-        if inbox.may_wait(state, repository):
-            found = await req.service.pulls.attention.unanswered(req.register, stored)
+        found = await req.service.pulls.attention.unanswered(req.register, stored)
     names = Names.of(state, people.login_of(req.who) if req.signed_in else "")
     for_guest = not req.is_open and is_guest(state, req.who.holder, repository)
     entries = {}
     for each, unanswered in zip(stored, found, strict=False):
+        turn = turn_of(state, repository, unanswered)
         # One may be the viewer, and another shows that there are more.
-        awaited = inbox.awaited(state, repository, unanswered, shown_max + 2, for_guest=for_guest)
-        own = unanswered.notice_for(names)
-        others = [notice for notice in awaited if notice.name not in names.own]
+        awaited = inbox.awaited(state, repository, turn, shown_max + 2, for_guest=for_guest)
+        own = turn.notice_for(names)
+        others = [notice for notice in awaited if not (own and notice.name in names.own)]
         waiting = in_words(state, own, others, shown_max)
-        entries[each.pull.number] = waiting._replace(seen=unanswered.seen_by(names) if own else "")
+        entries[each.pull.number] = waiting._replace(seen=turn.unanswered.seen_by(names))
     return entries
 
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from node.access.records import SYSTEM
 from node.hooks.mail.message import Mail, one_line
-from node.hooks.mail.news import FailedStatus, WaitingMail
+from node.hooks.mail.news import BaseDeleted, FailedStatus, WaitingMail
 from node.hooks.request_events import Pushed
 from node.pulls import muting
 from node.pulls.attention import Reason, description_id
@@ -30,6 +30,7 @@ _ABOUT_TEXTS = {
     Reason.VETOED,
     Reason.APPROVED,
     Reason.MENTIONED,
+    Reason.GROUP_MENTIONED,
     Reason.ANSWERED,
     Reason.COMMENTED,
 }
@@ -41,6 +42,7 @@ _WHY = {
     Reason.MERGE_ENDED: "you have opened this pull request, or asked for its merge",
     Reason.STATUS_FAILED: "you have opened this pull request, or asked for its merge",
     Reason.MENTIONED: "you were mentioned",
+    Reason.GROUP_MENTIONED: "your group was mentioned",
     Reason.ANSWERED: "you have written in this thread",
 }
 _HTML_START = '<!DOCTYPE html>\n<html lang="en"><body style="font-family:sans-serif">'
@@ -110,7 +112,12 @@ def _story(waiting: WaitingMail, pull: Pull, texts: Sequence[Comment], name: str
         if notice.reason is Reason.PUSHED_AFTER_VETO:
             return _Story(f"{pushed} after you requested changes.", "merge")
         return _Story(f"{pushed}, so your approval no longer counts.", "merge")
+    if isinstance(cause, BaseDeleted) or notice.reason is Reason.APPROVAL_OUTDATED:
+        moved = f"The base of {name} is now {pull.base}"
+        return _Story(f"{moved}, so your approval no longer counts.", "merge")
 
+    if notice.reason is Reason.DECLINED:
+        return _of_decline(by, pull, name)
     if notice.reason in (Reason.REQUESTED, Reason.GROUP_REQUESTED):
         return _of_request(waiting, pull, name)
     if notice.reason in _ABOUT_TEXTS:
@@ -127,12 +134,26 @@ def _of_request(waiting: WaitingMail, pull: Pull, name: str) -> _Story:
     return _Story(sentence, quotes=[_Quote(pull.body or "")])
 
 
+def _of_decline(by: str, pull: Pull, name: str) -> _Story:
+    if any(done.login == by for done in pull.done):
+        return _Story(f"{by} declined to review {name}.", "waiting")
+    return _Story(f"{by} removed a request for a review of {name}.", "waiting")
+
+
 def _of_texts(
     waiting: WaitingMail, pull: Pull, texts: Sequence[Comment], name: str
 ) -> _Story | None:
     notice = waiting.notice
+    cause = waiting.news.cause
+    whom = f"your group {notice.name}" if notice.reason.is_for_group else "you"
+    if isinstance(cause, Note) and cause.mentioned:
+        sentence = f"{notice.by} edited a text of {name}, and mentioned {whom}."
+        if notice.id == description_id(pull):
+            return _Story(sentence, quotes=[_Quote(pull.body or "")])
+        edited = next((each for each in texts if each.id == notice.id), None)
+        return edited and _Story(sentence, _anchor_of(edited), [_quote_of(edited)])
     if notice.id == description_id(pull):
-        sentence = f"{notice.by} opened {name}, and mentioned you."
+        sentence = f"{notice.by} opened {name}, and mentioned {whom}."
         return _Story(sentence, quotes=[_Quote(pull.body or "")])
     quotes = [_quote_of(each) for each in sorted(texts, key=lambda each: each.kind != "review")]
     review = next((each for each in pull.reviews if each.id == notice.id), None)
@@ -183,6 +204,8 @@ def _quote_of(comment: Comment) -> _Quote:
 
 
 def _anchor_of(comment: Comment) -> str:
+    if comment.kind == "review":
+        return f"pullrequestreview-{comment.id}"
     return f"discussion_r{comment.id}" if comment.kind == "line" else f"issuecomment-{comment.id}"
 
 

@@ -22,7 +22,6 @@ from node.hooks.mail import progress
 from node.hooks.mail.content import Place, composed
 from node.hooks.mail.hook import has_pulls, mail_hook
 from node.hooks.mail.mailer import Mailer
-from node.hooks.mail.mention_limit import MentionLimit
 from node.hooks.mail.news import PullNews, Told, WaitingMail
 from node.hooks.outbox import Entry, Outbox, RequestQueue
 from node.hooks.outboxes import NOTHING, DeliveryResult, Outboxes, Unfinished, send_due
@@ -36,7 +35,6 @@ from node.protocol.model.change import Change
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.pulls import attention, muting, people
-from node.pulls.attention import Reason
 from node.pulls.records import Pull
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader
@@ -65,7 +63,7 @@ class MailDelivery:
         access: AccessRecords,
         mailer: Mailer,
     ) -> None:
-        self.results = Counter({"ok": 0, "failed": 0, "dropped": 0, "limited": 0})
+        self.results = Counter({"ok": 0, "failed": 0, "dropped": 0})
         self._env = env
         self._journal = storage.journal
         self._replicas = replicas
@@ -73,7 +71,6 @@ class MailDelivery:
         self._mailer = mailer
         self._reader = Reader(env, cluster)
         self._outboxes = Outboxes()
-        self._mentions = MentionLimit()
 
     def subscribe_to_pulls(self, pulls: PullRecords, news: PullNews) -> None:
         self._pulls = pulls
@@ -143,22 +140,13 @@ class MailDelivery:
         return [mail for each in found for mail in self._addressed(register, each, version)]
 
     def _addressed(self, register: Register, told: Told, version: int) -> list[WaitingMail]:
-        """The limit on mentions spares those who are told for another reason too."""
-        access = self._access.state
-        reached = partial(attention.told, access, register.repository, told.pull)
-        others = (each for each in told.notices if each.reason is not Reason.MENTIONED)
-        involved = reached(others)
-        mails = []
-        for account, notice in reached(told.notices).items():
-            mail = WaitingMail(account, notice, told.news, version)
-            if not self._address(register.repository, told.pull, account):
-                continue
-            writer = people.identity(access, told.news.by)
-            if account in involved or self._mentions.admits(writer, told.news.at_ms, mail.id):
-                mails.append(mail)
-            else:
-                self.results["limited"] += 1
-        return mails
+        repository = register.repository
+        reached = attention.told(self._access.state, repository, told.pull, told.notices)
+        return [
+            WaitingMail(account, notice, told.news, version)
+            for account, notice in reached.items()
+            if self._address(repository, told.pull, account)
+        ]
 
     async def _send(
         self, hook: Hook, register: Register, cursor: HookCursor, entry: Entry

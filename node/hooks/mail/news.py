@@ -19,6 +19,12 @@ class FailedStatus(NamedTuple):
     url: str
 
 
+class BaseDeleted(NamedTuple):
+    """Another branch has taken the place of a pull request's base."""
+
+    branch: str
+
+
 class News(NamedTuple):
     """It gives each person at most one mail."""
 
@@ -27,7 +33,7 @@ class News(NamedTuple):
     number: int
     at_ms: int
     by: str
-    cause: Note | Pushed | FailedStatus
+    cause: Note | Pushed | FailedStatus | BaseDeleted
 
 
 class Told(NamedTuple):

@@ -36,6 +36,8 @@ class Approval(NamedTuple):
     """The accounts whose approvals satisfy the need."""
     is_undone: bool = False
     """Whether only the commits change these paths, and the result does not."""
+    admins: tuple[str, ...] = ()
+    """The admins to turn to, if one must stand in for the owners."""
 
 
 class Owners:
@@ -57,6 +59,7 @@ class Owners:
         self._need_of = cache(self._need_of_owner)
         self._is_behind = cache(self._stands_for)
         self._without_owner = cache(self._need_of_admins)
+        self._nearest_admins = cache(self._find_admins)
 
     def approvals(self, ownership: Ownership, approvers: Sequence[str]) -> list[Approval]:
         return [self._approval(each, approvers) for each in ownership.owned if not each.is_optional]
@@ -69,7 +72,8 @@ class Owners:
             return Approval(owned, Needs.OWNER, by_owners)
         needs = self._needs(owned.owners)
         if needs in (Needs.ADMIN, Needs.NEW_BRANCH):
-            return Approval(owned, needs, tuple(filter(self._is_admin, approvers)))
+            by_admins = tuple(filter(self._is_admin, approvers))
+            return Approval(owned, needs, by_admins, admins=self._nearest_admins())
         return Approval(owned, needs, tuple(approvers) if needs is Needs.ANYBODY else ())
 
     def _needs(self, owners: Sequence[str]) -> Needs:
@@ -96,8 +100,10 @@ class Owners:
         author = self._sole_author
         if author and self._is_admin(author) and all(each == author for each in admins):
             return Needs.ANYBODY
-        admins = people.admins_of(self._access, self._repository)
-        return Needs.ADMIN if any(map(self._may_approve, admins)) else Needs.NEW_BRANCH
+        return Needs.ADMIN if self._nearest_admins() else Needs.NEW_BRANCH
+
+    def _find_admins(self) -> tuple[str, ...]:
+        return people.nearest_admins(self._access, self._repository, self._may_approve)
 
     def _stands_for(self, owner: str, account: str) -> bool:
         name = self._names.resolve(owner)

@@ -40,7 +40,7 @@ def rows(approvals: Sequence[Approval]) -> list[Row]:
     """Those without an approval come first."""
     return [
         Row(
-            _whom(each),
+            _whom(each) + (f", such as {_either(each.admins)}" if each.admins else ""),
             _paths(each.owned.paths, each.owned.path_count),
             each.approvers,
             "" if each.approvers else _remarks(each),

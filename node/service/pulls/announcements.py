@@ -1,6 +1,6 @@
 """Connects pull requests to webhooks: the note of each write, and the records for its events."""
 
-from collections.abc import Set
+from collections.abc import Sequence, Set
 
 from msgspec.structs import replace
 
@@ -14,14 +14,18 @@ from node.service.pulls.store import PullStore, Stored
 
 
 async def note_for(
-    store: PullStore, register: Register, before: Stored | None, edited: Edited | None
+    store: PullStore,
+    register: Register,
+    before: Stored | None,
+    edited: Edited | None,
+    mentioned: Sequence[str] = (),
 ) -> str:
     if edited is None:
         return ""
     if before is None:
         return notes.encode(None, edited, ())
     ids = {each.id for each in before.pull.comments} - {each.id for each in edited.pull.comments}
-    return notes.encode(before.pull, edited, await store.comments(register, before, ids))
+    return notes.encode(before.pull, edited, await store.comments(register, before, ids), mentioned)
 
 
 class AnnouncedPulls:

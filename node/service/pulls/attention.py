@@ -5,7 +5,7 @@ Mentions and comparisons of commits never change, so they are cached by their in
 """
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -25,9 +25,11 @@ from node.pulls.unanswered import (
     Facts,
     Names,
     Unanswered,
+    is_of_another_diff,
     marked_as_done,
     passed_verdicts,
     unanswered,
+    unseen,
 )
 from node.service.access.authorizer import Access
 from node.service.metadata.records import Status
@@ -71,7 +73,7 @@ class Attention:
         return pull.is_open and any(
             self._is_same.get((register.repository, pull.head_oid, _diff_of(each))) is None
             for each in passed_verdicts(self._access.state, pull, pull.head_oid)
-            if each.verdict == "approved"
+            if each.verdict == "approved" and not is_of_another_diff(pull, each)
         )
 
     async def unanswered(self, register: Register, stored: Sequence[Stored]) -> list[Unanswered]:
@@ -85,7 +87,9 @@ class Attention:
             failing = self._failing(register, pull, statuses[pull.head_oid])
             failed_ms = min((status.at_ms for status in failing), default=None)
             outdated = await self._outdated(register, pull, pull.head_oid)
-            judge = partial(unanswered, self._access.state, Facts(pull, texts, outdated, failed_ms))
+            awaits_ci = self._awaits_ci(register, pull, statuses[pull.head_oid])
+            facts = Facts(pull, texts, outdated, failed_ms, awaits_ci)
+            judge = partial(unanswered, self._access.state, facts)
             is_short = len(texts) + len(pull.reviews) <= LOOP_REMARKS_MAX
             found[pull.number] = judge() if is_short else await asyncio.to_thread(judge)
         return [found.get(each.pull.number, Unanswered()) for each in stored]
@@ -150,9 +154,17 @@ class Attention:
 
     async def outdated_by(self, register: Register, pull: Pull, old: Oid, new: Oid) -> list[Review]:
         """Returns the verdicts whose reviewers are waited for after this push, and not before."""
-        after = await self._outdated(register, pull, new)
+        after = unseen(self._access.state, pull, await self._outdated(register, pull, new), new)
         before = await self._outdated(register, pull, old) if after else []
+        before = unseen(self._access.state, pull, before, old)
         return [verdict for verdict in after if verdict not in before]
+
+    async def outdated_by_base(self, register: Register, pull: Pull, former: str) -> list[Review]:
+        """Returns the approvals that have counted only while ``former`` was the base."""
+        if not pull.is_open or pull.base == former:
+            return []
+        outdated = await self._outdated(register, pull, pull.head_oid)
+        return [each for each in outdated if each.verdict == "approved" and each.base == former]
 
     async def _outdated(self, register: Register, pull: Pull, head: Oid) -> list[Review]:
         return [
@@ -164,7 +176,8 @@ class Attention:
     async def _is_lost(self, register: Register, pull: Pull, head: Oid, approval: Review) -> bool:
         """Whether the head has another change than the approved one, and a new approval would
         count. After the reviewer's own push, it would not."""
-        if await self._is_same_change(register, pull, head, _diff_of(approval)):
+        may_count = not is_of_another_diff(pull, approval)
+        if may_count and await self._is_same_change(register, pull, head, _diff_of(approval)):
             return False
         with suppress(HistorySkipped):
             pull = await self._reader.with_pushers(register, pull)
@@ -207,14 +220,27 @@ class Attention:
     def _failing(self, register: Register, pull: Pull, found: Sequence[Status]) -> list[Status]:
         if not any(status.state in FAILED for status in found):
             return []
+        required = self._required(register, pull, found)
+        return [status for status in required if status and status.state in FAILED]
+
+    def _awaits_ci(self, register: Register, pull: Pull, found: Sequence[Status]) -> bool:
+        if pull.intent is None:
+            return False
+        required = self._required(register, pull, found)
+        return pull.intent.is_queued or any(
+            not each or each.state == "pending" for each in required
+        )
+
+    def _required(
+        self, register: Register, pull: Pull, found: Sequence[Status]
+    ) -> Iterator[Status | None]:
+        """Yields the status that counts for each requirement, or ``None`` if there is none."""
         judge = judge_of(self._access.state, register.repository)
-        return [
-            status
-            for rule in self._reader.rules(register, pull)
-            for context, reporters in required_by(rule.protection)
-            for status in latest_counted(found, reporters, judge)
-            if status.state in FAILED and status.context.casefold() == context.casefold()
-        ]
+        for rule in self._reader.rules(register, pull):
+            for context, reporters in required_by(rule.protection):
+                counted = latest_counted(found, reporters, judge)
+                same = (each for each in counted if each.context.casefold() == context.casefold())
+                yield next(same, None)
 
 
 def _diff_of(review: Review) -> Diff:

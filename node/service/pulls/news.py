@@ -8,9 +8,10 @@ from contextlib import suppress
 from itertools import groupby
 
 from node.access.rules import client_of
-from node.hooks.mail.news import FailedStatus, News, Told
+from node.hooks.mail.news import BaseDeleted, FailedStatus, News, Told
 from node.hooks.request_events import Pushed, RequestEvent, is_copy
 from node.ports.errors import FetchFailed
+from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.metadata_refs import STATUSES_PREFIX
@@ -19,14 +20,14 @@ from node.pulls import attention
 from node.pulls.attention import Notice
 from node.pulls.errors import PullAbsent
 from node.pulls.notes import Act, Note
-from node.pulls.records import Comment, Pull
+from node.pulls.records import Comment, Pull, branch_ref
 from node.service.metadata.records import Status
 from node.service.metadata.retention import DECODER
 from node.service.metadata.statuses import of_commits
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.attention import FAILED, Attention
 from node.service.pulls.reads import PullReader, tip_of
-from node.service.pulls.store import Stored
+from node.service.pulls.store import OPEN_REFS, Stored
 
 WRITE_MS_MAX = 60_000
 """How long the write of a status is assumed to take at most."""
@@ -50,6 +51,7 @@ class PullNewsReader:
         for request in change.requests:
             if not is_copy(request):
                 found += [each async for each in self._of_statuses(register, request)]
+                found += [each async for each in self._of_deletions(register, request)]
         return [each for each in found if each.notices]
 
     async def texts(
@@ -87,6 +89,10 @@ class PullNewsReader:
         match act.action:
             case "review_requested":
                 return attention.of_request(act.login, by, is_group=act.is_group)
+            case "review_request_removed":
+                return attention.of_decline(pull, by)
+            case "edited":
+                return await self._of_edit(register, stored, note, act, by)
             case "opened" | "submitted" | "created":
                 remarks = await self._facts.remarks(register, stored)
                 return attention.of_text(pull, remarks, act.id or attention.description_id(pull))
@@ -96,6 +102,44 @@ class PullNewsReader:
                 is_merged = note.state == "merged"
                 return attention.of_close(pull, "" if note.giver else by, is_merged=is_merged)
         return []
+
+    async def _of_edit(
+        self, register: Register, stored: Stored, note: Note, act: Act, by: str
+    ) -> list[Notice]:
+        pull = stored.pull
+        notices = []
+        if note.former_base:
+            outdated = await self._facts.outdated_by_base(register, pull, note.former_base[0])
+            notices += attention.of_push(outdated, by)
+        if note.mentioned:
+            remarks = await self._facts.remarks(register, stored)
+            identifier = act.id or attention.description_id(pull)
+            mentions = attention.of_edit(remarks, identifier, note.mentioned)
+            notices += [each._replace(by=by) for each in mentions]
+        return notices
+
+    async def _of_deletions(self, register: Register, request: Request) -> AsyncIterator[Told]:
+        """A stacked pull request gets its new base without a write. Whoever has deleted the branch
+        may not know that, and so is told too."""
+        deleted = {
+            update.ref
+            for update in request.updates
+            if update.deletes and update.ref.startswith("refs/heads/")
+            if not is_candidate(update.ref, update.old)
+        }
+        if not deleted:
+            return
+        by = client_of(request.actor) or request.actor
+        for summary, _ in await self._reader.store.entries(register, OPEN_REFS):
+            # A later write has stored the new base.
+            if branch_ref(summary.base) not in deleted and summary.updated_ms < request.at_ms:
+                continue
+            pull = (await self._reader.get(register, summary.number)).pull
+            for base in {each.base for each in pull.reviews if branch_ref(each.base) in deleted}:
+                outdated = await self._facts.outdated_by_base(register, pull, base)
+                identifier = f"{register.repository} {request.txn} {pull.number} {base}"
+                news = News(identifier, pull.number, request.at_ms, by, BaseDeleted(base))
+                yield Told(news, pull, attention.of_push(outdated))
 
     async def _of_statuses(self, register: Register, request: Request) -> AsyncIterator[Told]:
         """A failure is no news once the branch has moved on."""

@@ -10,7 +10,8 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from functools import cache, partial
 from typing import NamedTuple
 
 from node.access.rules import Right, Who
@@ -22,7 +23,7 @@ from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.queries import LOCATIONS_MAX, CopyPulls, OpenPull, PullQuery, PullReport
-from node.pulls import inbox
+from node.pulls import inbox, people
 from node.pulls.inbox import Known
 from node.pulls.unanswered import merger_of
 from node.replica.parts import ClusterView, Environment, Storage
@@ -59,7 +60,8 @@ class _Judged(NamedTuple):
     inputs: _Inputs
     known: Known
     ruled: tuple[str, ...]
-    """Whom a failed status concerns if the rules require it. Those can change at any position."""
+    """Whose turn depends on the statuses that the rules require. Those can change at any
+    position."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +73,9 @@ class _Read:
     pulls: Mapping[int, _Judged]
     by_name: Mapping[str, Sequence[Known]]
     ruled: frozenset[str]
+    abandoned: dict[int, Sequence[Known]] = field(default_factory=dict)
+    """The requests whose authors can no longer write, by the latest version of the rights for
+    which a query has needed them."""
 
 
 class OpenPulls:
@@ -124,7 +129,8 @@ class OpenPulls:
 
         unread = [row.repository for row in outdated if row.repository not in current]
         unread += undecided
-        matching = self._matching(query, names, current)
+        abandoned = await self._abandoned(current) if query.reviewer else []
+        matching = self._matching(query, names, current, abandoned)
         copies = (
             CopyPulls(
                 row.repository,
@@ -167,8 +173,32 @@ class OpenPulls:
         reader = Who(query.reader, Right.FETCH, query.reader)
         return inbox.is_shown(self._access.state, reader, repository)
 
+    async def _abandoned(self, current: Mapping[RepoId, _Read]) -> list[tuple[RepoId, Known]]:
+        """These may wait for admins, whom no index of names has."""
+        found = []
+        examined = 0
+        for repository, read in current.items():
+            version = self._catalog.version
+            if version not in read.abandoned:
+                read.abandoned.clear()
+                read.abandoned[version] = self._of_former_writers(repository, read)
+                examined += len(read.pulls)
+            found += [(repository, each) for each in read.abandoned[version]]
+            if examined >= JUDGED_AT_ONCE:
+                examined = 0
+                await asyncio.sleep(0)
+        return found
+
+    def _of_former_writers(self, repository: RepoId, read: _Read) -> list[Known]:
+        may_write = cache(partial(people.may_write, self._access.state, repository=repository))
+        return [each.known for each in read.pulls.values() if not may_write(each.known.pull.author)]
+
     def _matching(
-        self, query: PullQuery, names: frozenset[str], current: dict[RepoId, _Read]
+        self,
+        query: PullQuery,
+        names: frozenset[str],
+        current: Mapping[RepoId, _Read],
+        abandoned: Sequence[tuple[RepoId, Known]],
     ) -> dict[RepoId, Collection[OpenPull]]:
         state = self._access.state
         candidates = {
@@ -177,8 +207,12 @@ class OpenPulls:
             if not read.by_name.keys().isdisjoint(names) and self._may_read(query, repository)
             for name in names
             for each in read.by_name.get(name, ())
-        }.values()
-        found = inbox.reported(state, query, candidates)
+        }
+        for repository, each in abandoned:
+            is_admin = people.right_now(state, query.reviewer, repository) >= Right.ADMIN
+            if is_admin and self._may_read(query, repository):
+                candidates[repository, each.pull.number] = repository, each
+        found = inbox.reported(state, query, candidates.values())
         by_number = defaultdict[RepoId, dict[int, OpenPull]](dict)
         for item in (*found.authored, *found.waiting):
             by_number[item.repository][item.pull.number] = item.pull
@@ -291,7 +325,7 @@ class OpenPulls:
         judged = {}
         for (_, inputs), pull, unanswered in zip(changed, pulls, found, strict=True):
             has_failed = any(each.state in FAILED for each in statuses[pull.head_oid])
-            ruled = (pull.author, merger_of(pull)) if has_failed else ()
+            ruled = (pull.author, merger_of(pull)) if has_failed or pull.intent else ()
             known = Known(inbox.listed(self._access.state, pull), unanswered)
             judged[pull.number] = _Judged(inputs, known, ruled)
         return judged

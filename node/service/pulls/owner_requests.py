@@ -14,7 +14,7 @@ from typing import NamedTuple
 from node.access.rules import Credential, Right
 from node.common.backoff import Backoff
 from node.common.tasks import Tasks
-from node.ports.errors import Busy, EditRefused, NodeError, RepositoryAbsent
+from node.ports.errors import Busy, EditRefused, HistorySkipped, NodeError, RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.effects import Apply
 from node.protocol.model.ids import NodeId, RepoId
@@ -82,7 +82,15 @@ class OwnerRequests:
         if self._is_on and not pull.draft and self._reader.has_branches(register, pull):
             with suppress(EditRefused):  # the change is too large
                 ownership = await commits.owners(register, pull.base_oid, pull.head_oid)
-                return with_owners(self._access.state, register.repository, pull, ownership)
+                rules = (each.protection for each in self._reader.rules(register, pull))
+                are_required = any(each.code_owners and each.needs_pull_request for each in rules)
+                return with_owners(
+                    self._access.state,
+                    register.repository,
+                    pull,
+                    ownership,
+                    are_required=are_required,
+                )
         return pull
 
     @property
@@ -153,6 +161,9 @@ class OwnerRequests:
             edited.pull = await self.added_to(attempt.register, edited.pull, attempt.commits)
 
         pull = (await self._reader.get(register, number)).pull
+        if pull.asked_owners:  # an admin must stand in for an owner who has pushed
+            with suppress(HistorySkipped):
+                pull = await self._reader.with_pushers(register, pull)
         if await self.added_to(register, pull, self._commits_for(self._by, _CLIENT)) != pull:
             caller = Caller(name, self._by, is_cluster=True)
             written = await self._writer.edit(caller, Right.WRITE, number, change)

@@ -37,6 +37,7 @@ from node.replica.parts import Environment
 from node.service.access.authorizer import Access
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.announcements import note_for
+from node.service.pulls.mentions import Mentions, NewMentions
 from node.service.pulls.reads import PullReader
 from node.service.pulls.remembered_commits import RememberedCommits
 from node.service.pulls.store import Prepared, Stored, written_refs
@@ -153,6 +154,7 @@ class PullWriter:
         self._quotas = quotas
         self._turns = turns
         self._commits_for = commits_for
+        self._mentions = Mentions(reader.store, access)
         # The first write of a burst needs no credit.
         self._pacing = Pacing(share=1.0, credit_s=(READER_BURST - 1) * READER_INTERVAL_S)
         self._limiter = ConcurrencyLimiter(
@@ -287,8 +289,12 @@ class PullWriter:
         counter: Counter | None = None,
     ) -> Written[Value] | None:
         register = attempt.register
+        who = attempt.who
+        mentions = NewMentions()
+        if edited:
+            mentions = await self._mentions.admit(register, who, attempt.now_ms, before, edited)
         prepared = await self.prepare(attempt, before, edited, counter)
-        note = await note_for(self._reader.store, register, before, edited)
+        note = await note_for(self._reader.store, register, before, edited, mentions.names)
         size_bytes = size_of(prepared.built.pack) if _adds_text(before, edited) else 0
         with await self._quotas.reserve(caller.name.key, size_bytes):
             admit = partial(self.admit, caller, right)
@@ -297,6 +303,7 @@ class PullWriter:
             )
         if outcome.kind is OutcomeKind.REJECTED:
             return None
+        self._mentions.charge(who, attempt.now_ms, mentions)
         if outcome.kind is OutcomeKind.COMMITTED:
             prepared.remember()
         return Written(value, register, outcome)

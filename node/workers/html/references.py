@@ -3,6 +3,9 @@
 An autolink becomes a link here, so a job names the autolinks that its reader may see. Any other
 reference is only enclosed in comments, because the result is cached for all readers.
 ``api/web/references.py`` then links it for each reader, if it leads somewhere.
+
+A name is marked only where it is a mention that tells somebody (``pulls/mentions.py``), and so
+neither in a quotation nor in a plain message.
 """
 
 import re
@@ -13,6 +16,7 @@ from html import escape, unescape
 from markupsafe import Markup
 
 from node.access.autolinks import PLACEHOLDER, Autolink
+from node.pulls.mentions import MENTIONS_MAX
 from node.pulls.references import LETTER, REFERENCE, prose_in
 from node.workers.charsets import visible
 
@@ -37,13 +41,13 @@ def marked_html(html: str, autolinks: Autolinks) -> Markup:
     """The HTML must be sanitized, so that ``<`` and ``>`` occur only as the ends of tags."""
     marker = _Marker(autolinks)
     html = str(html)  # a slice of Markup would escape whatever is added to it
-    spans = ((each.start, each.end) for each in prose_in(html))
-    return Markup(
-        "".join(
-            marker.marked(unescape(part)) or part if is_prose else part
-            for part, is_prose in _split(html, spans)
-        )
-    )
+    parts = []
+    at = 0
+    for start, end, is_quoted in prose_in(html):
+        prose = html[start:end]
+        parts += [html[at:start], marker.marked(unescape(prose), mentions=not is_quoted) or prose]
+        at = end
+    return Markup("".join(parts) + html[at:])
 
 
 def marked_message(text: str, autolinks: Autolinks) -> Markup:
@@ -76,19 +80,27 @@ class _Marker:
         self._autolinks = autolinks
         self._pattern = _pattern(autolinks)
         self._left = REFERENCES_MAX
+        self._names = set[str]()
 
-    def marked(self, prose: str) -> str:
+    def marked(self, prose: str, *, mentions: bool = False) -> str:
         """Returns HTML, or an empty string if there is nothing to mark."""
         html = []
         at = 0
         for found in self._pattern.finditer(prose):
             if not self._left:
                 break
+            if found.lastgroup == "name" and not (mentions and self._admits(found["name"].lower())):
+                continue
             if found.lastgroup:
                 self._left -= 1
                 html += [escape(prose[at : found.start()]), self._html_of(found, found.lastgroup)]
                 at = found.end()
         return "".join(html) + escape(prose[at:]) if html else ""
+
+    def _admits(self, name: str) -> bool:
+        if len(self._names) < MENTIONS_MAX:
+            self._names.add(name)
+        return name in self._names
 
     def _html_of(self, found: re.Match[str], group: str) -> str:
         if group in REFERENCE.groupindex:

@@ -1,23 +1,19 @@
 """Mail about pull requests, from nodes in this process to a real SMTP server."""
 
-from contextlib import asynccontextmanager
-
 import pytest
 from structlog.testing import capture_logs
 
-from node.catalog.mail import mail_since_ms
 from node.catalog.restoration import Restoration
-from node.hooks.mail import delivery, mention_limit
+from node.hooks.mail import delivery
 from node.hooks.mail.hook import MAIL
 from node.protocol.model.names import RepositoryName
 from node.pulls import muting
-from node.telemetry.readings import of_hooks
-from tests.support.fakes.mail import MailSink, text_of
+from tests.integration.hooks.post import mailing, say, shorten_pauses
+from tests.support.fakes.mail import text_of
 from tests.support.github import WEB
 from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.terminal import terminal
 from tests.support.merge_queue import Queue
-from tests.support.pulls import ROLES, team
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("unpaced_queries")]
@@ -27,68 +23,7 @@ WITHOUT_MAIL = {"smtp_url": None, "mail_from": None}
 
 @pytest.fixture(autouse=True)
 def _short_pauses(monkeypatch):
-    monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
-    monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.05)
-    monkeypatch.setattr("node.service.hooks.mail_switch.RETRY_S", 0.05)
-
-
-class Post:
-    """The mail of a team's site."""
-
-    def __init__(self, t, sink):
-        self.t = t
-        self.sink = sink
-        self.cluster = t.site.cluster
-
-    @property
-    def senders(self):
-        return [box.runtime.hooks for box in self.cluster.boxes.values() if box.up]
-
-    @property
-    def is_on(self):
-        return bool(mail_since_ms(self.cluster[A].service.access.state.lists))
-
-    def readings(self, node=A):
-        found = of_hooks(self.cluster[node].runtime.hooks)
-        return {(each.name, *each.labels): each.value for each in found}
-
-    async def settle(self):
-        for sender in self.senders:
-            await sender._follow_newest()
-        await until(
-            lambda: not any(each.backlogs.waiting(None) for each in self.senders), every_s=0.02
-        )
-
-    async def news(self):
-        """Returns the first sentence of each new mail, by account."""
-        await self.settle()
-        found = {name: said for name in (*ROLES, "eve") if (said := self.sink.sentences(name))}
-        self.last = self.sink.mails
-        self.sink.mails = []
-        return found
-
-    async def restart(self, node, **settings):
-        self.cluster.own_settings[node] = settings
-        await self.t.site.restart(node)
-        await until(lambda: self.cluster._is_ready(self.cluster[node]), every_s=0.02)
-        for name in ROLES:
-            setattr(self.t, name, self.t.at(A, name))
-
-
-@asynccontextmanager
-async def mailing(folder, nodes=(A,)):
-    with MailSink() as sink:
-        async with team(folder, nodes, **sink.settings) as t:
-            await t.site.account("eve")
-            await t.site.edit({name: {"email": f"{name}@example.org"} for name in (*ROLES, "eve")})
-            post = Post(t, sink)
-            await until(lambda: post.is_on)
-            yield t, post
-
-
-async def say(by, text, number=1):
-    made = await by("POST", f"issues/{number}/comments", {"body": text}, 201)
-    return f"issues/comments/{made.json['id']}"
+    shorten_pauses(monkeypatch)
 
 
 async def report(t, commit, state, context="ci"):
@@ -200,13 +135,7 @@ async def test_rights_choices_and_texts_count_as_they_are_when_a_mail_is_sent(
         assert (await post.news()).keys() == {"carol", "dave"}
         assert not any("hunter2" in text_of(each) for each in post.last)
 
-        # The author is told of a comment anyway, so his mention is beyond no limit.
-        monkeypatch.setattr(mention_limit, "MAILS_MAX", 1)
         await t.propose("other")
-        await t.ada("POST", "pulls/2/reviews", {"event": "COMMENT", "body": "@bob @carol @dave"})
-        assert (await post.news()).keys() == {"bob", "carol"}
-        assert post.readings()["mails_total", "limited"] == 1
-
         post.sink.refusals["bob@example.org"] = "452 4.2.2 The mailbox is full"
         await say(t.carol, "Ping", 2)
         await until(lambda: post.senders[0].mail_trouble().endswith("452 4.2.2"))

@@ -11,9 +11,8 @@ from node.access.state import AccessState
 from node.checks.mail import mail_flows
 from node.common.text.mail_settings import SmtpUrl, parse_sender, parse_smtp_url
 from node.config import plain
-from node.hooks.mail import mention_limit, progress
+from node.hooks.mail import progress
 from node.hooks.mail.content import QUOTE_LENGTH_MAX, Place, composed
-from node.hooks.mail.mention_limit import HOUR_MS, MentionLimit
 from node.hooks.mail.message import Mail, written
 from node.hooks.mail.news import News, WaitingMail
 from node.protocol.messages import HookCursor, MirrorProgress
@@ -136,14 +135,6 @@ def test_the_cluster_is_not_named_as_the_person_who_asks_a_code_owner():
 
 def test_a_deleted_comment_is_not_sent():
     assert composed(waiting(), PULL, [], PLACE) is None
-
-
-def test_mentions_are_limited_by_writer_and_hour_and_a_repeat_is_free(monkeypatch):
-    monkeypatch.setattr(mention_limit, "MAILS_MAX", 2)
-    limit = MentionLimit()
-    assert [limit.admits("eve", 5, each) for each in "abca"] == [True, True, False, True]
-    assert limit.admits("ada", 5, "c")
-    assert limit.admits("eve", HOUR_MS, "c")
 
 
 def test_the_progress_leaves_only_the_waiting_queues_to_another_node():

@@ -1,9 +1,12 @@
 """The table of who is told, and whom a pull request is then waiting for."""
 
+import dataclasses
+
 import pytest
 from msgspec.structs import replace
 
 from node.protocol.model.ids import RepoId
+from node.protocol.queries import PullQuery
 from node.pulls import attention, inbox, unanswered
 from node.pulls.attention import Reason, Remark
 from node.pulls.edits import Edited
@@ -81,7 +84,7 @@ def test_a_review_is_one_notice_for_each_person():
     told = story.review(
         "carol", "changes_requested", "@bob why?", "@dave @eve @carol @acme @nobody"
     )
-    assert told == {"bob": Reason.VETOED, "dave": Reason.MENTIONED}
+    assert told == {"bob": Reason.VETOED, "dave": Reason.MENTIONED, "ada": Reason.GROUP_MENTIONED}
     assert story.waiting == told
     comment = story.remarks[-1].id
     assert attention.of_text(story.pull, story.remarks, comment) == []
@@ -176,7 +179,7 @@ def test_a_mark_ends_every_notice_until_something_new_happens():
     story.comment("bob", "@carol")
     story.edited.change(reviewers=("carol",))
     story.done("carol")
-    assert story.waiting == {}
+    assert story.waiting == {"bob": Reason.DECLINED}
     assert story.pull.reviewers == ()
     assert story.comment("bob") == {"carol": Reason.ANSWERED}
     story.done("carol")
@@ -201,6 +204,18 @@ def test_a_guest_does_not_learn_whether_a_mentioned_account_exists(for_guest, na
     state = access(RECORDS | {WEB: {"public": True}})
     awaited = inbox.awaited(state, WEB, story.unanswered(), 5, for_guest=for_guest)
     assert [each.name for each in awaited] == names
+
+
+def test_a_reply_has_only_the_reasons_that_the_level_allows():
+    story = Story()
+    known = inbox.Known(inbox.listed(story.access, story.pull), story.unanswered())
+    query = PullQuery("bob", "bob", "bob", 0)
+    for level, reasons in ((9, []), (10, [Reason.NOBODY_ASKED])):
+        found = inbox.reported(
+            dataclasses.replace(story.access, level=level), query, [(WEB, known)]
+        )
+        assert [each.notice.reason for each in found.waiting] == reasons
+        assert len(found.authored[0].pull.awaited) == len(reasons)
 
 
 def test_a_close_is_told_and_leaves_nobody_waiting():

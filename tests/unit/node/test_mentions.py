@@ -38,6 +38,7 @@ NO_MENTIONS = (
     "<!-- ask\n\n@ada -->",
     "@adä @" + "a" * 65,
 )
+CROWD = " ".join(f"@u{number}" for number in range(MENTIONS_MAX + 1))
 
 
 @pytest.mark.parametrize(("text", "names"), MENTIONS.items())
@@ -50,7 +51,7 @@ def test_code_links_and_addresses_mention_nobody(text):
     assert mentioned_names(text) == ()
 
 
-@pytest.mark.parametrize("text", [*MENTIONS, *NO_MENTIONS])
+@pytest.mark.parametrize("text", [*MENTIONS, *NO_MENTIONS, "> @ada\n\n@bob", CROWD])
 def test_pages_mark_the_names_that_a_text_mentions(text):
     html = sanitized(comment_to_html(text), UncheckedTargets(Links("acme/web")))
     marked = re.findall("<!--ref-->@(.*?)<!--/ref-->", marked_html(html, ()).lower())

@@ -66,7 +66,7 @@ def test_no_unmet_requirement_lets_an_intent_proceed(requirement):
 def test_an_entry_that_loses_an_approval_waits_again_and_one_with_a_conflict_ends():
     assert step(BUILDING, SECOND, unmet=Requirement.APPROVALS) == Dequeue(Why("unmet", "Reason"))
     assert step(BUILDING, unmet=Requirement.CONFLICT) == End(Why("conflict", "Reason"))
-    assert step(WAITING, unmet=Requirement.CONFLICT) is None
+    assert step(WAITING, unmet=Requirement.CONFLICT) == End(Why("conflict", "Reason"))
 
 
 def test_without_a_queue_an_intent_lands_at_once_and_an_entry_leaves_first():

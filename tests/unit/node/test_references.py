@@ -34,7 +34,7 @@ def found_in(html):
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("Ask @ada about (#12), #3/#4 and 1a2b3c4.", ["@ada", "#12", "#3", "#4", "1a2b3c4"]),
+        ("Ask about (#12), #3/#4 and 1a2b3c4.", ["#12", "#3", "#4", "1a2b3c4"]),
         ("1a2b3c4..5d6e7f8", ["1a2b3c4", "5d6e7f8"]),
         ("1a2b3c4->5d6e7f8", ["1a2b3c4", "5d6e7f8"]),
         ("これは#1とJIRA-2を1a2b3c4で直す", ["#1", "https://j.example/2", "1a2b3c4"]),
@@ -55,6 +55,12 @@ def found_in(html):
 )
 def test_markdown_and_messages_have_the_same_references(render, text, expected):
     assert found_in(render(text)) == expected
+
+
+def test_a_name_is_marked_only_where_it_tells_somebody():
+    text = "> @bob on #1\n\nAsk @ada"
+    assert found_in(markdown(text)) == ["#1", "@ada"]
+    assert found_in(message(text)) == ["#1"]
 
 
 @pytest.mark.parametrize("render", [markdown, message])

@@ -60,7 +60,7 @@ async def test_a_request_waits_while_a_review_is_requested_or_a_verdict_is_outda
         await ask_carol(t, "topic")
         await t.propose("other", title="<b>Other</b>")
         assert await lists_of(t, "carol") == [links(1), []]
-        assert await lists_of(t, "bob") == [[], links(2, 1)]
+        assert await lists_of(t, "bob") == [links(2), links(2, 1)]
         own = words(await page_of(t, "bob"))
         assert "<b>Other</b>" in own
         assert "Waiting for carol" in own
@@ -78,7 +78,7 @@ async def test_a_request_waits_while_a_review_is_requested_or_a_verdict_is_outda
         assert await lists_of(t, "bob") == [[], []]
         assert await t.site.cluster[A].journal.with_open_pulls(10) == []
         await t.bob("PATCH", "pulls/2", {"state": "open"})
-        assert await lists_of(t, "bob") == [[], links(2)]
+        assert await lists_of(t, "bob") == [links(2), links(2)]
         assert (await t.site.stranger().get("/-/pulls")).status == 401
 
 

@@ -44,36 +44,31 @@ async def test_references_lead_only_to_what_exists_and_the_reader_may_see(t):
     await t.branch("abcdef0")
     tree = (await t.bob.get(f"git/commits/{tip}"))["tree"]["sha"]
     ops = {"organization": "acme", "name": "Ops"}
-    await t.site.edit({"acme-ops": {"kind": "group", "team": ops}})
+    members = {"dave": "read"}
+    await t.site.edit({"acme-ops": {"kind": "group", "team": ops, "members": members}})
     names = "@Carol @acme @acme/ops @nobody"
     text = f"{names} #1 #2 {tip[:7]} {removed} {removed[:8]} {tree} abcdef0 `@dave`"
     await t.propose("topic", body=text)
-    await t.bob("POST", "issues/1/comments", {"body": "@rita"})
+    await t.bob("POST", "issues/1/comments", {"body": "> @ada\n\n@rita"})
     message = {"message": f"Fix #1\n\n{text} @rita", "tree": tree, "parents": [tip]}
     commit = await t.bob.create("commits", **message)
     await t.bob("POST", "git/refs", {"ref": "refs/heads/more", "sha": commit})
 
-    common = {
-        "@Carol": f"{SEARCH}author:carol",
-        "@rita": f"{SEARCH}author:rita",
-        "#1": PULL,
-        tip[:7]: f"/{WEB}/commit/{tip}",
-    }
+    common = {"#1": PULL, tip[:7]: f"/{WEB}/commit/{tip}"}
+    for_members = common | dict.fromkeys((removed, removed[:8]), f"/{WEB}/commit/{removed}")
+    people = {"@Carol": f"{SEARCH}author:carol", "@rita": f"{SEARCH}author:rita"}
     member = await browser(t, "rita")
-    guests = t.site.stranger(), await t.site.account("gus")
-    for path in (PULL, f"/{WEB}/commit/{commit}"):
-        assert await links(member, path) == common | {
-            "@acme": f"{SEARCH}review-requested:acme",
-            "@acme/ops": f"{SEARCH}review-requested:acme-ops",
-            removed: f"/{WEB}/commit/{removed}",
-            removed[:8]: f"/{WEB}/commit/{removed}",
+    # A name is a link only if it tells somebody. The group acme has no members.
+    ops_link = {"@acme/ops": f"{SEARCH}review-requested:acme-ops"}
+    assert await links(member) == for_members | people | ops_link
+    assert await links(member, f"/{WEB}/commit/{commit}") == for_members
+    for guest in (t.site.stranger(), await t.site.account("gus")):
+        assert await links(guest, f"/{WEB}/commit/{commit}") == common
+        assert await links(guest) == common | people | {
+            "@acme": f"{SEARCH}author:acme",
+            "@acme/ops": f"{SEARCH}author:acme/ops",
+            "@nobody": f"{SEARCH}author:nobody",
         }
-        for guest in guests:
-            assert await links(guest, path) == common | {
-                "@acme": f"{SEARCH}author:acme",
-                "@acme/ops": f"{SEARCH}author:acme/ops",
-                "@nobody": f"{SEARCH}author:nobody",
-            }
     assert "Add topic" in await member.reads(f"{SEARCH}author:bob")
 
     # A cached text gets the link to a later request, but none for the numbers of an import.

@@ -9,12 +9,14 @@ from node.protocol.model.names import RepositoryName
 from node.service.metadata.statuses import of_commits
 from node.workers.pool import Workers
 from tests.support.github import WEB
+from tests.support.merge_queue import Queue
 from tests.support.page_forms import visit
 from tests.support.pulls import team, text
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
 PULL = f"/{WEB}/pull/1"
+IDLE = "Nobody else is asked"
 
 
 @pytest.fixture
@@ -27,7 +29,7 @@ async def t(tmp_path):
 async def why(t, name):
     """Returns why the pull request waits for this account, which every page must agree on."""
     page = await visit(t, name, PULL)
-    said = re.search(r"Waiting for you: (.*?) Mark as done", page.words)
+    said = re.search(r"Waiting for you: (.*?)(?: Mark as done|\. Request a review)", page.words)
     count = json.loads((await page.visitor.get("/-/pulls/count?now=1")).body)["count"]
     assert count == bool(said)
     listed = await page.open(page.visitor, f"/{WEB}/pulls")
@@ -67,7 +69,7 @@ async def test_only_a_push_that_changes_the_result_calls_an_approver_back(t):
 async def test_a_failed_status_counts_while_a_rule_requires_it(t):
     for context in ("lint", "build", "test"):
         await t.ada("POST", "statuses/topic", {"state": "failure", "context": context})
-    assert await why(t, "bob") is None
+    assert await why(t, "bob") == IDLE
     await t.protect(approvals=1, statuses=["Build", "test"])
     assert await why(t, "bob") == "A required status has failed"
 
@@ -83,7 +85,7 @@ async def test_a_failed_status_counts_while_a_rule_requires_it(t):
     await t.ada("POST", "statuses/topic", {"state": "error", "context": "test"})
     assert await why(t, "bob") == "A required status has failed"
     await t.ada("POST", "statuses/topic", {"state": "success", "context": "test"})
-    assert await why(t, "bob") is None
+    assert await why(t, "bob") == IDLE
 
 
 async def test_a_reader_marks_as_done_only_what_the_page_has_shown(t):
@@ -135,6 +137,48 @@ async def test_a_request_to_a_group_waits_for_its_members_until_one_reviews(t):
     assert "Waiting for leads Review requested" in (await visit(t, "bob", "/-/pulls")).words
     await t.review(1)
     assert await why(t, "dave") is None
+
+
+async def test_the_author_is_waited_for_if_nobody_else_is(t):
+    assert await why(t, "bob") == IDLE
+    assert "Mark as done" not in (await visit(t, "bob", PULL)).labels
+    await t.bob("POST", "pulls/1/requested_reviewers", {"reviewers": ["carol"]})
+    assert await why(t, "bob") is None
+    await t.site.edit({WEB: {"grants": {"carol": None}, "public": False}})
+    assert await why(t, "bob") == IDLE
+
+    await t.bob("PATCH", "pulls/1", {"draft": True})
+    assert await why(t, "bob") is None
+    assert "Waiting for bob: it is a draft" in (await visit(t, "bob", PULL)).words
+    await t.site.edit({WEB: {"public": True}})
+    assert "Waiting for bob" not in (await visit(t, None, PULL)).words
+
+
+async def test_an_automatic_merge_waits_for_ci_and_then_for_whoever_can_get_it_a_review(t):
+    await t.protect(approvals=1, statuses=["ci"])
+    queue = Queue(t)
+    await queue.ask(1)
+    assert await why(t, "bob") is None
+    assert "Waiting for CI" in (await visit(t, "bob", "/-/pulls")).words
+    await queue.report(await t.tip("topic"))
+    assert await why(t, "bob") == IDLE
+
+
+async def test_the_admins_are_waited_for_if_the_author_can_no_longer_write(t):
+    await t.review(1)
+    assert await why(t, "ada") is None
+    await t.site.edit({WEB: {"grants": {"bob": "read"}}})
+    assert await why(t, "ada") == "Its author can no longer write here"
+    assert await why(t, "dave") is None
+
+
+async def test_a_group_stays_asked_after_a_comment_and_after_the_approval_of_a_pusher(t):
+    await t.site.edit({"leads": {"kind": "group", "members": {"carol": "read", "dave": "read"}}})
+    await t.bob("POST", "pulls/1/requested_reviewers", {"team_reviewers": ["leads"]})
+    await t.review(1, "COMMENT")
+    await t.write("topic", "more", "1\n", by=t.carol)
+    await t.review(1)
+    assert await why(t, "dave") == "A review by leads is requested"
 
 
 async def test_the_count_forgets_what_its_account_may_no_longer_read_or_change(t):
