@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-merges test-nemesis test-farm test-crash test-upgrade test-tx-show test-uploads test-transfers test-mirrors test-seaweedfs test-site-loss test-proxies test-network test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gh gitea mailpit terraform oidc semantic-release ci-tools envoy network-tools clean
+.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-merges test-nemesis test-farm test-crash test-upgrade test-tx-show test-uploads test-transfers test-mirrors test-seaweedfs test-site-loss test-proxies test-network test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gh gitea mailpit terraform oidc semantic-release ci-tools envoy mail-servers network-tools clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -156,7 +156,7 @@ images: ## substitutes for the container images, from Debian's packages (root, m
 
 setup: system .venv/.installed ## git, rabbitmq-server if permitted, .venv with locked dependencies
 
-test-tools: setup watchers browser backend all-clients gh gitea terraform oidc semantic-release ci-tools envoy
+test-tools: setup watchers browser backend all-clients gh gitea terraform oidc semantic-release ci-tools envoy mail-servers
 
 system:
 	@tools/system
@@ -177,7 +177,7 @@ network-tools: system
 all-clients: system .venv/.installed
 	@tools/clients all
 
-gh gitea mailpit terraform semantic-release ci-tools envoy: .venv/.installed
+gh gitea mailpit terraform semantic-release ci-tools envoy mail-servers: .venv/.installed
 	@tools/$@
 
 oidc: system .venv/.installed
