@@ -42,6 +42,8 @@ class Reason(Enum):
     STATUS_FAILED = "status-failed"
     VETOED = "vetoed"
     APPROVED = "approved"
+    WITHDRAWN = "withdrawn"
+    DISMISSED = "dismissed"
     DECLINED = "declined"
     MENTIONED = "mentioned"
     GROUP_MENTIONED = "group-mentioned"
@@ -188,6 +190,7 @@ def of_texts(pull: Pull, remarks: Sequence[Remark], only: int | None = None) -> 
     """Yields the notices of every review and comment, or of ``only`` one."""
     writers = defaultdict[int, dict[str, None]](dict)
     texts = {remark.id for remark in remarks}
+    dismissed = {each.dismissal.comment: each for each in pull.reviews if each.dismissal}
     written: list[Review | Remark] = [*pull.reviews, *remarks]
     for each in sorted(written, key=lambda each: each.id):
         if isinstance(each, Review):
@@ -200,6 +203,9 @@ def of_texts(pull: Pull, remarks: Sequence[Remark], only: int | None = None) -> 
         identifier = each.review or each.id
         earlier = {} if each.thread is None else writers[each.thread]
         if only in (None, identifier):
+            if review := dismissed.get(identifier):
+                reason = Reason.WITHDRAWN if is_withdrawn(review) else Reason.DISMISSED
+                yield Notice(pull.author, reason, each.author, identifier, each.kind)
             for name in each.mentions:
                 yield Notice(name, Reason.MENTIONED, each.author, identifier, each.kind)
             for name in earlier:
@@ -207,6 +213,11 @@ def of_texts(pull: Pull, remarks: Sequence[Remark], only: int | None = None) -> 
             if each.review is None and each.thread is not None:
                 yield Notice(pull.author, Reason.COMMENTED, each.author, identifier, each.kind)
         earlier[each.author] = None
+
+
+def is_withdrawn(review: Review) -> bool:
+    """Whether its own author has dismissed it."""
+    return review.dismissal is not None and review.dismissal.by == review.author
 
 
 def _reason_of(review: Review) -> Reason:

@@ -26,6 +26,8 @@ from node.pulls.unanswered import Names, Unanswered
 
 REQUESTS = (Reason.REQUESTED, Reason.GROUP_REQUESTED)
 _NEW_REASONS = (
+    Reason.WITHDRAWN,
+    Reason.DISMISSED,
     Reason.DECLINED,
     Reason.GROUP_MENTIONED,
     Reason.NOBODY_ASKED,

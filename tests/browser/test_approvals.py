@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from tests.browser.colleagues import colleagues
+from tests.browser.colleagues import colleagues, press
 from tests.browser.examination import examine
 
 pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("browser")]
@@ -70,3 +70,19 @@ def test_a_pull_request_names_the_unusable_lines_that_it_brings(people):
             examine(page)
         page.get_by_role("link", name="Line 2 of CODEOWNERS").click()
         expect(page.locator("#L2")).to_contain_text("(live|test)")
+
+
+def test_a_withdrawn_approval_is_called_so(people):
+    number, address = people.propose("withdrawn")
+    people.call(people.rob, "POST", f"pulls/{number}/reviews", {"event": "APPROVE", "body": "Ok."})
+    with people.tab(people.rob) as page:
+        page.goto(address)
+        page.get_by_text("Withdraw your review").click()
+        page.get_by_label("Reason").fill("I have missed something.")
+        press(page, "Withdraw review")
+    with people.tab(people.pia) as page:
+        page.goto(address)
+        expect(page.locator("#waiting")).to_contain_text("rob withdrew a review")
+        expect(page.locator(".conversation")).to_contain_text("approved (withdrawn)")
+        expect(page.locator("main")).not_to_contain_text("commented")
+        expect(page.locator("main")).not_to_contain_text("dismissed")

@@ -35,6 +35,8 @@ _WORDS = {
     Reason.STATUS_FAILED: ("A required status has failed", "a required status has failed"),
     Reason.VETOED: ("{by} requested changes", "{by} requested changes"),
     Reason.APPROVED: ("{by} approved", "{by} approved"),
+    Reason.WITHDRAWN: ("{by} withdrew a review", "{by} withdrew a review"),
+    Reason.DISMISSED: ("{by} dismissed a review", "{by} dismissed a review"),
     Reason.DECLINED: ("{by} declined to review it", "{by} declined to review it"),
     Reason.MENTIONED: ("{by} mentioned you", "mentioned by {by}"),
     Reason.GROUP_MENTIONED: ("{by} mentioned {name}", "mentioned by {by}"),

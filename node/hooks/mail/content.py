@@ -13,7 +13,7 @@ from node.hooks.mail.message import Mail, one_line
 from node.hooks.mail.news import BaseDeleted, FailedStatus, WaitingMail
 from node.hooks.request_events import Pushed
 from node.pulls import muting
-from node.pulls.attention import Reason, description_id
+from node.pulls.attention import Reason, description_id, is_withdrawn
 from node.pulls.intents import CAUSES
 from node.pulls.notes import Note
 from node.pulls.records import Comment, Pull, Review
@@ -29,6 +29,8 @@ _VERDICTS = {
 _ABOUT_TEXTS = {
     Reason.VETOED,
     Reason.APPROVED,
+    Reason.WITHDRAWN,
+    Reason.DISMISSED,
     Reason.MENTIONED,
     Reason.GROUP_MENTIONED,
     Reason.ANSWERED,
@@ -163,8 +165,9 @@ def _of_texts(
         return None
 
     verb = "commented on"
-    if any(each.dismissal and each.dismissal.comment == notice.id for each in pull.reviews):
-        verb = "dismissed a review of"
+    dismissed = {each.dismissal.comment: each for each in pull.reviews if each.dismissal}
+    if notice.id in dismissed:
+        verb = f"{'withdrew' if is_withdrawn(dismissed[notice.id]) else 'dismissed'} a review of"
     elif texts[0].reply_to:
         verb = "replied on"
     return _Story(f"{notice.by} {verb} {name}.", _anchor_of(texts[0]), quotes)
@@ -172,7 +175,8 @@ def _of_texts(
 
 def _of_review(review: Review, name: str) -> str:
     sentence = f"{review.author} {_VERDICTS[review.verdict]} {name}."
-    return f"{sentence} That review has been dismissed since." if review.dismissal else sentence
+    ended = "withdrawn" if is_withdrawn(review) else "dismissed"
+    return f"{sentence} That review has been {ended} since." if review.dismissal else sentence
 
 
 def _of_outcome(waiting: WaitingMail, note: Note, name: str) -> _Story:

@@ -135,3 +135,13 @@ async def test_a_reviewer_is_told_that_a_new_base_has_voided_the_approval(tmp_pa
 
         await (await visit(t, "carol", f"/{WEB}/pull/2")).press("Mark as done")
         assert "carol declined to review it" in await list_of(t, "bob")
+
+
+@pytest.mark.parametrize(("by", "verb"), [("carol", "withdrew"), ("ada", "dismissed")])
+async def test_the_author_learns_whether_a_review_was_withdrawn_or_dismissed(tmp_path, by, verb):
+    async with mailing(tmp_path) as (t, post):
+        review = await t.review(await t.propose("topic"))
+        await post.news()
+        await getattr(t, by)("PUT", f"pulls/1/reviews/{review['id']}/dismissals", {"message": "No"})
+        assert (await post.news())["bob"] == [f"{by} {verb} a review of {WEB}#1."]
+        assert f"{by} {verb} a review" in await list_of(t, "bob")
