@@ -153,7 +153,7 @@ def _of_texts(
         if notice.id == description_id(pull):
             return _Story(sentence, quotes=[_Quote(pull.body or "")])
         edited = next((each for each in texts if each.id == notice.id), None)
-        return edited and _Story(sentence, _anchor_of(edited), [_quote_of(edited)])
+        return _Story(sentence, _anchor_of(edited), [_quote_of(edited)]) if edited else None
     if notice.id == description_id(pull):
         sentence = f"{notice.by} opened {name}, and mentioned {whom}."
         return _Story(sentence, quotes=[_Quote(pull.body or "")])

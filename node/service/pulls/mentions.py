@@ -35,7 +35,7 @@ COUNTS_MAX = 2000
 class NewMentions(NamedTuple):
     names: tuple[str, ...] = ()
     """The present names of the accounts and groups."""
-    count: int = 0
+    counted: int = 0
     """How many of them count toward ``HOURLY_MAX``."""
 
 
@@ -91,9 +91,9 @@ class Mentions:
 
     def charge(self, who: Who, now_ms: int, mentions: NewMentions) -> None:
         """Call this once the write may have happened."""
-        if mentions.count:
+        if mentions.counted:
             key = self._key(who, now_ms)
-            self._counts[key] = self._counts.get(key, 0) + mentions.count
+            self._counts[key] = self._counts.get(key, 0) + mentions.counted
 
     def _key(self, who: Who, now_ms: int) -> tuple[str, int]:
         return people.identity(self._access.state, people.login_of(who)), now_ms // HOUR_MS
