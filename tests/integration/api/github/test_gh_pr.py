@@ -193,6 +193,8 @@ async def merge(bob, carol, rita):
     assert "lint\tfail" in await bob("pr checks", fails=True)
     assert (await bob("pr checks --required")).split("\t")[:2] == ["ci", "pass"]
 
+    assert "read the diff again" in await carol("pr review --approve", fails=True)
+    assert "+green" in await carol("pr diff")
     await carol("pr review --approve")
     assert "Approved" in await bob("pr status")
     assert "needs write" in await rita("pr merge 1 --squash", fails=True)
