@@ -49,6 +49,7 @@ from node.importing.numbers import continue_above, last_in
 from node.importing.plan import Plan, plan
 from node.importing.pointers import Pointer, pointers_in, some_of
 from node.importing.protection.copier import RuleCopier
+from node.importing.protection.owners import owner_differences
 from node.importing.protection.reading import rules_at
 from node.importing.protection.source_rules import SourceRules, Translation, translate
 from node.importing.report import Report, announce_losses, divergence, lacking_rules
@@ -317,7 +318,9 @@ class _Import:
             announce_losses(steps.losses(sender.refs, self._is_ancestor), self._reporter)
         # The files are checked after the push. A node would also refuse a malformed pointer.
         sender.missing_files = True
-        settings, rules = self._copiers(translate(source_rules, there, head))
+        translation = translate(source_rules, there, head)
+        owners = owner_differences(self._local, source_rules.host, translation, there, head)
+        settings, rules = self._copiers(translation)
         present_head = get(self._url, self._path).body_as(Repository).get("head", head)
         moves_head = head not in (None, present_head) and self._may_move_head(
             settings, present_head, live=live
@@ -354,7 +357,8 @@ class _Import:
         self._record.remove()
 
         missing_rules, weakened = rules.compare(head)
-        warnings += [*settings.warnings, *source_rules.warnings, *weakened]
+        missing_rules += owners.required
+        warnings += [*settings.warnings, *source_rules.warnings, *weakened, *owners.optional]
         problems = [divergence(self._name, differing) if differing else problem]
         if job.missing_rules:
             left_out += missing_rules

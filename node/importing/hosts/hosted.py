@@ -59,9 +59,6 @@ class HostedRepository(Struct, frozen=True):
     merge_requests_access_level: str | None = None
     builds_access_level: str | None = None
     package_registry_access_level: str | None = None
-    merge_method: str | None = None
-    only_allow_merge_if_pipeline_succeeds: bool | None = None
-    only_allow_merge_if_all_discussions_are_resolved: bool | None = None
 
     def __post_init__(self) -> None:
         if "/" not in self.path:

@@ -2,12 +2,12 @@
 
 Every reader sees which branches are protected, and the rulesets. Only admins may read a branch's
 classic protection. REST shows it for each existing branch, and only GraphQL shows the pattern from
-which it comes.
+which it comes, and its merge queue.
 """
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, ClassVar
 from urllib.parse import quote
 
 from msgspec import Struct
@@ -16,7 +16,15 @@ from node.client.errors import CommandError
 from node.importing.hosts.api import SourceApi
 from node.importing.hosts.listing import Host
 from node.importing.protection import rulesets
+from node.importing.protection.fields import Fields, Json, parsed
+from node.importing.protection.github_graphql import ClassicRule, Graphql
 from node.importing.protection.globs import BRANCHES, Glob
+from node.importing.protection.merge_settings import (
+    MergeSettings,
+    methods_among,
+    settings_at,
+    with_settings,
+)
 from node.importing.protection.rule import UNRESTRICTED, Allowed, Rule
 from node.importing.protection.source_rules import (
     CONVERSATIONS,
@@ -24,44 +32,61 @@ from node.importing.protection.source_rules import (
     ONE_APP,
     PEOPLE,
     SIGNATURES,
+    Methods,
     SourceRule,
     SourceRules,
     lacking,
     stand_in,
 )
 
-_PATTERNS = """
-query($owner: String!, $name: String!) {
-  repository(owner: $owner, name: $name) {
-    branchProtectionRules(first: 100) {
-      pageInfo { hasNextPage }
-      nodes { pattern matchingRefs(first: 100) { nodes { name } } }
+
+class Settings(MergeSettings, frozen=True):
+    allow_merge_commit: bool | None = None
+    allow_squash_merge: bool | None = None
+    allow_rebase_merge: bool | None = None
+
+    HARMLESS: ClassVar = {
+        "allow_auto_merge",
+        "delete_branch_on_merge",
+        "merge_commit_message",
+        "merge_commit_title",
+        "pull_request_creation_policy",
+        "squash_merge_commit_message",
+        "squash_merge_commit_title",
+        "use_squash_pr_title_as_default",
     }
-  }
-}
-"""
+
+    @property
+    def methods(self) -> Methods:
+        return methods_among(
+            merge=self.allow_merge_commit,
+            squash=self.allow_squash_merge,
+            rebase=self.allow_rebase_merge,
+        )
 
 
-class _Switch(Struct, frozen=True):
+class _Switch(Fields, frozen=True):
     enabled: bool = False
 
 
-class _Check(Struct):
+class _Check(Fields, frozen=True):
     context: str
     app_id: int | None = None
 
 
-class _Checks(Struct, frozen=True):
+class _Checks(Fields, frozen=True):
     strict: bool = False
     contexts: Sequence[str] = ()
     checks: Sequence[_Check] = ()
+
+    HARMLESS: ClassVar = {"enforcement_level"}  # It repeats ``enforce_admins``.
 
     @property
     def statuses(self) -> frozenset[str]:
         return frozenset((*self.contexts, *(each.context for each in self.checks)))
 
 
-class _People(Struct, frozen=True):
+class _People(Fields, frozen=True):
     users: Sequence[Any] = ()
     teams: Sequence[Any] = ()
     apps: Sequence[Any] = ()
@@ -70,13 +95,21 @@ class _People(Struct, frozen=True):
         return bool(self.users or self.teams or self.apps)
 
 
-class _Reviews(Struct):
+class _Reviews(Fields, frozen=True):
     required_approving_review_count: int = 0
     require_code_owner_reviews: bool = False
+    require_last_push_approval: bool = False
     bypass_pull_request_allowances: _People | None = None
 
+    # Here, a change always outdates an approval, and only admins dismiss another's review.
+    HARMLESS: ClassVar = {"dismiss_stale_reviews", "dismissal_restrictions"}
 
-class _Protection(Struct):
+    @property
+    def approvals(self) -> int:
+        return max(self.required_approving_review_count, int(self.require_last_push_approval))
+
+
+class _Protection(Fields, frozen=True):
     enabled: bool = False
     required_status_checks: _Checks | None = None
     required_pull_request_reviews: _Reviews | None = None
@@ -88,6 +121,9 @@ class _Protection(Struct):
     required_signatures: _Switch = _Switch()
     required_linear_history: _Switch = _Switch()
     required_conversation_resolution: _Switch = _Switch()
+
+    # Here, ``restrictions`` always cover the creation of a branch too.
+    HARMLESS: ClassVar = {"allow_fork_syncing", "block_creations", "name"}
 
 
 class _Branch(Struct):
@@ -101,29 +137,37 @@ class _Branch(Struct):
 def read(api: SourceApi, host: Host, path: str, head: str | None) -> SourceRules:
     """``head`` is the name of the default branch. Raises ``CommandError``."""
     repository = host.api_url(path)
-    found = SourceRules(list(rulesets.read(api, repository)))
+    found = SourceRules(list(rulesets.read(api, repository)), host="github")
     branches = _protected_branches(api, repository)
     refs = [BRANCHES + each.name for each in branches]
     head_ref = head and BRANCHES + head
     in_rulesets = set[str]().union(*(each.existing(refs, head_ref) for each in found.rules))
 
-    classic: dict[str, SourceRule] = {}
+    classic: dict[str, Json] = {}
     for branch in branches:
         summary = branch.protection or _Protection()
         answer = api.get(f"{repository}/branches/{quote(branch.name)}/protection")
         if answer.status == 200:
-            protection = answer.decoded(_Protection, "a branch's protection")
-            classic[branch.name] = _translated(branch.name, protection)
+            classic[branch.name] = answer.decoded(Json, "a branch's protection")
         elif summary.enabled or BRANCHES + branch.name not in in_rulesets:
             known = Rule(statuses=(summary.required_status_checks or _Checks()).statuses)
             found.rules.append(stand_in(branch.name, answer.reason, known))
 
+    graphql = Graphql(api, host, path)
     try:
-        found.rules += list(_by_pattern(_patterns(api, host, path), classic))
+        found.rules += list(_by_pattern(graphql, classic))
     except CommandError as error:
         found.warnings.append(f"classic rules for future branches cannot be read: {error}")
-    found.rules += classic.values()
-    return found
+        lack = f"its merge queue and required deployments cannot be read ({error})"
+        found.rules += (_with_lack(_translated(*each), lack) for each in classic.items())
+
+    settings = settings_at(api, repository)
+    if settings and "allow_merge_commit" not in settings:  # REST shows it only to writers
+        try:
+            settings |= graphql.methods()
+        except CommandError as error:
+            found.warnings.append(f"the allowed merge methods cannot be read: {error}")
+    return with_settings(found, settings, Settings)
 
 
 def _protected_branches(api: SourceApi, repository: str) -> list[_Branch]:
@@ -133,19 +177,23 @@ def _protected_branches(api: SourceApi, repository: str) -> list[_Branch]:
     return [each for each in api.items_if_any(first, _Branch, "branches") if each.protected]
 
 
-def _translated(branch: str, found: _Protection) -> SourceRule:
+def _translated(branch: str, given: Json, *, has_queue: bool = False) -> SourceRule:
+    """Without ``enforce_admins``, admins are exempt from everything but the ban on force pushes
+    and deletions."""
+    found, unknown = parsed(given, _Protection)
     exempt = Allowed.NOBODY if found.enforce_admins.enabled else Allowed.ADMINS
     checks = found.required_status_checks or _Checks()
     reviews = found.required_pull_request_reviews
     pushers = Allowed.WRITERS if found.restrictions is None else Allowed.ADMINS
     may_rewrite = found.allow_force_pushes.enabled and found.allow_deletions.enabled
+    without_reviews = 0 if has_queue else None
     rule = Rule(
         push=exempt if found.lock_branch.enabled else pushers,
-        force=UNRESTRICTED.force if may_rewrite else exempt,
+        force=UNRESTRICTED.force if may_rewrite else Allowed.NOBODY,
         statuses=checks.statuses,
-        strict=checks.strict and bool(checks.statuses),
+        strict=has_queue or (checks.strict and bool(checks.statuses)),
         bypass=exempt,
-        approvals=reviews.required_approving_review_count if reviews else None,
+        approvals=reviews.approvals if reviews else without_reviews,
         skip_review=exempt,
         code_owners=bool(reviews and reviews.require_code_owner_reviews),
     )
@@ -156,40 +204,38 @@ def _translated(branch: str, found: _Protection) -> SourceRule:
         LINEAR_HISTORY: found.required_linear_history.enabled,
         CONVERSATIONS: found.required_conversation_resolution.enabled,
     }
-    return SourceRule(branch, [BRANCHES + branch], rule, lacking(lacks))
+    return SourceRule(branch, [BRANCHES + branch], rule, lacking(lacks) + unknown)
 
 
-def _patterns(api: SourceApi, host: Host, path: str) -> dict[str, list[str]]:
-    """Returns the pattern of each classic rule, with up to 100 of the branches that it protects."""
-    if not api.token:
-        raise CommandError("that needs a token")
-    owner, _, name = path.partition("/")
-    query = {"query": _PATTERNS, "variables": {"owner": owner, "name": name}}
-    answer = api.query(f"{host.api.removesuffix('/v3')}/graphql", query)
-    if answer.status != 200:
-        raise answer.refusal()
-    try:
-        body = answer.decoded(dict[str, Any], "an answer of GraphQL")
-        rules = body["data"]["repository"]["branchProtectionRules"]
-        if rules["pageInfo"]["hasNextPage"]:
-            raise CommandError("there are more than 100")
-        return {
-            str(each["pattern"]): [str(ref["name"]) for ref in each["matchingRefs"]["nodes"]]
-            for each in rules["nodes"]
-        }
-    except (KeyError, TypeError) as error:
-        raise CommandError("GraphQL does not show them to this token") from error
-
-
-def _by_pattern(
-    patterns: dict[str, list[str]], classic: dict[str, SourceRule]
-) -> Iterator[SourceRule]:
-    """Yields a rule for each pattern, and removes the branches that it covers from ``classic``."""
-    for pattern, branches in patterns.items():
-        known = [classic.pop(name) for name in branches if name in classic]
-        refs = [Glob(BRANCHES + pattern)]
+def _by_pattern(graphql: Graphql, classic: dict[str, Json]) -> Iterator[SourceRule]:
+    """``classic`` has the protection of each branch."""
+    remaining = dict(classic)
+    for each in graphql.classic_rules():
+        known = [remaining.pop(name) for name in each.branches if name in remaining]
+        refs = [Glob(BRANCHES + each.pattern)]
         if known:
-            yield replace(known[0], name=pattern, refs=refs)
-        elif not branches:
+            yield replace(_completed(graphql, each, known[0]), refs=refs)
+        elif not each.branches:
             lack = "it matches no branch yet, so only admins may create one here"
-            yield SourceRule(pattern, refs, Rule(push=Allowed.ADMINS), [lack], is_stand_in=True)
+            yield SourceRule(
+                each.pattern, refs, Rule(push=Allowed.ADMINS), [lack], is_stand_in=True
+            )
+    yield from (_translated(*each) for each in remaining.items())
+
+
+def _completed(graphql: Graphql, shown: ClassicRule, given: Json) -> SourceRule:
+    """Adds what only GraphQL shows. A pattern with wildcards cannot have a queue."""
+    queue = graphql.queue_of(shown.pattern) if shown.pattern in shown.branches else None
+    found = _translated(shown.pattern, given, has_queue=queue is not None)
+    if queue:
+        found = replace(found, methods=queue.methods)
+    if shown.requires_deployments:
+        found = _with_lack(found, "it requires successful deployments")
+    if shown.names_force_pushers:
+        force = min(found.rule.force, Allowed.ADMINS)
+        found = _with_lack(replace(found, rule=replace(found.rule, force=force)), PEOPLE)
+    return found
+
+
+def _with_lack(rule: SourceRule, lack: str) -> SourceRule:
+    return rule if lack in rule.lacks else replace(rule, lacks=[*rule.lacks, lack])

@@ -7,13 +7,31 @@ from msgspec import Struct
 from node.access.records import EVERY_WRITER, NAME_LISTS, ROLES
 from node.client.errors import CommandError
 from node.importing.hosts.api import Response
+from node.importing.protection.fields import Fields, Json, parsed
 from node.importing.protection.rule import Rule, spelled_out
 from node.importing.protection.source_rules import PEOPLE, SourceRule, SourceRules, lacking
 
 
-class _Rules(Struct):
+class _Rule(Fields, frozen=True):
+    """It lists what ``_translated`` copies or names, and so must not follow ``Protection``."""
+
+    pattern: str
+    owner: str | None = None
+    push: Any = None
+    force: Any = None
+    statuses: Any = None
+    strict: Any = None
+    bypass: Any = None
+    reporters: Any = None
+    approvals: Any = None
+    approvers: Any = None
+    code_owners: Any = None
+    skip_review: Any = None
+
+
+class _Rules(Fields, frozen=True):
     repo_id: str
-    rules: list[dict[str, Any]]
+    rules: list[Json]
 
 
 class _Repository(Struct):
@@ -30,13 +48,14 @@ def withheld_in(answer: Response) -> list[str]:
 def rules_in(answer: Response) -> SourceRules | None:
     """Returns ``None`` unless this is a node's answer to ``GET …/protection``."""
     try:
-        found = answer.decoded(_Rules, "a list of rules")
+        found, unknown = parsed(answer.decoded(Json, "a list of rules"), _Rules)
     except CommandError:
         return None
-    return SourceRules(list(map(_translated, found.rules)))
+    return SourceRules(list(map(_translated, found.rules)), lacks=unknown)
 
 
-def _translated(shown: dict[str, Any]) -> SourceRule:
+def _translated(shown: Json) -> SourceRule:
+    found, unknown = parsed(shown, _Rule)
     fields = spelled_out(shown)
     roles = {name: [each for each in fields[name] if each in ROLES] for name in NAME_LISTS}
     narrowed = [name for name in ("approvers", "reporters") if tuple(fields[name]) != EVERY_WRITER]
@@ -46,6 +65,5 @@ def _translated(shown: dict[str, Any]) -> SourceRule:
     }
     # Admins take the place of the people who may push.
     rule = Rule.of(fields | roles | {"push": fields["push"]})
-    pattern = str(shown.get("pattern"))
-    name = f"{pattern} of {shown['owner']}" if shown.get("owner") else pattern
-    return SourceRule(name, [pattern], rule, lacking(lacks))
+    name = f"{found.pattern} of {found.owner}" if found.owner else found.pattern
+    return SourceRule(name, [found.pattern], rule, lacking(lacks) + unknown)

@@ -24,14 +24,17 @@ class Glob:
     does not, and ``[…]`` and ``{…,…}`` are choices."""
 
     text: str
+    ignores_case: bool = False
 
     def matching(self, refs: Collection[str]) -> set[str]:
         """Returns no refs for a glob that is malformed or too complex."""
         tokens = self._tokens()
         if not tokens:
             return set()
+        expression = "".join(map(_expression, tokens))
+        flags = re.IGNORECASE if self.ignores_case else re.NOFLAG
         try:
-            return set(filter(re.compile("".join(map(_expression, tokens))).fullmatch, refs))
+            return set(filter(re.compile(expression, flags).fullmatch, refs))
         except re.error:
             return set()
 
@@ -56,7 +59,8 @@ class Glob:
     def _tokens(self) -> list[str]:
         found = [re.sub(r"\A\*{3,}\Z", "**", each) for each in _TOKEN.findall(self.text)]
         wildcards = sum(each.count("*") > 0 or each.count(",") for each in found)
-        return found if wildcards <= WILDCARDS_MAX else []
+        has_nested_choices = "{" in found
+        return found if wildcards <= WILDCARDS_MAX and not has_nested_choices else []
 
 
 def _expression(token: str) -> str:

@@ -8,7 +8,6 @@ another host.
 import re
 import threading
 from collections.abc import Iterator
-from dataclasses import replace
 from functools import partial
 from urllib.parse import quote, unquote, urlsplit
 
@@ -19,6 +18,7 @@ from node.importing.hosts.api import SourceApi
 from node.importing.hosts.hosted import HostedRepository
 from node.importing.hosts.listing import GITEA, GITLAB, Host, hosts_for
 from node.importing.protection import gitea, github, gitlab, gitquorum
+from node.importing.protection.merge_settings import settings_at, with_settings
 from node.importing.protection.source_rules import SourceRules
 from node.importing.source import Remote, shown
 
@@ -33,7 +33,7 @@ def rules_on(api: SourceApi, host: Host, hosted: HostedRepository) -> SourceRule
         if host.product == GITEA:
             return gitea.read(api, url)
         if host.product == GITLAB:
-            return gitlab.read(api, url, hosted)
+            return gitlab.read(api, url)
         own = _of_gitquorum(api, host, hosted.path)
         return own or github.read(api, host, hosted.path, hosted.default_branch)
     except CommandError as error:
@@ -85,7 +85,8 @@ def _of_gitquorum(api: SourceApi, host: Host, path: str) -> SourceRules | None:
     found = gitquorum.rules_in(api.get_moved(f"{url}/protection"))
     if found is None or not found.rules:
         return found
-    return replace(found, withheld=gitquorum.withheld_in(api.get_moved(url)))
+    found.withheld = gitquorum.withheld_in(api.get_moved(url))
+    return with_settings(found, settings_at(api, host.api_url(path)), github.Settings)
 
 
 def _clients(source: Remote, url: str, reporter: Reporter) -> Iterator[SourceApi]:

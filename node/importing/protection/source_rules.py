@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import get_args
 
 import msgspec
 
@@ -9,8 +10,13 @@ from node.access.protection.protect import ALWAYS
 from node.access.records import Protection
 from node.importing.protection.globs import BRANCHES, Glob
 from node.importing.protection.rule import UNRESTRICTED, Allowed, Rule
+from node.pulls.owners.file import Host
+from node.pulls.records import Method
+
+Methods = frozenset[Method]
 
 HEAD = "HEAD"
+ALL_METHODS = Methods(get_args(Method))
 
 PEOPLE = "it names people, teams or keys of the source"
 SIGNATURES = "it requires signed commits"
@@ -31,6 +37,8 @@ class SourceRule:
     exceptions: Sequence[Glob | str] = ()
     is_stand_in: bool = False
     """Whether ``rule`` only stands in for a rule that could not be read."""
+    methods: Methods = ALL_METHODS
+    """The merge methods that the rule allows."""
 
     def existing(self, refs: Collection[str], head: str | None) -> set[str]:
         """Returns those of the refs to which the rule applies."""
@@ -52,6 +60,12 @@ class SourceRules:
     """Why further rules cannot be ruled out."""
     withheld: Collection[str] = ()
     """The refs that another cluster hides from fetches because of these rules."""
+    lacks: list[str] = field(default_factory=list)
+    """The requirements of the repository's settings that no rule expresses."""
+    methods: Methods = ALL_METHODS
+    """The merge methods that the repository's settings allow."""
+    host: Host | None = None
+    """The host for which ``CODEOWNERS`` was written, unless that is a gitquorum cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,9 +95,11 @@ def translate(found: SourceRules, refs: Collection[str], head: str | None) -> Tr
     rules: dict[str, Rule] = {}
     stand_ins = set[str]()
     missing = list(found.problems)
+    if lacks := [*found.lacks, *_restriction(found.methods)]:
+        missing.append(f"the repository: {'; '.join(lacks)}")
     for each in found.rules:
         patterns, is_lasting = _patterns(each, refs, head)
-        lacks = list(each.lacks)
+        lacks = [*each.lacks, *_restriction(each.methods)]
         if not is_lasting:
             lacks.append("its pattern has no equivalent here, so it covers no future refs")
         if lacks:
@@ -102,6 +118,15 @@ def translate(found: SourceRules, refs: Collection[str], head: str | None) -> Tr
         if rule.stored() == (Rule() if pattern in ALWAYS else UNRESTRICTED).stored():
             del rules[pattern]
     return Translation(rules, stand_ins, missing)
+
+
+def _restriction(methods: Methods) -> list[str]:
+    """Describes a choice of merge methods, because this cluster always allows all of them."""
+    if methods == ALL_METHODS:
+        return []
+    forbidden = sorted(ALL_METHODS - methods)
+    noun = "method" if len(forbidden) == 1 else "methods"
+    return [f"it forbids the merge {noun} {' and '.join(forbidden)}"]
 
 
 def _patterns(rule: SourceRule, refs: Collection[str], head: str | None) -> tuple[set[str], bool]:

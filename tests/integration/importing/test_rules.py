@@ -316,7 +316,13 @@ async def test_github_has_classic_rules_with_patterns_and_rulesets(hosted):
         assert await rules(move) == {
             "HEAD": REVIEWED,
             "refs/tags/v*": {"force": []},
-            "refs/heads/release/*": {"statuses": ["ci"], "strict": True, "approvals": 1, **exempt},
+            "refs/heads/release/*": {
+                "force": [],
+                "statuses": ["ci"],
+                "strict": True,
+                "approvals": 1,
+                **exempt,
+            },
         }
 
 
@@ -369,6 +375,7 @@ async def test_a_single_import_reads_another_clusters_rules_with_gits_password(h
             f"repo import {move.shell.remote('old/web')} acme/web", code=1
         )
         assert "the rule refs/tags/v*: it names people" in printed.err
+        assert "the repository:" not in printed.err
         assert move.shell.token not in printed.err + printed.out
         assert await rules(move) == {
             MAIN: REVIEWED | {"statuses": ["ci"]},

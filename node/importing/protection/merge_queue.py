@@ -1,0 +1,28 @@
+"""The settings of a merge queue, which have the same names on GitHub and Gitea.
+Here, a queue is a strict rule that requires pull requests."""
+
+from typing import ClassVar
+
+from node.importing.protection.fields import Fields
+from node.importing.protection.source_rules import ALL_METHODS, Methods
+
+
+class MergeQueue(Fields, frozen=True):
+    merge_method: str = "MERGE"
+
+    # Here, every entry is tested before it lands.
+    HARMLESS: ClassVar = {
+        "check_response_timeout_minutes",
+        "grouping_strategy",
+        "max_entries_to_build",
+        "max_entries_to_merge",
+        "min_entries_to_merge",
+        "min_entries_to_merge_wait_minutes",
+    }
+
+    @property
+    def methods(self) -> Methods:
+        """A queue must have some method. Its default is also the default here, so only another
+        one is a choice of the team."""
+        method = self.merge_method.lower()
+        return ALL_METHODS if method == "merge" else ALL_METHODS & {method}
