@@ -45,7 +45,13 @@ from node.ports.errors import (
 from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import TxnId
-from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX, RESTORED_REFS_OPTION, RepositoryName
+from node.protocol.model.names import (
+    IMPORTED_PUSH_KEY_PREFIX,
+    IMPORTED_REFS_OPTION,
+    RESTORED_PUSH_KEY_PREFIX,
+    RESTORED_REFS_OPTION,
+    RepositoryName,
+)
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.service.read.reads import Consistency
 from node.service.write.client_wait import ClientLeft
@@ -336,6 +342,8 @@ def _arrival(
     key = key_of(client, request.commands, (*sorted(request.capabilities), b"", *request.options))
     if RESTORED_REFS_OPTION in request.options:
         key = RESTORED_PUSH_KEY_PREFIX + key
+    elif IMPORTED_REFS_OPTION in request.options:
+        key = IMPORTED_PUSH_KEY_PREFIX + key
     return Arrival(name, request.commands, client, key, exchange.resends)
 
 

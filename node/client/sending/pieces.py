@@ -168,6 +168,7 @@ class Sender:
                 old=self.refs,
                 missing_files=self.missing_files,
                 restores=self._restores,
+                imports=not self._restores,
             )
             for _ in pushes:
                 self.changes += 1

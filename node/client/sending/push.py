@@ -22,7 +22,7 @@ from node.client.rest import (
     has_quorum,
 )
 from node.protocol.model.metadata_refs import RESTORE_OPTION, is_metadata
-from node.protocol.model.names import RESTORE_HEADER, RESTORED_REFS_OPTION
+from node.protocol.model.names import IMPORTED_REFS_OPTION, RESTORE_HEADER, RESTORED_REFS_OPTION
 from node.protocol.model.object_format import ObjectFormat, is_zero
 
 CAPABILITIES = "report-status side-band-64k atomic agent=gitquorum-import"
@@ -43,13 +43,15 @@ def push(
     old: Mapping[str, str] | None = None,
     missing_files: bool = False,
     restores: bool = False,
+    imports: bool = False,
 ) -> None:
     """Pushes the refs, and returns once a quorum has stored the push. ``pack`` is ``None`` if no
     new objects are needed.
 
     ``old`` maps existing refs to their current values. An all-zero new value deletes a ref.
     ``missing_files`` acts like ``git push -o missing-files``. ``restores`` tells the node that the
-    refs are not new, so that neither webhooks nor the policy for pushes apply.
+    refs are not new, so that neither webhooks nor the policy for pushes apply. ``imports`` tells it
+    that others have written them on another server.
 
     Raises:
         CommandError: code UNKNOWN if the refs may still be written. Any other code means that they
@@ -57,7 +59,14 @@ def push(
     """
     connection = Connection(url, SILENCE_S)
     object_format = ObjectFormat.of(next(iter(refs.values())))
-    head = _commands(refs, old or {}, object_format, missing_files=missing_files, restores=restores)
+    head = _commands(
+        refs,
+        old or {},
+        object_format,
+        missing_files=missing_files,
+        restores=restores,
+        imports=imports,
+    )
     head += b"" if pack or all(map(is_zero, refs.values())) else object_format.empty_pack
     size = len(head) + (pack.stat().st_size if pack else 0)
     headers = {
@@ -136,6 +145,7 @@ def _commands(
     *,
     missing_files: bool,
     restores: bool,
+    imports: bool,
 ) -> bytes:
     zero = object_format.zero
     lines = [f"{old.get(ref, zero)} {oid} {ref}".encode() for ref, oid in refs.items()]
@@ -144,6 +154,8 @@ def _commands(
         options += pkt(b"missing-files")
     if restores:
         options += pkt(RESTORED_REFS_OPTION)
+    if imports:
+        options += pkt(IMPORTED_REFS_OPTION)
     if all(map(is_metadata, refs)):
         options += pkt(RESTORE_OPTION)
     capabilities = f"{CAPABILITIES} object-format={object_format.value}"

@@ -68,6 +68,7 @@ def written(
     old: Mapping[str, str] | None = None,
     missing_files: bool = False,
     restores: bool = False,
+    imports: bool = False,
 ) -> Iterator[None]:
     """Writes one batch of refs, and yields after each committed change. If the nodes are too slow,
     it splits the batch in half.
@@ -83,6 +84,7 @@ def written(
         old=old,
         missing_files=missing_files,
         restores=restores,
+        imports=imports,
     )
     repeats = Repeats()
     while not _push(url, attempt, reporter, builds_on_earlier=pack is None or bool(old)):
@@ -109,6 +111,7 @@ def written(
             old=old,
             missing_files=missing_files,
             restores=restores,
+            imports=imports,
         )
 
 

@@ -5,6 +5,9 @@ goes back from the present, until the branch was at a commit whose pushers need 
 
 The merge of an approved request into a protected branch has no pusher. A second person has already
 agreed to it, and otherwise no member of a team could approve such a branch for another.
+
+An import copies what others have pushed to another server. But any client can mark its push as an
+import's, so the mark counts only on a branch to which nothing else had been pushed before.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -16,6 +19,7 @@ from cachetools import FIFOCache
 from node.access.rules import client_of
 from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.names import IMPORTED_PUSH_KEY_PREFIX
 from node.protocol.model.register import Register
 from node.pulls import notes
 from node.replica.history import HistoryReader
@@ -33,6 +37,8 @@ class Pushes(NamedTuple):
 
     first_ms: int
     last_tip: Oid
+    is_imported: bool
+    """Whether these pushes, and all that the search has found before them, are imports."""
 
 
 class Found(NamedTuple):
@@ -48,6 +54,7 @@ class _Push(NamedTuple):
     tip: Oid
     merged: int
     """The number of the request that the push has merged, or 0."""
+    is_import: bool
 
 
 class Pushers:
@@ -77,6 +84,12 @@ class Pushers:
         found = Found(_with(earlier.pushers, own), earlier.is_complete)
         self._searches[key] = version, found
         return found
+
+    async def importers(self, register: Register, ref: RefName) -> list[str]:
+        """Returns the pushers who have only imported the branch. The search goes back beyond a
+        deletion, so that a branch cannot be replaced unnoticed. Raises ``HistorySkipped``."""
+        found = await self.since(register, ref, known=())
+        return [login for login, pushes in found.pushers.items() if pushes.is_imported]
 
     async def _search(
         self,
@@ -124,15 +137,17 @@ def _push(request: Request, update: RefUpdate) -> _Push:
     note = notes.of(request)
     logins = tuple(client_of(actor) or actor for actor in notes.actors_of(request))
     merged = note.number if note and note.state == "merged" else 0
-    return _Push(logins, request.at_ms, update.new, merged)
+    is_import = (request.key or "").startswith(IMPORTED_PUSH_KEY_PREFIX)
+    return _Push(logins, request.at_ms, update.new, merged, is_import)
 
 
 def _with(earlier: Mapping[str, Pushes], later: Iterable[_Push]) -> dict[str, Pushes]:
     pushers = dict(earlier)
     for push in later:
+        is_imported = push.is_import and all(each.is_imported for each in pushers.values())
         for login in push.logins:
             first_ms = pushers[login].first_ms if login in pushers else push.at_ms
-            pushers[login] = Pushes(first_ms, push.tip)
+            pushers[login] = Pushes(first_ms, push.tip, is_imported)
     return pushers
 
 

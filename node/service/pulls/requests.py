@@ -8,6 +8,7 @@ from typing import Literal
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from node.access.actors import Actor
 from node.access.rules import Decision, Right, Ruling
 from node.ports.errors import AccessRefused, EditRefused
 from node.protocol.model.candidate_refs import is_candidate
@@ -210,10 +211,14 @@ class Requests:
         self, attempt: Attempt, pull: Pull, forks: Collection[Oid]
     ) -> list[str]:
         """Leaves out those whose last push has nothing that the base lacks, such as the person who
-        has created a long-lived branch."""
+        has created a long-lived branch. It also leaves out an admin who has only imported it."""
         register = attempt.register
         found = await self._pushers.since(register, pull.head_ref, [ZERO_OID, *forks])
         pushers = dict(found.pushers)
+        if any(each.is_imported for each in pushers.values()):
+            for login in await self._pushers.importers(register, pull.head_ref):
+                if self._is_admin(login, register):
+                    pushers.pop(login, None)
         others = [login for login in pushers if login != pull.author]
         for login in others[:COMPARED_MAX]:
             tip = pushers[login].last_tip
@@ -221,6 +226,10 @@ class Requests:
                 if await attempt.commits.fork(register, pull.base_oid, tip) == tip:
                     del pushers[login]
         return await self._reader.with_makers(register, pushers)
+
+    def _is_admin(self, login: str, register: Register) -> bool:
+        has = people.right_now(self._access.state, login, register.repository)
+        return has >= Right.ADMIN or Actor.parse(login).is_operator
 
     async def _note_new_base(
         self, attempt: Attempt, edited: Edited, former: str, forks: Collection[Oid]
