@@ -6,6 +6,7 @@
     forms.py     what only the browser writes   bugs.py      the planted bugs
     events.py    what the conversation tells  marks.py     "Mark as done"
     merge_queue.py  automatic merges, and their candidates
+    waiting.py   whom an open request waits for
 
 The oracle, the model and their git share no code with the product. One node runs in this process,
 with real workers, and the test reaches it through smart HTTP and GitHub's API.

@@ -119,6 +119,7 @@ class MergeQueue:
             require(not self._records[request].intent.is_queued, f"{name} has left the queue")
             require(self._may_merge(request), f"the intent of {name} has ended with its rights")
             require(self._judge(request).possibly - {"behind"}, f"{name} is ready, and has landed")
+            require("conflict" not in self._judge(request).surely, f"{name} ends with a conflict")
             require(wish.head == self.s.model.tips[request.head], f"{name} follows its branch")
             self.s.counts["automatic: waits"] += 1
 

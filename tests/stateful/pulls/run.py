@@ -10,6 +10,7 @@ from tests.stateful.pulls.marks import Marks
 from tests.stateful.pulls.merge_queue import MergeQueue, stopped_runner
 from tests.stateful.pulls.model import GROUP
 from tests.stateful.pulls.scenario import Scenario
+from tests.stateful.pulls.waiting import Waiting
 from tests.support.pulls import team
 
 PROGRESS = 0.55
@@ -48,6 +49,7 @@ SITUATIONS = (
     "updated",
     "form: sent again",
     *(f"mark: {what}" for what in ("written", "refused", "ended by a mention")),
+    "waiting: checked",
     "thread: resolved",
     "thread: reopened",
     "refused: no owner",
@@ -82,6 +84,7 @@ async def run(folder, seed, count, favored=""):
             scenario.queue = MergeQueue(scenario, *queue_steps)
         forms = Forms(scenario, seed)
         marks = Marks(scenario, seed, favored)
+        waiting = Waiting(scenario, marks, seed)
         for number in range(1, count + 1):
             try:
                 await (_take_a_step(scenario, favored) if number > 1 else _begin(scenario))
@@ -89,6 +92,7 @@ async def run(folder, seed, count, favored=""):
                 await marks.take_a_step()
                 await scenario.check()
                 await check_events(scenario)
+                await waiting.check()
             except Exception as error:
                 error.add_note("\n".join(scenario.trace[-TRACE_SHOWN:]))
                 options = f"--seed {seed} --steps {number}" + (favored and f" --favor {favored}")
