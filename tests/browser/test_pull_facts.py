@@ -104,7 +104,8 @@ def test_the_lists_show_a_conflict(team):
     with team.tab(team.pia) as page:
         for address in (f"/{REPOSITORY}/pulls?q=conflict", "/-/pulls"):
             page.goto(address)
-            expect(page.locator("li", has_text="Add conflict")).to_contain_text("Has conflicts")
+            row = page.locator("li", has_text="Add conflict").last
+            expect(row).to_contain_text("Has conflicts")
 
 
 @pytest.mark.long
