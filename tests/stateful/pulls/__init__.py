@@ -20,6 +20,7 @@ after each step:
   and no veto.
 - A merge that meets every requirement has succeeded, and the pull request lists those that it does
   not meet.
+- An owned path has changed only with its owner or an admin, or by the owner's own commits.
 - A protected branch has moved in no other way, except with an exemption.
 
 Other steps demand that any two writers can land a change, and can promote ``develop`` to ``main``.
@@ -28,6 +29,5 @@ merge queue itself, so people act between any two.
 
 A finding prints its last requests, and the command that repeats it. Commits have the real time, so
 their IDs differ between runs. The test assumes that a reviewer who approves a commit twice has read
-it again, and that an approval without ``commit_id`` follows its reading at once. It has no SSH
-keys, CI jobs, outposts, concurrent requests or node faults.
+it again. It has no SSH keys, CI jobs, outposts, concurrent requests or node faults.
 """
