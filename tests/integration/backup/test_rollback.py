@@ -292,9 +292,8 @@ async def test_lost_settings_follow_a_repository_that_has_another_name_than_in_t
         await op.copy_cold()
         await op.site.edit({"acme/web": None, "acme/api": {"about": "The API"}})
         for old, new in (("web", "site"), ("api", "web")):
-            assert (
-                await op.shell.rest("POST", f"/repos/acme/{old}/rename", {"to": f"acme/{new}"})
-            ).ok
+            path = f"/repos/acme/{old}/rename?reuse_name=true"
+            assert (await op.shell.rest("POST", path, {"to": f"acme/{new}"})).ok
         await op.run("backup")
         await op.roll_back()
 

@@ -180,7 +180,7 @@ async def test_renames_and_deletions_between_runs_lose_nothing(tmp_path, capsys)
         await user.shell.run("repo rename acme/a acme/z")
         await user.shell.run("repo delete acme/b --yes")
         await user.shell.run("repo delete acme/c --yes")
-        await user.shell.run("repo create acme/c")
+        await user.shell.run("repo create acme/c --yes")
 
         result = await user.save()
         assert {each["repo_id"]: each["new"] for each in result["repositories"]} == {

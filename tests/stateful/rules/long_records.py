@@ -21,8 +21,9 @@ def change_many_tokens(s):
             label: {"sha256": sha256_of(label)} for label in labels
         }
     s.must("PATCH", "/access", {name: {"tokens": patch}})
+    maker = {"by": s.must("GET", "/whoami").body["name"]}
     repository.settings["tokens"] = {
-        label: token for label, token in (old | (patch or {})).items() if token
+        label: maker | token for label, token in (old | (patch or {})).items() if token
     }
     repository.set_at["tokens"] = time.time()
     if patch is None:
