@@ -32,6 +32,7 @@ from urllib.parse import unquote
 from api.web import addresses
 from node.client.rest import request
 from node.diagnose.drill.push import ZERO, Fate, commit
+from node.protocol.model.ids import with_checksum
 from tests.longruns import private_links, private_mail, private_pulls
 from tests.longruns.private_pulls import ON_LINE, Call
 from tests.support.cluster.lab import Lab, lab, machine
@@ -408,7 +409,7 @@ def _round(tally: Tally, who: str, browser: Browser, turn: int, name: str, own: 
     )
     for txn in (tally.committed[-1], tally.refused[-1]):
         node = next(nodes)
-        none = f"{txn[:-8]}{secrets.token_hex(4)}"
+        none = with_checksum(f"{txn.partition('.')[0][:-8]}{secrets.token_hex(3)}")
         tally.guess(browser, node, f"{who}, a push", f"/-/push/{txn}", f"/-/push/{none}")
         tally.guess(
             browser,

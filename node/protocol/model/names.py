@@ -286,11 +286,6 @@ def check_txn_id(text: str) -> TxnId:
     return TxnId(text)
 
 
-def is_garbled_txn(text: str) -> bool:
-    """Whether ``text`` begins like a generated transaction ID, but no node can have made it."""
-    return text[:1].isdigit() and not looks_like_txn(text)
-
-
 def looks_like_txn(text: str) -> bool:
     """Whether ``text`` has the form of a generated transaction ID: a date, 20 hex digits, and an
     optional attempt number."""

@@ -65,7 +65,7 @@ from node.protocol.messages import (
 from node.protocol.model.change import Change, ChangeKind, Needs, PackRef, RefUpdate
 from node.protocol.model.ids import Digest, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.model.lfs import file_named_by
-from node.protocol.model.names import RepositoryName, is_garbled_txn
+from node.protocol.model.names import RepositoryName, looks_like_txn
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
@@ -124,7 +124,7 @@ class SeededEntropy:
 
     def has_txn_form(self, text: str) -> bool:
         """Tests also invent IDs, which begin with a letter."""
-        return not is_garbled_txn(text)
+        return looks_like_txn(text) or not text[:1].isdigit()
 
     @property
     def next_txn(self) -> TxnId:
