@@ -21,7 +21,7 @@ def change_many_tokens(s):
             label: {"sha256": sha256_of(label)} for label in labels
         }
     s.must("PATCH", "/access", {name: {"tokens": patch}})
-    maker = {"by": s.must("GET", "/whoami").body["name"]}
+    maker = {"by": s.read("/whoami")["name"]}
     repository.settings["tokens"] = {
         label: maker | token for label, token in (old | (patch or {})).items() if token
     }
