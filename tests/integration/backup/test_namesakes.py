@@ -12,10 +12,14 @@ from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 
 LOSSES = {
-    "acme/renamed": ("rename {} acme/other", "create {}", "delete acme/other --permanent --yes"),
+    "acme/renamed": (
+        "rename {} acme/other",
+        "create {} --yes",
+        "delete acme/other --permanent --yes",
+    ),
     # The new repository has the same ID.
-    "acme/erased": ("delete {} --permanent --yes", "create {}"),
-    "acme/trashed": ("delete {} --yes", "create {}"),
+    "acme/erased": ("delete {} --permanent --yes", "create {} --yes"),
+    "acme/trashed": ("delete {} --yes", "create {} --yes"),
 }
 
 
@@ -35,14 +39,17 @@ async def test_a_restore_suggests_a_working_command_if_a_name_is_taken(tmp_path,
         }
         await shell.run(f"backup '{folder}'")
         await here.commit("acme/kept", {"name": "later"})
-        moved = ("delete {} --permanent --yes", "create {}", "rename {} acme/elsewhere")
+        moved = ("delete {} --permanent --yes", "create {} --yes", "rename {} acme/elsewhere")
         for name, lines in (LOSSES | {"acme/moved": moved}).items():
             for line in lines:
                 await shell.run(f"repo {line.format(name)}")
 
         result = json.loads((await shell.run(f"restore '{folder}' --json", code=1)).out)
+        # Clones of the renamed repository would push to the restored one.
+        assert "--yes" in result["failed"].pop("acme/moved")
         assert result["failed"].keys() == LOSSES.keys()
-        assert result["restored"] == ["acme/moved"]
+        agreed = await shell.run(f"restore '{folder}' --only acme/moved --yes --json")
+        assert json.loads(agreed.out)["restored"] == ["acme/moved"]
         assert result["existing"] == ["acme/kept"]
         assert "repo undelete --id acme/trashed" in result["failed"]["acme/trashed"]
         for name, reason in result["failed"].items():

@@ -141,9 +141,11 @@ async def test_a_large_file_that_is_uploaded_after_its_pointer_follows(
             await both.here.commit("acme/web", {"a": "1"})
             await both.reaches("current")
 
+        assert not uploads
         await upload(both.here, b"late")
         await both.assert_equal()
-        assert [each.size_bytes for each in uploads] == [4]
+        # The listing offers the file again, to learn whether the target has it.
+        assert {each.size_bytes for each in uploads} == {4}
 
 
 @pytest.mark.long
