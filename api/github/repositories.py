@@ -13,9 +13,10 @@ from api.github import contents, listing
 from api.github.internal import call
 from api.github.pushes import require_committed
 from api.github.request import PREFIX, ApiRequest, from_terraform
-from api.github.settings import fixed
+from api.github.settings import fixed, merging
 from api.problems import Problem, problem
 from api.web.frame import forks_among
+from node.access.merge_settings import settings_in
 from node.access.records import Group, RecordRefused
 from node.access.rules import CLUSTER, Right
 from node.access.terms import Term
@@ -54,7 +55,7 @@ _UNSUPPORTED = (
 For other clients they are ignored."""
 
 
-class _NewRepository(Struct):
+class _NewRepository(merging.MergeFields):
     name: str
     description: Annotated[str, Meta(max_length=350)] | None = None
     private: bool | None = None
@@ -188,8 +189,10 @@ async def create(req: ApiRequest) -> Response:
 async def _initialize(new: ApiRequest, name: RepositoryName, asked: _NewRepository) -> None:
     """Writes the settings and the README of a new repository."""
     visibility = _visibility(asked)
-    if (visibility != "private" or asked.description) and not new.service.access.open:
-        patch = {str(name).lower(): {**patch_for(visibility), "about": asked.description or ""}}
+    has_settings = visibility != "private" or asked.description or asked.differs_from_defaults
+    if has_settings and not new.service.access.open:
+        settings = {**patch_for(visibility), "about": asked.description or ""}
+        patch = {str(name).lower(): settings | asked.patch_for(None)}
         outcome = await new.service.edits.edit(new.by, patch)
         require_committed(new, outcome)
         await new.service.access.try_refresh()
@@ -309,6 +312,7 @@ def organization_in_detail(req: ApiRequest, login: OwnerId) -> Json:
     record = req.access_state.records.get(login)
     if isinstance(record, Group) and req.may(Right.READ, login):
         shown["members_can_create_repositories"] = record.writers_create
+        shown |= merging.fields_of(settings_in(record))
     return shown
 
 
@@ -324,6 +328,7 @@ def summary(req: ApiRequest, register: Register) -> Json:
         "url": f"{req.site_url}{PREFIX}/repos/{name}",
         "permissions": permissions,
         **fixed.REPOSITORY,
+        **merging.of_repository(req, register.repository),
         "allow_auto_merge": fixed.allows_auto_merge(req, register.repository),
         "disabled": False,
         "size": sum(each.pack.size_bytes for each in register.packs.values()) // 1024,

@@ -28,6 +28,7 @@ from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.revisions import Rev, rev_of
 from node.access import rules
+from node.access.mail import commit_address
 from node.access.protection.protect import Rule, rules_of
 from node.access.records import RepositoryRecord
 from node.access.rules import ANONYMOUS, Right
@@ -325,14 +326,16 @@ class ApiRequest(PageRequest):
             media=self.media,
             body=self.body,
         )
-        login = "" if self.reads else self.login
+        if not self.reads:
+            more["login"] = self.login
+            more["email"] = commit_address(self.access_state, self.login)
         more["own_urls"] = (
             self.site_url,
             self.config.client_url,
             self.config.ssh_url,
             *self.config.original_urls,
         )
-        job_of = partial(call, base=base.word, base_oid=base.oid, login=login, **more)
+        job_of = partial(call, base=base.word, base_oid=base.oid, **more)
         result = await run_job(self, job_of, rev, path)
         if result.problem:
             raise problem(result.problem, result.detail)

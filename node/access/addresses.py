@@ -28,6 +28,11 @@ def check_address(text: str) -> str:
     return text
 
 
+def placeholder_address(login: str) -> str:
+    """Returns the address in the commits of a client that has chosen none."""
+    return f"{login}@gitquorum.invalid"
+
+
 class Confirmation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """An address that an account has asked for. It counts once the account has followed the link
     that was sent there."""

@@ -339,9 +339,10 @@ def _needs_cluster_admin(before: Record | None, after: Record | None) -> bool:
 
 def _vouches_for_address(before: User, after: User) -> bool:
     """An account may remove its address, but gets one only by a link (``service/mail_choices.py``).
-    It cannot reset the rate limit of those links either."""
+    It cannot reset the rate limit of those links either, or choose another address for commits."""
     return (
         after.email not in ("", before.email)
+        or after.commit_email not in ("", before.commit_email, before.email)
         or after.email_issuer not in ("", before.email_issuer)
         or after.confirmation not in (None, before.confirmation)
         or after.confirmations_s != before.confirmations_s
@@ -407,6 +408,8 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
     }
     if isinstance(before, User) and isinstance(after, User):
         after = _with_address_settled(before, after, fields)
+        if "commit_email" not in fields and _withdraws_address(before, after):
+            after = msgspec.structs.replace(after, commit_email="")
     return with_fields(after, kept)
 
 
@@ -419,6 +422,13 @@ def _with_address_settled(before: User, after: User, patch: Mapping[str, object]
         # The address may be that of a person who was linked by mistake.
         return msgspec.structs.replace(after, email="", email_issuer="")
     return after
+
+
+def _withdraws_address(before: User, after: User) -> bool:
+    """Whether the former address may be somebody else's, so that commits must no longer have it.
+    An account that confirms a new address has proved both, and keeps its choice."""
+    is_confirmed = before.confirmation is not None and after.email == before.confirmation.email
+    return after.email.lower() != before.email.lower() and not is_confirmed
 
 
 def _check_labels_are_free(name: Name, old: object, new: object) -> None:

@@ -6,6 +6,7 @@ cluster admins can read them, they follow a rename, and a removal ends them.
 
 from hashlib import sha256
 
+from node.access.addresses import placeholder_address
 from node.access.credentials.signed import Form, Sign
 from node.access.state import AccessState
 from node.access.terms import Term
@@ -25,6 +26,13 @@ def address_for(access: AccessState, login: str) -> str | None:
     if user is None or user.disabled or user.mail_off:
         return None
     return user.email or None
+
+
+def commit_address(access: AccessState, login: str) -> str:
+    """Returns the address with which the cluster's commits credit this client. An account's mail
+    address is private, so it is used only if the account has chosen it for commits."""
+    user = access.user(access.present_owner(login))
+    return user.commit_email if user and user.commit_email else placeholder_address(login)
 
 
 def account_with(access: AccessState, address: str) -> str | None:

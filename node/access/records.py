@@ -20,6 +20,7 @@ from node.access.credentials.tokens import Token
 from node.access.entries import Entries, Field, Part, inline
 from node.access.entries import Role as Role
 from node.access.hooks.hooks import PREFIX, Hook, HookName, hook_name, short_name
+from node.access.merge_methods import Method, check_forbidden
 from node.access.protection.ref_patterns import check_pattern
 from node.access.unfinished import UnfinishedRun
 from node.access.visibility import Visibility
@@ -221,11 +222,16 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     """The rules for all of the account's repositories."""
     autolinks: Mapping[str, Autolink] = {}
     """The autolinks of all of the account's repositories, by prefix."""
+    forbidden_methods: tuple[Method, ...] = ()
+    delete_merged_branches: bool = False
+    """This and ``forbidden_methods`` apply to all of its repositories (``merge_settings.py``)."""
     parts: Mapping[Literal["tokens"], Part] = {}
     email: str = ""
     """The address that an admin or an issuer has given, or that the owner has confirmed."""
     email_issuer: str = ""
     """The issuer that has given the address. Only such an address follows later sign-ins."""
+    commit_email: str = ""
+    """The address in the commits that the cluster makes for the account. Their readers see it."""
     confirmation: Confirmation | None = None
     confirmations_s: Annotated[tuple[int, ...], msgspec.Meta(max_length=100)] = ()
     """When the latest links to confirm an address were sent, for their rate limit."""
@@ -234,8 +240,9 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     """The keys of the muted pull requests, oldest first (``pulls/muting.py``)."""
 
     def __post_init__(self) -> None:
-        if self.email:
-            check_address(self.email)
+        for address in filter(None, (self.email, self.commit_email)):
+            check_address(address)
+        check_forbidden(self.forbidden_methods)
         _check_owners_rules(self.protect, "an account")
         check_autolinks(self.autolinks)
         _check_labels(inline(self.tokens), self.keys, set(map(issuer_of, self.links)))
@@ -266,6 +273,9 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
     """The rules for all of the group's repositories."""
     autolinks: Mapping[str, Autolink] = {}
     """The autolinks of all of the group's repositories, by prefix."""
+    forbidden_methods: tuple[Method, ...] = ()
+    delete_merged_branches: bool = False
+    """This and ``forbidden_methods`` apply to all of its repositories (``merge_settings.py``)."""
     writers_create: bool = False
     """Whether members with the role ``write`` may create repositories under the group's name."""
     parts: Mapping[Literal["members"], Part] = {}
@@ -273,6 +283,7 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
     def __post_init__(self) -> None:
         _check_owners(inline(self.members))
         _check_owners_rules(self.protect, "a group")
+        check_forbidden(self.forbidden_methods)
         check_autolinks(self.autolinks)
 
 
@@ -322,6 +333,9 @@ class RepositoryRecord(_Strict, frozen=True):
     """What Terraform has sent as ``allow_auto_merge``. It grants and forbids nothing."""
     autolinks: Mapping[str, Autolink] = {}
     """The autolinks by prefix."""
+    forbidden_methods: tuple[Method, ...] = ()
+    delete_merged_branches: bool = False
+    """This and ``forbidden_methods`` add to the owner's (``merge_settings.py``)."""
     lost_files: Annotated[tuple[_LostFile, ...], msgspec.Meta(max_length=LOST_FILES_MAX)] = ()
     """The missing large files that an admin has marked as lost (``service/lfs/missing.py``)."""
     unfinished: UnfinishedRun | None = None
@@ -341,6 +355,7 @@ class RepositoryRecord(_Strict, frozen=True):
             raise ValueError("a repository cannot be both public and internal: set only one")
         _check_owners(inline(self.grants))
         _check_rules(self.protect, "a repository")
+        check_forbidden(self.forbidden_methods)
         check_autolinks(self.autolinks)
         _check_labels(inline(self.tokens), self.keys, self.jobs)
         if any(token.may == "all" for token in inline(self.tokens).values()):
@@ -397,8 +412,19 @@ def check_name(text: str) -> Name:
 
 def check_level(record: Record | None, level: int) -> None:
     """Raises ``RecordRefused`` if nodes at this cluster level could not read the record."""
-    refusal = Feature.MADE_WITH.refusal("recording what a hook was made with", level)
-    if refusal and isinstance(record, Hook) and record.made_with:
+    has_merge_settings = isinstance(record, User | Group | RepositoryRecord) and (
+        record.forbidden_methods or record.delete_merged_branches
+    )
+    if isinstance(record, Hook) and record.made_with:
+        _require(Feature.MADE_WITH, "recording what a hook was made with", level)
+    if has_merge_settings:
+        _require(Feature.MERGE_SETTINGS, "choosing how pull requests are merged", level)
+    if isinstance(record, User) and record.commit_email:
+        _require(Feature.MERGE_SETTINGS, "choosing an address for commits", level)
+
+
+def _require(feature: Feature, what: str, level: int) -> None:
+    if refusal := feature.refusal(what, level):
         raise RecordRefused(refusal)
 
 

@@ -73,6 +73,8 @@ class ShownRecord(TypedDict, total=False):
     quota_bytes: int
     protect: dict[str, ShownRule]
     autolinks: dict[str, ShownAutolink]
+    forbidden_methods: Annotated[list[str], "Up to two of `merge`, `squash` and `rebase`."]
+    delete_merged_branches: bool
     tokens: dict[str, ShownToken]
     keys: dict[str, ShownKey]
 
@@ -82,6 +84,7 @@ class ShownRecord(TypedDict, total=False):
     links: dict[str, str]
     email: str
     email_issuer: Annotated[str, "The issuer whose sign-ins keep the address up to date."]
+    commit_email: Annotated[str, "The address in the commits that the cluster makes."]
     unconfirmed_email: Annotated[str, "Only in logs and in the changes of an edit."]
     mail_off: bool
     muted: Annotated[list[str], "The digests of the muted pull requests."]

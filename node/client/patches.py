@@ -38,8 +38,9 @@ def difference(before: Any, after: Any) -> dict[str, Any]:
             patch[name] = value
     if adds_approvals(before, patch):
         patch["strict"] = after.get("strict")  # otherwise the node would set it
-    if "email" in patch and "email_issuer" in after:
-        patch["email_issuer"] = after["email_issuer"]  # otherwise the node would clear it
+    for field in ("email_issuer", "commit_email"):
+        if "email" in patch and field in after:
+            patch[field] = after[field]  # otherwise the node would clear it
     return patch
 
 

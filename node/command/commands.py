@@ -65,6 +65,7 @@ _REPO = SectionedGroup(
             "access": "repo.settings:show",
             "grant": "repo.settings:grant",
             "protect": "access.protect:protect",
+            "merging": "repo.merging:merging",
             "autolink": "repo.autolinks:autolink",
             "job": "access.jobs:job",
         },

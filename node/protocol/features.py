@@ -15,6 +15,7 @@ class Feature(Enum):
     REMOVED_ASSETS = 10, "keeping the removed assets of a draft release private"
     TXN_CHECKSUMS = 10, "recognizing a mistyped transaction ID"
     SIGN_OUTS = 10, "signing out on every node"
+    MERGE_SETTINGS = 10, "merge methods, deleting merged branches, and addresses for commits"
     READINGS = 10, "remembering which diff a reviewer was shown"
     WAITING_REASONS = 10, "listing declined reviews, group mentions and idle pull requests"
 

@@ -54,12 +54,19 @@ class Assessment(Struct, frozen=True):
     """Who owns the other paths that the commits change. The commits are those of ``outgrown``."""
 
 
+class Identity(Struct, frozen=True):
+    """Whom a commit credits."""
+
+    name: str
+    email: str
+
+
 class CommitOptions(Struct, frozen=True):
     """How to make the commits that land."""
 
     method: Method
-    committer: str
-    author: str
+    committer: Identity
+    author: Identity
     """The author of a squashed commit, unless all of its commits have the same one."""
     title: str
     message: str | None

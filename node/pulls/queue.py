@@ -38,7 +38,7 @@ UNREPORTED_MS_MAX = 60 * 60_000
 BUILD_MS_MAX = 6 * 60 * 60_000
 """The first entry leaves after these times: without any status, and without a result."""
 
-_FINAL = (Requirement.BRANCH, Requirement.NOTHING_TO_MERGE)
+_FINAL = (Requirement.BRANCH, Requirement.NOTHING_TO_MERGE, Requirement.METHOD)
 """The requirements that end an intent, because waiting does not meet them."""
 
 

@@ -8,6 +8,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from node.access.merge_methods import Method as Method
 from node.access.visibility import Visibility
 from node.protocol.model.ids import Oid, RefName
 
@@ -40,7 +41,6 @@ WHOLE_FILE = 0
 
 State = Literal["open", "closed", "merged"]
 Verdict = Literal["approved", "changes_requested", "commented"]
-Method = Literal["merge", "squash", "rebase"]
 Side = Literal["LEFT", "RIGHT"]
 Safeguard = Literal["approvals", "statuses"]
 Cause = Literal[

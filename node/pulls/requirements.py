@@ -11,8 +11,9 @@ outcome, and gives no reason that would reveal those.
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
-from typing import NamedTuple, get_args
+from typing import NamedTuple
 
+from node.access.merge_settings import merge_settings
 from node.access.protection.protect import Rule, lists_client
 from node.access.records import EVERY_WRITER
 from node.access.rules import Who, is_guest, right_of
@@ -33,6 +34,8 @@ class Requirement(Enum):
     """The head or the base branch was deleted."""
     NOTHING_TO_MERGE = "nothing-to-merge"
     CONFLICT = "conflict"
+    METHOD = "method"
+    """The repository does not allow the method that was asked for."""
     DRAFT = "draft"
     VETO = "veto"
     APPROVALS = "approvals"
@@ -70,7 +73,7 @@ class MergeFacts:
     makers: Mapping[str, people.Makers]
     """Who has made each of the repository's credentials that are among the pushers."""
     method: Method | None
-    """Without a method, the one that needs the least is judged."""
+    """Without a method, the allowed one that needs the least is judged."""
     lock: str = ""
     """Why a lock will stop this client's merge. The merge's own push finds that out too."""
     is_head_protected: bool = False
@@ -116,6 +119,9 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
     assert facts.assessment is not None
 
     unmet = []
+    settings = merge_settings(access, facts.repository)
+    if facts.method and (refusal := settings.refusal(facts.method)):
+        unmet.append(Unmet(Requirement.METHOD, refusal))
     if pull.draft:
         unmet.append(
             Unmet(Requirement.DRAFT, "The pull request is still a draft: mark it as ready")
@@ -133,7 +139,8 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
     must_fast_forward = any(
         rule.protection.statuses and not rule.protection.needs_pull_request for rule in binding
     )
-    method = facts.method or ("rebase" if must_fast_forward else "squash")
+    easiest = ("rebase", "squash", "merge") if must_fast_forward else ("squash", "merge", "rebase")
+    method = facts.method or min(settings.methods, key=easiest.index)
     approvals = [each for each in verdicts if each.verdict == "approved"]
     ignored = {each.id: why for each in approvals if (why := _flaw(access, facts, each, method))}
     if for_guest:
@@ -166,7 +173,7 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
         if rule.protection.strict and is_behind and rule in binding:
             unmet.append(Unmet(Requirement.BEHIND, _behind(facts)))
     if must_fast_forward and not (method == "rebase" and facts.assessment.can_fast_forward):
-        unmet.append(Unmet(Requirement.BEHIND, _only_fast_forward(pull)))
+        unmet.append(Unmet(Requirement.BEHIND, _only_fast_forward(pull, settings.methods)))
     if facts.lacking_statuses:
         which = "" if for_guest else f": {facts.lacking_statuses}"
         unmet.append(Unmet(Requirement.STATUSES, f"The head lacks required statuses{which}"))
@@ -189,13 +196,17 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
 
 def allowed_methods(access: AccessState, who: Who, facts: MergeFacts, size: Size) -> list[Method]:
     """Returns the methods for which this client meets every requirement."""
-    methods: list[Method] = list(get_args(Method))
-    if is_too_long_to_rebase(facts, size):
-        methods.remove("rebase")
+    methods = possible_methods(access, facts, size)
     return [each for each in methods if not judge(access, who, replace(facts, method=each)).unmet]
 
 
-def is_too_long_to_rebase(facts: MergeFacts, size: Size) -> bool:
+def possible_methods(access: AccessState, facts: MergeFacts, size: Size) -> list[Method]:
+    """Returns the methods that the repository allows, and that can handle so many commits."""
+    methods = merge_settings(access, facts.repository).methods
+    return [each for each in methods if each != "rebase" or not _is_too_long_to_rebase(facts, size)]
+
+
+def _is_too_long_to_rebase(facts: MergeFacts, size: Size) -> bool:
     """A fast-forward copies no commits, so it has no limit."""
     can_fast_forward = facts.assessment is not None and facts.assessment.can_fast_forward
     return size.commits > REBASED_MAX and not can_fast_forward
@@ -209,7 +220,8 @@ def needs_squash(access: AccessState, who: Who, facts: MergeFacts) -> bool:
 
     found = facts.assessment
     has_more = bool(found and (found.outgrown or found.undone.owned or found.undone.is_too_large))
-    return has_more and is_approved("squash") and not is_approved("merge")
+    may_squash = "squash" in merge_settings(access, facts.repository).methods
+    return has_more and may_squash and is_approved("squash") and not is_approved("merge")
 
 
 def _behind(facts: MergeFacts) -> str:
@@ -226,10 +238,13 @@ def _on_a_copy(facts: MergeFacts) -> str:
     return f". The branch {facts.pull.head} is protected, so do that on a copy, and propose it"
 
 
-def _only_fast_forward(pull: Pull) -> str:
+def _only_fast_forward(pull: Pull, methods: Sequence[Method]) -> str:
     """Explains a rule without approvals, which wants its statuses on the branch's new commit."""
+    rule = f"A rule requires statuses on the very commit that {pull.base} moves to"
+    if "rebase" not in methods:
+        return f"{rule}, and the method rebase is not allowed: use the merge queue"
     return (
-        f"A rule requires statuses on the very commit that {pull.base} moves to, so only a "
+        f"{rule}, so only a "
         "fast-forward can land: rebase the branch, and use the method rebase. With "
         "the option --approvals 0, the rule judges the pull request's head instead"
     )
@@ -327,9 +342,11 @@ def _flaw(access: AccessState, facts: MergeFacts, approval: Review, method: Meth
             f"{update}ask for a new review{_on_a_copy(facts) if update else ''}"
         )
     if seen in facts.assessment.outgrown and method != "squash":
+        may_squash = "squash" in merge_settings(access, facts.repository).methods
+        other_way = "squash the pull request, or " if may_squash else ""
         return (
             f"the commits have files that were not there when {name} approved "
-            f"{approval.head[:12]}; squash the pull request, or ask for a new review"
+            f"{approval.head[:12]}; {other_way}ask for a new review"
         )
     if seen in facts.assessment.equal:
         return ""

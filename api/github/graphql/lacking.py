@@ -7,7 +7,7 @@ from api.github.graphql.objects import Resolvers, page_of
 _FALSE = {
     "Repository": (
         "hasIssuesEnabled hasWikiEnabled hasProjectsEnabled hasDiscussionsEnabled isTemplate "
-        "hasVulnerabilityAlertsEnabled deleteBranchOnMerge isMirror"
+        "hasVulnerabilityAlertsEnabled isMirror"
     ),
     "PullRequest": "isCrossRepository maintainerCanModify",
     "IssueComment": "isMinimized",

@@ -107,10 +107,10 @@ async def _enqueue(work: Work, given: Json) -> Json:
 
 
 def _merge_body(given: Json) -> Json:
-    if given.get("authorEmail"):
-        raise problem("invalid-request", "The address of a merge's author cannot be chosen.")
     body = _body(given, "commitHeadline:commit_title commitBody:commit_message expectedHeadOid:sha")
-    return body | {"merge_method": (given.get("mergeMethod") or "merge").lower()}
+    body |= _body(given, "authorEmail:author_email")
+    method = given.get("mergeMethod")
+    return body | {"merge_method": method.lower()} if method else body
 
 
 async def _update_branch(work: Work, given: Json) -> Json:

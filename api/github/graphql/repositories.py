@@ -21,7 +21,7 @@ _REPOSITORY = (
     "sshUrl:ssh_url homepageUrl:homepage isPrivate:private isArchived:archived "
     "stargazerCount:stargazers_count mergeCommitAllowed:allow_merge_commit "
     "rebaseMergeAllowed:allow_rebase_merge squashMergeAllowed:allow_squash_merge "
-    "autoMergeAllowed:allow_auto_merge"
+    "autoMergeAllowed:allow_auto_merge deleteBranchOnMerge:delete_branch_on_merge"
 )
 _DETAILS = "createdAt:created_at updatedAt:updated_at pushedAt:pushed_at isFork:fork diskUsage:size"
 _ANY = Search()

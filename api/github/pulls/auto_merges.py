@@ -14,7 +14,7 @@ from node.service.pulls.reads import Judged
 
 
 async def enable(req: ApiRequest) -> Response:
-    options = merge_options_in(req)
+    options = await merge_options_in(req)
     await req.read_repository()
     await _check_has_reason_to_wait(req)
     auto_merges = req.service.pulls.auto_merges

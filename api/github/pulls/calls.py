@@ -8,6 +8,8 @@ from api.github.pushes import as_problems, require_committed
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.web.pulls.calls import caller_of
+from node.access.mail import commit_address
+from node.access.merge_settings import merge_settings
 from node.protocol.model.ids import Oid
 from node.protocol.model.names import check_oid
 from node.pulls.records import Method
@@ -26,13 +28,24 @@ class _Merge(Body):
     commit_title: str | None = None
     commit_message: str | None = None
     sha: str | None = None
-    merge_method: Method = "merge"
+    merge_method: Method | None = None
+    author_email: str | None = None
 
 
-def merge_options_in(req: ApiRequest) -> MergeOptions:
+async def merge_options_in(req: ApiRequest) -> MergeOptions:
+    """Without a method, the first one that the repository allows is used."""
     asked = req.decode_body(_Merge)
     head = commit_in(asked.sha)
-    return MergeOptions(asked.merge_method, head, asked.commit_title, asked.commit_message)
+    address = commit_address(req.access_state, req.login)
+    if asked.author_email and asked.author_email.lower() != address.lower():
+        raise problem(
+            "invalid-request",
+            f"Your commits have the address {address}. "
+            f"Another one can be chosen only at {req.site_url}/-/account.",
+        )
+    repository = (await req.target()).key
+    method = asked.merge_method or merge_settings(req.access_state, repository).methods[0]
+    return MergeOptions(method, head, asked.commit_title, asked.commit_message)
 
 
 def number_in(req: ApiRequest, part: str = "number") -> int:

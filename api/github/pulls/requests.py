@@ -200,7 +200,7 @@ async def is_merged(req: ApiRequest) -> Response:
 
 
 async def merge(req: ApiRequest) -> Response:
-    options = merge_options_in(req)
+    options = await merge_options_in(req)
     merges = req.service.pulls.merges
     pull = (await written(req, lambda by: merges.merge(by, number_in(req), options))).pull
     assert pull.evidence is not None

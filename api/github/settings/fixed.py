@@ -2,17 +2,17 @@
 
 Clients such as Terraform send every setting, even if the user has not configured it. Each
 unsupported setting therefore has one accepted value, which describes what gitquorum does: a missing
-feature is off, and no merge method is forbidden. Responses report that value, and any other value
-is refused.
+feature is off. Responses report that value, and any other value is refused.
 """
 
 from collections.abc import Collection, Mapping
 from typing import Annotated, Any, Literal
 
 import msgspec
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, UnsetType
 
 from api.github.request import ApiRequest, from_terraform
+from api.github.settings.merging import MergeFields
 from api.problems import Problem, problem, shortened
 from node.access.visibility import Visibility
 from node.protocol.model.ids import RepoId
@@ -29,10 +29,8 @@ REPOSITORY: Mapping[str, object] = {
         ),
         False,
     ),
-    **dict.fromkeys(
-        ("allow_merge_commit", "allow_squash_merge", "allow_rebase_merge", "allow_forking"), True
-    ),
-    **dict.fromkeys(("allow_update_branch", "delete_branch_on_merge"), False),
+    "allow_forking": True,
+    "allow_update_branch": False,
     "web_commit_signoff_required": False,
     "merge_commit_title": "MERGE_MESSAGE",
     "merge_commit_message": "PR_TITLE",
@@ -45,7 +43,7 @@ The strings are GitHub's defaults, and apply only to pull requests."""
 BODY_BYTES_MAX = 64 * 1024
 
 
-class Settings(Struct):
+class Settings(MergeFields):
     name: str | None = None
     description: Annotated[str, Meta(max_length=350)] | UnsetType | None = UNSET
     private: bool | None = None
@@ -78,6 +76,7 @@ def repository_settings(req: ApiRequest) -> Settings:
     if (
         asked.description
         or asked.archived
+        or asked.differs_from_defaults
         or asked.visibility in ("public", "internal")
         or asked.private is False
     ):

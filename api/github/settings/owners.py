@@ -6,6 +6,7 @@ from starlette.responses import Response
 from api.github.repositories import organization_in_detail, owner_in_path
 from api.github.request import PREFIX, ApiRequest
 from api.github.settings import fixed, records
+from api.github.settings.merging import MergeFields
 from api.problems import problem
 from node.access.records import Group, User
 from node.access.rules import Right
@@ -13,7 +14,7 @@ from node.github.values import Json
 from node.protocol.model.names import check_owner
 
 
-class _Settings(Struct):
+class _Settings(MergeFields):
     members_can_create_repositories: bool | None = None
 
 
@@ -26,8 +27,10 @@ async def update(req: ApiRequest) -> Json:
             "Not Found: the organization is not a group. "
             "A cluster admin can run gitquorum group add."
         )
-    if asked.members_can_create_repositories is not None:
-        await records.edit(req, {"writers_create": asked.members_can_create_repositories}, of=group)
+    creators = asked.members_can_create_repositories
+    patch = {} if creators is None else {"writers_create": creators}
+    if patch or asked.given:
+        await records.edit(req, lambda record: patch | asked.patch_for(record), of=group)
     return organization_in_detail(req, group)
 
 

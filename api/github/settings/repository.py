@@ -1,5 +1,5 @@
-"""Changes a repository's name, default branch, description, visibility, archived flag and
-topics."""
+"""Changes a repository's name, default branch, description, visibility, archived flag, merge
+settings and topics."""
 
 from dataclasses import replace
 
@@ -9,7 +9,7 @@ from starlette.responses import Response
 from api.github import repositories
 from api.github.pushes import branch_ref, require_committed
 from api.github.request import ApiRequest, from_terraform
-from api.github.settings import fixed, records
+from api.github.settings import fixed, merging, records
 from node.access.visibility import Visibility, patch_for
 from node.catalog.repository_edits import NameTaken
 from node.github.values import Json
@@ -26,6 +26,7 @@ async def update(req: ApiRequest) -> Response:
     asked = fixed.repository_settings(req)
     settings = req.settings(req.register)
     visibility = _visibility(asked, settings.visibility)
+    changes_merging = merging.changes_repository(req, asked)
     head = branch_ref(asked.default_branch) or req.register.head
     if head != req.register.head and head not in req.register.refs:
         raise fixed.invalid(
@@ -49,7 +50,9 @@ async def update(req: ApiRequest) -> Response:
     }
     if visibility != settings.visibility:
         patch |= patch_for(visibility)
-    if patch:
+    if changes_merging:
+        await records.edit(req, lambda record: patch | asked.patch_for(record))
+    elif patch:
         await records.edit(req, patch)
     return await repositories.show(req)
 

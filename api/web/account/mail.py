@@ -10,7 +10,7 @@ from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.addresses import check_address
 from node.access.mail_edits import TooManyConfirmations
-from node.access.records import RecordRefused
+from node.access.records import Record, RecordRefused, User
 from node.service.mail_choices import MailNotSent, Subscription
 
 
@@ -45,6 +45,21 @@ async def _switch(req: PageRequest, fields: Fields) -> None:
     await forms.edit(req, {"mail_off": fields.get("to") != "on"})
 
 
+async def _credit(req: PageRequest, fields: Fields) -> None:
+    """The form names the address that it has shown, so no other is published in its place."""
+    email = fields.get("to", "")
+    if email:
+        title = f"Use {email} in the commits of {forms.record_of(req)}"
+        message = "Everyone who can read such a commit sees the address, and that cannot be undone."
+        forms.confirm(req, fields, title, message, opens=True)
+
+    def require_present(record: Record | None) -> None:
+        if email and not (isinstance(record, User) and record.email == email):
+            raise RecordRefused("the account's address has changed meanwhile")
+
+    await forms.edit(req, {"commit_email": email}, require_present)
+
+
 def _email_in(fields: Fields) -> str:
     try:
         return check_address(fields.get("email", "").strip())
@@ -52,7 +67,12 @@ def _email_in(fields: Fields) -> str:
         raise NotDone(f"Not done: {error}.", at="email") from error
 
 
-OWN_CHANGES: dict[str, forms.Change] = {"email": _ask, "unemail": _remove, "mail": _switch}
+OWN_CHANGES: dict[str, forms.Change] = {
+    "email": _ask,
+    "unemail": _remove,
+    "mail": _switch,
+    "credit": _credit,
+}
 ADMIN_CHANGES: dict[str, forms.Change] = {**OWN_CHANGES, "email": _set}
 
 

@@ -27,6 +27,7 @@ from node.access.rules import client_of
 from node.ports.errors import Busy, HistorySkipped
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
+from node.pulls.commits import REBASED_MAX
 from node.pulls.owners import wording
 from node.pulls.people import may_be_asked
 from node.pulls.records import Method, Pull, Review
@@ -34,17 +35,23 @@ from node.pulls.requirements import (
     MergeFacts,
     Requirement,
     Unmet,
-    is_too_long_to_rebase,
+    allowed_methods,
     needs_squash,
+    possible_methods,
     standing_verdicts,
 )
 from node.pulls.review_requests import as_guests_see
 from node.pulls.stale import fingerprint
-from node.service.pulls import branches
 from node.service.pulls.merging import MergeOptions
 from node.service.pulls.reads import Judged, tip_of
 from node.service.pulls.requests import Changes
 from node.service.write.undo import NotRestored, restore_ref
+
+_TOO_LONG = Unmet(
+    Requirement.METHOD,
+    f"Only a rebase can land, and the server rebases at most {REBASED_MAX} commits: "
+    "rebase the branch yourself",
+)
 
 
 class Reviewer(NamedTuple):
@@ -78,7 +85,8 @@ class Box:
     """Whether the merge changes a path that an approved diff does not list."""
     must_fast_forward: bool = False
     must_squash: bool = False
-    is_too_long_to_rebase: bool = False
+    methods: Sequence[Method] = ()
+    """The methods that work with each button of the form."""
     commands: str = ""
     """The commands with which a conflict is resolved."""
     merged_by: str = ""
@@ -111,8 +119,8 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
     reader = req.service.pulls.reader
     if not pull.is_open:
         credential = pull.evidence.merged_by if pull.evidence else ""
-        can_delete = view.viewer.may_write and not await branches.why_kept(
-            reader, req.service.access, req.register, pull, req.who
+        can_delete = view.viewer.may_write and not await req.service.pulls.branches.why_kept(
+            req.register, pull, req.who
         )
         merged_by = view.viewer.present(client_of(credential) or credential)
         return Box(
@@ -137,11 +145,18 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
     has_conflict = bool(forks) and any(
         each.requirement is Requirement.CONFLICT for each in judgment.unmet
     )
+    access = req.service.access.state
+    must_squash = needs_squash(access, req.who, facts)
+    if not judgment.unmet:
+        methods = allowed_methods(access, req.who, facts, view.size)
+    else:
+        methods = ["squash"] if must_squash else possible_methods(access, facts, view.size)
+    unmet = judgment.unmet if methods else [*judgment.unmet, _TOO_LONG]
     return Box(
         reviewers=await _reviewers(req, view, judged),
         is_judged=True,
         merged_base=await merged_base(req, pull),
-        unmet=auto.awaited if auto.progress else judgment.unmet,
+        unmet=auto.awaited if auto.progress else unmet,
         is_exempt=judgment.is_exempt,
         is_passing=judgment.is_passing,
         can_update=is_behind and not is_queued and not facts.is_head_protected,
@@ -150,8 +165,8 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         lacks_owners_file=judgment.lacks_owners_file,
         has_moved_files=bool(facts.assessment and facts.assessment.displaced),
         must_fast_forward=judgment.must_fast_forward,
-        must_squash=needs_squash(req.service.access.state, req.who, facts),
-        is_too_long_to_rebase=is_too_long_to_rebase(facts, view.size),
+        must_squash=must_squash,
+        methods=methods,
         commands=_conflict_commands(facts) if has_conflict else "",
         auto=auto,
     )
@@ -275,12 +290,8 @@ async def _stop_asking(req: PageRequest, form: PullForm) -> Response:
 
 
 async def _delete_branch(req: PageRequest, form: PullForm) -> Response:
-    service = req.service
     caller = caller_of(req, req.name)
-    outcome = await branches.delete(
-        service.pulls.reader, service.access, service.pushes, caller, req.register, number_of(req)
-    )
-    check(req, outcome)
+    check(req, await req.service.pulls.branches.delete(caller, req.register, number_of(req)))
     return back(req)
 
 

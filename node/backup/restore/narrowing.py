@@ -84,7 +84,9 @@ class _Narrowing:
             saved["disabled"] = True
         # A former address may now be somebody else's.
         if saved.get("email") != later.get("email"):
-            saved |= {"email": "", "email_issuer": ""}
+            saved |= {"email": "", "email_issuer": "", "commit_email": ""}
+        if saved.get("commit_email") != later.get("commit_email"):
+            saved["commit_email"] = ""
         saved["mail_off"] = saved.get("mail_off") or later.get("mail_off")
         return self._common(saved, later)
 

@@ -33,10 +33,13 @@ _FLAGS = {
     "quota_bytes": "quota",
     "archive_lfs": "large files in archives",
     "terraform_auto_merge": "Terraform's allow_auto_merge",
+    "forbidden_methods": "choice of merge methods",
+    "delete_merged_branches": "deletion of merged branches",
     "lost_files": "accepted loss of large files",
     "admin": "cluster admin flag",
     "disabled": "disabled flag",
     "email": "mail address",
+    "commit_email": "address for commits",
     "mail_off": "choice to get no mail",
     "muted": "muted pull requests",
     "team": "team",
@@ -60,6 +63,9 @@ def omissions(
                 yield f"{owner}: the rules for all of its repositories"
             if saved.get(owner, {}).get("autolinks") and "autolinks" not in present.get(owner, {}):
                 yield f"{owner}: the autolinks for all of its repositories"
+            for field in ("forbidden_methods", "delete_merged_branches"):
+                if field in saved.get(owner, {}) and field not in present.get(owner, {}):
+                    yield f"{owner}: the {_FLAGS[field]} for all of its repositories"
     patterns = {pattern for name in repositories for pattern in patterns_of(name)}
     for name, record in sorted(saved.items()):
         if name.startswith(PREFIX):

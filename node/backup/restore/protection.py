@@ -1,5 +1,5 @@
 """Restores the repository settings that grant no access: branch protection, the archived flag, the
-description, the topics, the settings for large files, and what an import has written.
+description, the topics, the settings for merges and large files, and what an import has written.
 
 These settings may forbid the restore's own pushes, so they are written after the refs. Until then,
 an interim record closes the protected refs to everybody, and only the running restore is exempt
@@ -181,6 +181,8 @@ def _restrictions(record: ShownRecord, names: Collection[str]) -> ShownRecord:
         archived=record.get("archived", False),
         archive_lfs=record.get("archive_lfs", False),
         autolinks=record.get("autolinks", {}),
+        forbidden_methods=record.get("forbidden_methods", []),
+        delete_merged_branches=record.get("delete_merged_branches", False),
         lost_files=record.get("lost_files", []),
         protect=rules,
         imported=record.get("imported", {}),

@@ -22,7 +22,8 @@ Setting = tuple[str, ...]
 """A field of a record, or a field and the key of one of its entries. It is empty for a hook, which
 counts as a whole."""
 
-_FLAGS = ("admin", "disabled", "public", "internal", "writers_create", "email", "email_issuer")
+_ADDRESSES = ("email", "email_issuer", "commit_email")
+_FLAGS = ("admin", "disabled", "public", "internal", "writers_create", *_ADDRESSES)
 _TABLES = (*GIVING, "protect")
 
 

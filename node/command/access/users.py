@@ -152,10 +152,24 @@ def edit(
     no_email: Annotated[
         bool, typer.Option("--no-email", description="Remove the address.")
     ] = False,
+    commit_email: Annotated[
+        str | None,
+        typer.Option(
+            "--commit-email",
+            description=(
+                "The address in the merges and other commits that the cluster makes for the "
+                "account. Only a cluster admin may give another than its mail address."
+            ),
+            metavar="ADDRESS",
+        ),
+    ] = None,
+    no_commit_email: Annotated[
+        bool, typer.Option("--no-commit-email", description="Keep the address out of commits.")
+    ] = False,
     choices: Chosen = NO_CHOICES,
     consent: Consent = never_ask,
 ) -> None:
-    """Set an account's mail address, or grant or revoke the cluster admin role.
+    """Set an account's addresses, or grant or revoke the cluster admin role.
 
     If the admin has used the role to create credentials, webhooks or mirrors, --no-admin needs
     --revoke or --hand-over."""
@@ -163,11 +177,18 @@ def edit(
     _check_email(email)
     if email and no_email:
         raise CommandError("give either --email or --no-email", Exit.USAGE)
+    _check_email(commit_email)
+    if commit_email and no_commit_email:
+        raise CommandError("give either --commit-email or --no-commit-email", Exit.USAGE)
     patch: Patch = {} if admin is None else {"admin": admin}
+    if commit_email or no_commit_email:
+        patch["commit_email"] = commit_email
     if email or no_email:
         patch["email"] = email
     if not patch:
-        raise CommandError("give --email ADDRESS, --no-email, --admin or --no-admin", Exit.USAGE)
+        raise CommandError(
+            "give --email ADDRESS, --no-email, --admin or --no-admin, or see --help", Exit.USAGE
+        )
     if choices != NO_CHOICES and admin is not False:
         raise CommandError("--dry-run, --revoke and --hand-over need --no-admin", Exit.USAGE)
     if email:

@@ -80,6 +80,7 @@ class AutoMerges:
             pull = edited.pull
             self._check_askable(register, pull, attempt.who)
             check_expected(pull, options)
+            await self._checks.require_method(register, options.method)
             intent = Intent(
                 giver=attempt.login,
                 actor=attempt.who.name,

@@ -1,68 +1,104 @@
-"""Deletes the branch of a request that is merged or closed. That is an ordinary push."""
+"""Deletes the branch of a request that is merged or closed. That is an ordinary push.
 
-from node.access.protection.protect import refused
+A branch is deleted only at the request's last head, which the record keeps. So no later push is
+lost, and the branch can be restored.
+"""
+
+import structlog
+
+from node.access.protection.protect import covering, refused
 from node.access.rules import Right, Who
-from node.ports.errors import EditRefused
+from node.ports.errors import EditRefused, NodeError
 from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
-from node.pulls.records import Pull
+from node.pulls.records import Pull, Summary
 from node.service.access.authorizer import Access
 from node.service.pulls.reads import PullReader, tip_of
 from node.service.pulls.writes import Caller
+from node.service.read.reads import Consistency, Reads
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.command import Command, PushRequest
 from node.service.write.push import as_stream
 
-
-async def why_kept(
-    reader: PullReader, access: Access, register: Register, pull: Pull, who: Who
-) -> str:
-    """Returns why this client should not delete the request's branch, or an empty string."""
-    if pull.is_open:
-        return f"#{pull.number} is still open"
-    if tip_of(register, pull.head) != pull.head_oid:
-        return f"{pull.head} has changed since #{pull.number} was {pull.state}"
-    if pull.head_ref == register.head:
-        return f"{pull.head} is the default branch"
-    for other in await reader.open_summaries(register):
-        # A request that is stacked on a merged one gets a new base.
-        if pull.head == other.head or (pull.head == other.base and pull.state != "merged"):
-            return f"#{other.number} still needs {pull.head}"
-    if access.open:
-        return ""
-    update = RefUpdate(pull.head_ref, pull.head_oid, ZERO_OID)
-    found = refused(access.state, who, register.repository, register.head, [update], register.refs)
-    why = found.anyway.get(pull.head_ref)
-    return f"{pull.head} is {why}" if why else ""
+log = structlog.get_logger()
 
 
-async def delete(
-    reader: PullReader,
-    access: Access,
-    pushes: ClientPushes,
-    caller: Caller,
-    register: Register,
-    number: int,
-) -> Outcome | None:
-    """Deletes the branch only at the request's last head, so no later push is lost.
-    Returns ``None`` if it is gone already, and never REJECTED. Raises ``NodeError``."""
-    who = await access.require(caller.by, Right.WRITE, register.repository)
-    pull = (await reader.get(register, number)).pull
-    if tip_of(register, pull.head) is None:
-        return None
-    if why := await why_kept(reader, access, register, pull, who):
-        raise EditRefused(why)
+class Branches:
+    def __init__(
+        self, reads: Reads, reader: PullReader, pushes: ClientPushes, access: Access
+    ) -> None:
+        self._reads = reads
+        self._reader = reader
+        self._pushes = pushes
+        self._access = access
 
-    commands = [Command(pull.head_ref, pull.head_oid, ZERO_OID)]
-    request = PushRequest(caller.name, commands, as_stream(EMPTY_PACK), txn=caller.take_txn())
-    outcome = await pushes.push(request, caller.by)
-    if outcome.kind is not OutcomeKind.REJECTED:
-        return outcome
-    if outcome.code_of(pull.head_ref) is Reason.REF_ABSENT:
-        return None
-    reason = dict(outcome.rejections).get(pull.head_ref) or outcome.reason
-    raise EditRefused(f"the deletion of {pull.head} is refused: {reason}")
+    async def delete(self, caller: Caller, register: Register, number: int) -> Outcome | None:
+        """Returns ``None`` if the branch is gone already, and never REJECTED.
+        Raises ``NodeError``."""
+        who = await self._access.require(caller.by, Right.WRITE, register.repository)
+        pull = (await self._reader.get(register, number)).pull
+        if tip_of(register, pull.head) is None:
+            return None
+        if why := await self.why_kept(register, pull, who):
+            raise EditRefused(why)
+
+        commands = [Command(pull.head_ref, pull.head_oid, ZERO_OID)]
+        request = PushRequest(caller.name, commands, as_stream(EMPTY_PACK), txn=caller.take_txn())
+        outcome = await self._pushes.push(request, caller.by)
+        if outcome.kind is not OutcomeKind.REJECTED:
+            return outcome
+        if outcome.code_of(pull.head_ref) is Reason.REF_ABSENT:
+            return None
+        reason = dict(outcome.rejections).get(pull.head_ref) or outcome.reason
+        raise EditRefused(f"the deletion of {pull.head} is refused: {reason}")
+
+    async def delete_merged(self, merger: Caller, number: int) -> None:
+        """Deletes the branch in the name of the client that has just merged it. The merge stands in
+        any case, so a failure only leaves the branch, which the request's page offers to delete.
+
+        A protected branch is meant to last, so it stays even if the merger could delete it."""
+        try:
+            register = await self._reads.read(merger.name, Consistency.LINEARIZABLE)
+            pull = (await self._reader.get(register, number)).pull
+            if not self._is_protected(register, pull):
+                await self.delete(Caller(merger.name, merger.by), register, number)
+        except NodeError as error:
+            log.info(
+                "merged branch kept", repository=merger.name.key, number=number, reason=str(error)
+            )
+
+    def _is_protected(self, register: Register, pull: Pull) -> bool:
+        state = self._access.state
+        rules = covering(state, register.repository, register.head, register.refs, pull.head_ref)
+        return any(rule.reserves_names for rule in rules)
+
+    async def why_kept(self, register: Register, pull: Pull, who: Who) -> str:
+        """Returns why this client should not delete the request's branch, or an empty string.
+        Raises ``NodeError``."""
+        if pull.is_open:
+            return f"#{pull.number} is still open"
+        if tip_of(register, pull.head) != pull.head_oid:
+            return f"{pull.head} has changed since #{pull.number} was {pull.state}"
+        if pull.head_ref == register.head:
+            return f"{pull.head} is the default branch"
+        for other in await self._reader.open_summaries(register):
+            if _needs_branch(other, pull):
+                return f"#{other.number} still needs {pull.head}"
+        if self._access.open:
+            return ""
+        update = RefUpdate(pull.head_ref, pull.head_oid, ZERO_OID)
+        state = self._access.state
+        found = refused(state, who, register.repository, register.head, [update], register.refs)
+        why = found.anyway.get(pull.head_ref)
+        return f"{pull.head} is {why}" if why else ""
+
+
+def _needs_branch(other: Summary, ended: Pull) -> bool:
+    """A request that is stacked on a merged one gets its base, and cannot merge into itself."""
+    if other.base == ended.head:
+        return ended.state != "merged" or other.head == ended.base
+    return other.head == ended.head

@@ -13,17 +13,18 @@ history no longer shows counts against the intent.
 from collections.abc import Collection
 from contextlib import aclosing, suppress
 
+from node.access.merge_settings import merge_settings
 from node.access.protection.protect import refused
 from node.access.rules import Credential, Right, Ruling, Who, right_of
 from node.catalog.repositories import Event
-from node.ports.errors import AccessRefused, HistorySkipped
+from node.ports.errors import AccessRefused, EditRefused, HistorySkipped
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.pulls import notes, people
 from node.pulls.commits import Commits, Diff
 from node.pulls.intents import Why
-from node.pulls.records import Intent, Pull
+from node.pulls.records import Intent, Method, Pull
 from node.replica.history import HistoryReader
 from node.service.access.authorizer import Access
 
@@ -64,6 +65,17 @@ class IntentChecks:
         if who.problem:
             return f"It was asked for with {intent.actor}: {who.problem}"
         return f"It was asked for with {intent.actor}, which may no longer write here"
+
+    async def require_method(self, register: Register, method: Method) -> None:
+        """Raises ``EditRefused`` unless the repository allows the method."""
+
+        def refusal() -> str:
+            return merge_settings(self._access.state, register.repository).refusal(method)
+
+        if refusal():
+            await self._access.try_refresh()  # the method may have just been allowed
+        if why := refusal():
+            raise EditRefused(why)
 
     def refusal(self, register: Register, pull: Pull, who: Who) -> str:
         """Returns why this writer may not merge anything into the base, or an empty string."""

@@ -10,6 +10,8 @@ overtake an acknowledged push or veto, and a request is merged exactly if its ba
 An automatic merge is the same push, with its giver's credential. From a queue, the base moves to
 the candidate, whose branch is deleted. The merge is still computed and judged as if it were direct,
 and the candidate must have its tree. It only makes up for the branch being behind.
+
+If the repository wants that, another push then deletes the merged branch (``branches.py``).
 """
 
 import asyncio
@@ -21,6 +23,8 @@ from math import inf
 
 from msgspec.structs import replace
 
+from node.access.mail import commit_address
+from node.access.merge_settings import merge_settings
 from node.access.rules import Decision, Right, Ruling, Who
 from node.ports.errors import AccessRefused, EditRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -28,7 +32,7 @@ from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.reasons import Reason
 from node.pulls import people
-from node.pulls.commits import CommitOptions, Landing
+from node.pulls.commits import CommitOptions, Identity, Landing
 from node.pulls.edits import Edited, check_body, check_open, checked_title, custom, joined
 from node.pulls.errors import HeadMoved, NotMergeable
 from node.pulls.queue import awaited
@@ -38,6 +42,7 @@ from node.service.access.authorizer import Access
 from node.service.metadata.commits import joined_packs
 from node.service.metadata.required import RequiredStatuses
 from node.service.pulls.announcements import note_for
+from node.service.pulls.branches import Branches
 from node.service.pulls.reads import PullReader
 from node.service.pulls.store import Stored
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
@@ -99,12 +104,14 @@ class Merges:
         writer: PullWriter,
         pushes: ClientPushes,
         statuses: RequiredStatuses,
+        branches: Branches,
         access: Access,
     ) -> None:
         self._reader = reader
         self._writer = writer
         self._pushes = pushes
         self._statuses = statuses
+        self._branches = branches
         self._access = access
 
     async def merge(self, caller: Caller, number: int, options: MergeOptions) -> Written[Edited]:
@@ -191,7 +198,12 @@ class Merges:
             state="merged", closed_ms=attempt.now_ms, size=landing.size, evidence=evidence
         )
         move = _Move(pull.base_ref, pull.base_oid, landing, pull.head_ref, True, recheck)
-        return await self._push(caller, attempt, stored, edited, move)
+        written = await self._push(caller, attempt, stored, edited, move)
+        is_merged = written and written.outcome and written.outcome.kind is OutcomeKind.COMMITTED
+        if is_merged and merge_settings(self._access.state, register.repository).deletes_branches:
+            attempt.turns.release_hidden()
+            await self._branches.delete_merged(caller, pull.number)
+        return written
 
     async def _as_tested(
         self, attempt: Attempt, facts: MergeFacts, landing: Landing, candidate: Candidate
@@ -221,7 +233,12 @@ class Merges:
             title = title or f"Merge pull request #{pull.number} from {pull.head}"
             message = pull.title if message is None else message
         title = title or f"{pull.title} (#{pull.number})"
-        return CommitOptions(options.method, committer, author, title, message)
+        return CommitOptions(
+            options.method, self._identity(committer), self._identity(author), title, message
+        )
+
+    def _identity(self, login: str) -> Identity:
+        return Identity(login, commit_address(self._access.state, login))
 
     async def _evidence(
         self,
@@ -275,7 +292,8 @@ class Merges:
             if head not in (None, pull.head_oid):
                 raise custom("expected head sha didn't match current head ref")
             title = f"Merge branch '{pull.base}' into {pull.head}"
-            commit_options = CommitOptions("merge", attempt.login, attempt.login, title, None)
+            updater = self._identity(attempt.login)
+            commit_options = CommitOptions("merge", updater, updater, title, None)
             landing = await attempt.commits.land(
                 register, pull.head_oid, pull.base_oid, (), commit_options
             )

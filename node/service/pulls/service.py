@@ -19,6 +19,7 @@ from node.service.metadata.store import MetadataStore
 from node.service.pulls.advice import Advice
 from node.service.pulls.attention import Attention
 from node.service.pulls.auto_merges import AutoMerges
+from node.service.pulls.branches import Branches
 from node.service.pulls.candidates import Candidates
 from node.service.pulls.events import PullEvents
 from node.service.pulls.former_bases import FormerBases
@@ -68,6 +69,7 @@ class PullService:
     readings: Readings
     reviews: Reviews
     merges: Merges
+    branches: Branches
     auto_merges: AutoMerges
     queue: QueueRunner
     report: ReviewReport
@@ -106,7 +108,8 @@ def pull_service(
     writer = PullWriter(env, reads, metadata, reader, access, quotas, turns, commits_for)
     attention = Attention(env.config.me, reader, writer, metadata, access, commits_for)
     open_pulls = OpenPulls(env, storage, cluster, replicas, reads, reader, attention, access, tasks)
-    merges = Merges(reader, writer, pushes, statuses, access)
+    branches = Branches(reads, reader, pushes, access)
+    merges = Merges(reader, writer, pushes, statuses, branches, access)
     candidates = Candidates(store, writer, own_pushes, protector, statuses, access)
     checks = IntentChecks(history, access)
     steps = QueueSteps(env, reader, writer, merges, candidates, checks, access)
@@ -120,6 +123,7 @@ def pull_service(
         readings=Readings(store, writer, metadata, access),
         reviews=Reviews(reader, writer, FormerBases(history), access),
         merges=merges,
+        branches=branches,
         auto_merges=AutoMerges(env.clock, reader, writer, checks, candidates),
         queue=QueueRunner(env, storage, cluster, steps, access),
         report=ReviewReport(history, store, RuleHistory(history, old_records, reads, access)),

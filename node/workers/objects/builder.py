@@ -22,12 +22,12 @@ Leaf = tuple[int, str]
 
 
 class Builder:
-    """Collects new objects, and packs them. ``login`` is the default author."""
+    """Collects new objects, and packs them. ``login`` and ``email`` are the default author."""
 
-    def __init__(self, git: Git, login: str) -> None:
+    def __init__(self, git: Git, login: str, email: str) -> None:
         self._format = git.object_format
         self.dulwich_format = get_object_format(self._format.value)
-        self.caller = Person(login, f"{login}@gitquorum.invalid")
+        self.caller = Person(login, email)
         self._now = datetime.now(UTC)
         self._objects: dict[str, ShaFile] = {}
 

@@ -72,7 +72,8 @@ class Call(Job[CallResult], frozen=True, kw_only=True):
     refs: tuple[tuple[str, str], ...] = ()
     body: bytes = b""
     login: str = ""
-    """The default author."""
+    email: str = ""
+    """This and ``login`` are the default author."""
 
     @property
     def walk(self) -> str:

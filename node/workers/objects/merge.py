@@ -12,7 +12,7 @@ from node.workers.objects.scratch import scratch
 def merge(git: Git, call: Call) -> CallResult:
     """Merges ``call.rev`` into ``call.base``. Like GitHub, it never fast-forwards."""
     asked = decoded(call.body, NewMerge)
-    builder = Builder(git, call.login)
+    builder = Builder(git, call.login, call.email)
     base = call.base_oid
     head = git.commit_id(call.oid, call.rev)
     fork = merge_base(git, base, head)

@@ -24,7 +24,7 @@ from node.workers.objects.shapes import result_of
 
 def put_file(git: Git, call: Call) -> CallResult:
     asked = decoded(call.body, calls.PutFile)
-    builder = Builder(git, call.login)
+    builder = Builder(git, call.login, call.email)
     content = _bytes(asked.content, "base64", call.path)
     with git.reader() as reader:
         editor = TreeEditor(git, reader, call.oid)
@@ -47,11 +47,11 @@ def delete_file(git: Git, call: Call) -> CallResult:
             raise Absent(f"Path {call.path} does not exist in {call.rev}.")
         _check_file(call.path, old, asked.sha)
         editor.delete(call.path)
-    return _file_commit(call, asked, Builder(git, call.login), editor, None, 200)
+    return _file_commit(call, asked, Builder(git, call.login, call.email), editor, None, 200)
 
 
 def commit_files(git: Git, call: Call) -> CallResult:
-    builder = Builder(git, call.login)
+    builder = Builder(git, call.login, call.email)
     parent = git.commit_id(call.base_oid, call.base) if call.base else call.oid
     made = _commit_files(git, call, builder, parent)
     return _native(made, builder.pack())
@@ -61,7 +61,7 @@ def repeat_commit(git: Git, call: Call) -> CallResult:
     """Handles a retried request whose first attempt created commit ``call.oid``.
     The tree and message must be the same."""
     (first,) = parse(git, [git.commit_id(call.oid, call.rev)])
-    again = _commit_files(git, call, Builder(git, call.login), first.one("parent"))
+    again = _commit_files(git, call, Builder(git, call.login, call.email), first.one("parent"))
     if (again.one("tree"), again.message) != (first.one("tree"), first.message):
         raise Refused(
             "This idempotency key was already used with different files or a different message.",
@@ -72,14 +72,14 @@ def repeat_commit(git: Git, call: Call) -> CallResult:
 
 def create_blob(git: Git, call: Call) -> CallResult:
     asked = decoded(call.body, calls.NewBlob)
-    builder = Builder(git, call.login)
+    builder = Builder(git, call.login, call.email)
     oid = builder.blob(_bytes(asked.content, asked.encoding, "the blob"))
     return result_of(shapes.pointer(call, "blob", oid), oid=oid, pack=builder.pack())
 
 
 def create_tree(git: Git, call: Call) -> CallResult:
     entries = decoded(call.body, calls.NewTree).tree
-    builder = Builder(git, call.login)
+    builder = Builder(git, call.login, call.email)
     if call.rev and not {"tree", "commit"} & set(types_of(git, [call.oid]).values()):
         raise Refused(f"base_tree {call.rev} is not a tree or a commit in this repository.")
     named = [
@@ -116,7 +116,7 @@ def create_tree(git: Git, call: Call) -> CallResult:
 
 def create_commit(git: Git, call: Call) -> CallResult:
     asked = decoded(call.body, calls.NewCommit)
-    builder = Builder(git, call.login)
+    builder = Builder(git, call.login, call.email)
     parents = [(parent, "commit") for parent in asked.parents]
     _require(git, [(asked.tree, "tree"), *parents])
     first_parent = asked.parents[0] if asked.parents else ""
@@ -129,7 +129,7 @@ def create_commit(git: Git, call: Call) -> CallResult:
 
 def create_tag(git: Git, call: Call) -> CallResult:
     asked = decoded(call.body, calls.NewTag)
-    builder = Builder(git, call.login)
+    builder = Builder(git, call.login, call.email)
     made = Tag()
     try:
         check_ref_format(f"refs/tags/{asked.tag}")

@@ -27,7 +27,7 @@ _HEADER = re.compile(rb"^(\w+) (.*(?:\n .*)*)", re.MULTILINE)
 _SKIPS_CI = re.compile(
     rb"\[( *(?:(?:skip|no)[ _-]*(?:ci|actions)|(?:ci|actions)[ _-]*skip) *)\]", re.IGNORECASE
 )
-_OTHER_METHOD = "merge or squash the pull request, or rebase the branch yourself"
+_OTHER_METHOD = "rebase the branch yourself, or choose another method"
 _TOO_LARGE = (
     f"The server makes at most {PACK_BYTES_MAX >> 20} MiB of new objects for a merge: "
     "merge the base into the branch with git, and push"
@@ -73,7 +73,7 @@ def merge(git: Git, job: PullJob, forks: tuple[Oid, ...]) -> Landing:
         if job.options is None:
             return Landing(work.covered(assessment, job.oid))
 
-        builder = Builder(git, job.options.committer)
+        builder = Builder(git, job.options.committer.name, job.options.committer.email)
         try:
             commit = work.land(assessment.tree, job.options, builder)
             if job.options.is_candidate:
@@ -176,7 +176,9 @@ class _Merge:
         if len(people) == 1 and not any(each.encoding for each in commits):
             author = people.pop() + committer.rpartition(b">")[2]
         else:
-            author = _signature(Builder(self._objects.git, options.author))
+            author = _signature(
+                Builder(self._objects.git, options.author.name, options.author.email)
+            )
         if options.message is None:
             body = b"\n\n".join(b"* " + _in_utf8(each).strip() for each in commits)
         else:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.pulls.commits import CommitOptions, Diff
+from node.pulls.commits import CommitOptions, Diff, Identity
 from node.workers.git import OUTPUT_BYTES_MAX, Git, TooMuch
 from node.workers.objects import attributes
 from node.workers.objects.scratch import scratch
@@ -17,6 +17,7 @@ from tests.support.pulls import team, text
 
 CURRENT_GIT = Path(__file__).parents[3] / ".venv/git/bin/git"
 
+BOB = Identity("bob", "bob@example.org")
 APART = ({"a/b/text": text(l1="ours")}, {"a/b/text": text(l30="theirs")})
 TOGETHER = ({"a/b/text": text(l1="ours")}, {"a/b/text": text(l1="theirs")})
 MOVED = {"a/b/text": None, "c/text": text(l1="ours")}
@@ -147,7 +148,7 @@ def test_a_result_that_is_too_large_is_an_obstacle_with_a_remedy(tmp_path, monke
         oid=history.theirs,
         operation="merge",
         base=history.ours,
-        options=CommitOptions("merge", "bob", "bob", "Merge", None),
+        options=CommitOptions("merge", BOB, BOB, "Merge", None),
     )
     landing = operations.run(Git(job.folder), job).landing
     assert not landing.commit
@@ -166,7 +167,7 @@ def test_an_approved_merge_starts_at_most_eight_processes(tmp_path, monkeypatch)
         operation="merge",
         base=history.ours,
         diffs=(approved,),
-        options=CommitOptions("merge", "bob", "bob", "Merge", None),
+        options=CommitOptions("merge", BOB, BOB, "Merge", None),
     )
     started = []
     start = Git._start

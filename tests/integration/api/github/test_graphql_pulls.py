@@ -244,11 +244,11 @@ async def check_refused_writes(t):
         ("updatePullRequest", 'title:"New",labelIds:["a"]'): EXCLUDED,
         ("updatePullRequest", 'assigneeIds:["a"]'): EXCLUDED,
         ("addLabelsToLabelable", ""): EXCLUDED,
-        ("enablePullRequestAutoMerge", 'authorEmail:"a@example.org"'): "cannot be chosen",
+        ("enablePullRequestAutoMerge", 'authorEmail:"a@example.org"'): "can be chosen only at",
         ("requestReviews", 'teamIds:["a"]'): "NOT_FOUND",
         ("requestReviews", 'userIds:["U_1"]'): "NOT_FOUND",
         ("addPullRequestReview", 'body:"Later"'): "cannot be pending",
-        ("mergePullRequest", 'authorEmail:"a@example.org"'): "cannot be chosen",
+        ("mergePullRequest", 'authorEmail:"a@example.org"'): "can be chosen only at",
         ("mergePullRequest", 'expectedHeadOid:""'): "UNPROCESSABLE",
     }
     for (name, more), message in refused.items():

@@ -1,0 +1,88 @@
+"""``gitquorum repo merging``: shows and changes how the pull requests of a repository or an owner
+are merged."""
+
+from typing import Annotated, Any
+
+import typer
+
+from node.access.merge_methods import GITHUB_FIELDS, METHODS, other_than
+from node.client.errors import CommandError, Exit
+from node.client.records import Patch, change, owner_name, record, repository_key
+from node.client.rest import get
+from node.command.options import NodeUrl
+from node.command.output import Output, facts
+
+
+def merging(
+    url: NodeUrl,
+    name: Annotated[
+        str,
+        typer.Argument(
+            description=(
+                "A repository (acme/web), or an account or a group for all of its repositories."
+            ),
+            metavar="NAME",
+        ),
+    ],
+    output: Output,
+    methods: Annotated[
+        str | None,
+        typer.Option(
+            "--methods",
+            description="Allow only these of merge, squash and rebase. Separate them with commas.",
+            metavar="LIST",
+        ),
+    ] = None,
+    delete_branches: Annotated[
+        bool | None,
+        typer.Option(
+            "--delete-branches/--no-delete-branches",
+            description="Whether a branch is deleted after its merge, unless it is protected.",
+        ),
+    ] = None,
+) -> None:
+    """Show or choose the merge methods, and whether merged branches are deleted.
+
+    A repository can allow fewer methods than its owner, but cannot undo the owner's choice."""
+    key = repository_key(name) if "/" in name else owner_name(name)
+    patch: Patch = {}
+    if methods is not None:
+        patch["forbidden_methods"] = other_than(_parsed(methods))
+    if delete_branches is not None:
+        patch["delete_merged_branches"] = delete_branches
+    if patch:
+        failed = f"the merge settings of {key} are unchanged"
+        change(url, {key: patch}, failed, check_with=f"gitquorum repo merging {key}")
+
+    allowed, deletes = _of_repository(url, key) if "/" in key else _of_owner(url, key)
+    shown = {"methods": ", ".join(allowed), "merged branches": "deleted" if deletes else "kept"}
+    output.result({"name": key, "methods": allowed, "delete_branches": deletes}, facts(shown))
+    has_other_methods = methods is not None and set(allowed) != _parsed(methods)
+    if has_other_methods or delete_branches not in (None, deletes):
+        owner = key.partition("/")[0]
+        raise CommandError(
+            "the choice is saved, but the owner's settings override it; "
+            f"an admin of the owner can change them with: gitquorum repo merging {owner}"
+        )
+
+
+def _parsed(methods: str) -> set[str]:
+    names = set(methods.lower().replace(",", " ").split())
+    if not names or not names.issubset(METHODS):
+        raise CommandError(
+            "--methods takes one or more of merge, squash and rebase, such as squash,rebase",
+            Exit.USAGE,
+        )
+    return names
+
+
+def _of_repository(url: str, key: str) -> tuple[list[str], bool]:
+    """Includes the owner's settings, whose record a repository's admin may not read."""
+    shown = get(url, f"/api/v3/repos/{key}").require(f"{key} cannot be read", dict[str, Any])
+    return [each for each in METHODS if shown[GITHUB_FIELDS[each]]], shown["delete_branch_on_merge"]
+
+
+def _of_owner(url: str, key: str) -> tuple[list[str], bool]:
+    found = record(url, key, entries=False)
+    allowed = other_than(found.get("forbidden_methods", ()))
+    return list(allowed), found.get("delete_merged_branches", False)
