@@ -49,6 +49,7 @@ from node.importing.numbers import continue_above, last_in
 from node.importing.plan import Plan, plan
 from node.importing.pointers import Pointer, pointers_in, some_of
 from node.importing.protection.copier import RuleCopier
+from node.importing.protection.merge_copier import copy_merging
 from node.importing.protection.owners import owner_differences
 from node.importing.protection.reading import rules_at
 from node.importing.protection.source_rules import SourceRules, Translation, translate
@@ -320,7 +321,8 @@ class _Import:
         sender.missing_files = True
         translation = translate(source_rules, there, head)
         owners = owner_differences(self._local, source_rules.host, translation, there, head)
-        settings, rules = self._copiers(translation)
+        baseline = Baseline(self._url, self._repository)
+        settings, rules = self._copiers(translation, baseline)
         present_head = get(self._url, self._path).body_as(Repository).get("head", head)
         moves_head = head not in (None, present_head) and self._may_move_head(
             settings, present_head, live=live
@@ -354,10 +356,14 @@ class _Import:
         if there:  # any write would fix the object format of an empty repository
             warnings += self._write_last_number()
         self._write_settings(settings, is_first=not live or self._earlier is not None)
+        merging = copy_merging(
+            self._url, self._repository, translation.merging, baseline, overwrites=job.prune
+        )
         self._record.remove()
 
         missing_rules, weakened = rules.compare(head)
-        missing_rules += owners.required
+        missing_rules += [*merging.missing, *owners.required]
+        warnings += merging.warnings
         warnings += [*settings.warnings, *source_rules.warnings, *weakened, *owners.optional]
         problems = [divergence(self._name, differing) if differing else problem]
         if job.missing_rules:
@@ -390,9 +396,8 @@ class _Import:
             return []
         return continue_above(self._url, self._repository, self._last_number)
 
-    def _copiers(self, rules: Translation) -> tuple[Copied, RuleCopier]:
-        """Reads the repository's settings, and decides which of the source's replace them."""
-        baseline = Baseline(self._url, self._repository)
+    def _copiers(self, rules: Translation, baseline: Baseline) -> tuple[Copied, RuleCopier]:
+        """Decides which of the source's settings replace the repository's."""
         settings = Copied(baseline, overwrites=self._job.prune)
         settings.add_about(self._job.about)
         settings.add("archived", self._job.archived, initial=False)

@@ -13,7 +13,13 @@ from node.client.repositories import path_of, repository_name
 from node.client.rest import get
 from node.importing.baseline import Baseline
 
-_NOUNS = {"about": "description", "archived": "archived flag", "head": "default branch"}
+_NOUNS = {
+    "about": "description",
+    "archived": "archived flag",
+    "head": "default branch",
+    "forbidden_methods": "choice of merge methods",
+    "delete_merged_branches": "deletion of merged branches",
+}
 
 
 class Copied:

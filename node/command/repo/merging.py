@@ -1,14 +1,14 @@
 """``gitquorum repo merging``: shows and changes how the pull requests of a repository or an owner
 are merged."""
 
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
-from node.access.merge_methods import GITHUB_FIELDS, METHODS, other_than
+from node.access.merge_methods import METHODS, other_than
 from node.client.errors import CommandError, Exit
-from node.client.records import Patch, change, owner_name, record, repository_key
-from node.client.rest import get
+from node.client.merge_settings import of_owner, of_repository
+from node.client.records import Patch, change, owner_name, repository_key
 from node.command.options import NodeUrl
 from node.command.output import Output, facts
 
@@ -54,7 +54,7 @@ def merging(
         failed = f"the merge settings of {key} are unchanged"
         change(url, {key: patch}, failed, check_with=f"gitquorum repo merging {key}")
 
-    allowed, deletes = _of_repository(url, key) if "/" in key else _of_owner(url, key)
+    allowed, deletes = of_repository(url, key) if "/" in key else of_owner(url, key)
     shown = {"methods": ", ".join(allowed), "merged branches": "deleted" if deletes else "kept"}
     output.result({"name": key, "methods": allowed, "delete_branches": deletes}, facts(shown))
     has_other_methods = methods is not None and set(allowed) != _parsed(methods)
@@ -74,15 +74,3 @@ def _parsed(methods: str) -> set[str]:
             Exit.USAGE,
         )
     return names
-
-
-def _of_repository(url: str, key: str) -> tuple[list[str], bool]:
-    """Includes the owner's settings, whose record a repository's admin may not read."""
-    shown = get(url, f"/api/v3/repos/{key}").require(f"{key} cannot be read", dict[str, Any])
-    return [each for each in METHODS if shown[GITHUB_FIELDS[each]]], shown["delete_branch_on_merge"]
-
-
-def _of_owner(url: str, key: str) -> tuple[list[str], bool]:
-    found = record(url, key, entries=False)
-    allowed = other_than(found.get("forbidden_methods", ()))
-    return list(allowed), found.get("delete_merged_branches", False)

@@ -35,6 +35,7 @@ class _Settings(MergeSettings, frozen=True):
     allow_merge_commits: bool | None = None
     allow_squash_merge: bool | None = None
     allow_rebase: bool | None = None
+    default_delete_branch_after_merge: bool | None = None
 
     HARMLESS: ClassVar = {
         "allow_fast_forward_only_merge",
@@ -43,11 +44,14 @@ class _Settings(MergeSettings, frozen=True):
         "allow_rebase_explicit",
         "allow_rebase_update",
         "autodetect_manual_merge",
-        "default_delete_branch_after_merge",
         "default_merge_style",
         "pull_requests_creation_restriction",
         "squash_merge_commit_message",
     }
+
+    @property
+    def deletes_branches(self) -> bool | None:
+        return self.default_delete_branch_after_merge
 
     @property
     def methods(self) -> Methods:

@@ -44,10 +44,10 @@ class Settings(MergeSettings, frozen=True):
     allow_merge_commit: bool | None = None
     allow_squash_merge: bool | None = None
     allow_rebase_merge: bool | None = None
+    delete_branch_on_merge: bool | None = None
 
     HARMLESS: ClassVar = {
         "allow_auto_merge",
-        "delete_branch_on_merge",
         "merge_commit_message",
         "merge_commit_title",
         "pull_request_creation_policy",
@@ -55,6 +55,10 @@ class Settings(MergeSettings, frozen=True):
         "squash_merge_commit_title",
         "use_squash_pr_title_as_default",
     }
+
+    @property
+    def deletes_branches(self) -> bool | None:
+        return self.delete_branch_on_merge
 
     @property
     def methods(self) -> Methods:

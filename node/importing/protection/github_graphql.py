@@ -38,6 +38,7 @@ query($owner: String!, $name: String!) {
     allow_merge_commit: mergeCommitAllowed
     allow_squash_merge: squashMergeAllowed
     allow_rebase_merge: rebaseMergeAllowed
+    delete_branch_on_merge: deleteBranchOnMerge
   }
 }
 """
@@ -72,12 +73,14 @@ class Graphql:
         if queue is None:
             return None
         configuration = queue.get("configuration") or {}
-        return MergeQueue(configuration.get("mergeMethod") or "MERGE")
+        return MergeQueue(configuration.get("mergeMethod"))
 
     def methods(self) -> Json:
         """Returns the settings under the names that they have in REST."""
         found = self._repository(_METHODS)
-        return {name: value for name, value in found.items() if name.startswith("allow_")}
+        return {
+            name: value for name, value in found.items() if name.startswith(("allow_", "delete_"))
+        }
 
     def _repository(self, query: str, **variables: str) -> Json:
         """A field that cannot be read is null like one that is not set, so any error counts."""

@@ -41,6 +41,7 @@ class _Settings(MergeSettings, frozen=True):
     merge_method: str | None = None
     squash_option: str | None = None
     merge_trains_enabled: bool | None = None
+    remove_source_branch_after_merge: bool | None = None
     approvals_before_merge: int | None = None
     """The approval rules have replaced it."""
     only_allow_merge_if_pipeline_succeeds: bool | None = None
@@ -60,7 +61,6 @@ class _Settings(MergeSettings, frozen=True):
         "merge_trains_skip_train_allowed",
         "printing_merge_request_link_enabled",
         "protect_merge_request_pipelines",
-        "remove_source_branch_after_merge",
         "squash_commit_template",
     }
 
@@ -72,6 +72,10 @@ class _Settings(MergeSettings, frozen=True):
     def is_strict(self) -> bool:
         """Whether what lands was tested on top of the branch's tip."""
         return bool(self.merge_trains_enabled) or self.merge_method in ("ff", "rebase_merge")
+
+    @property
+    def deletes_branches(self) -> bool | None:
+        return self.remove_source_branch_after_merge
 
     @property
     def methods(self) -> Methods:

@@ -8,7 +8,7 @@ from node.importing.protection.source_rules import ALL_METHODS, Methods
 
 
 class MergeQueue(Fields, frozen=True):
-    merge_method: str = "MERGE"
+    merge_method: str | None = None
 
     # Here, every entry is tested before it lands.
     HARMLESS: ClassVar = {
@@ -22,7 +22,4 @@ class MergeQueue(Fields, frozen=True):
 
     @property
     def methods(self) -> Methods:
-        """A queue must have some method. Its default is also the default here, so only another
-        one is a choice of the team."""
-        method = self.merge_method.lower()
-        return ALL_METHODS if method == "merge" else ALL_METHODS & {method}
+        return ALL_METHODS & {self.merge_method.lower()} if self.merge_method else ALL_METHODS

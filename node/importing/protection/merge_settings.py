@@ -33,6 +33,10 @@ class MergeSettings(Fields, frozen=True):
         return ALL_METHODS
 
     @property
+    def deletes_branches(self) -> bool | None:
+        return None
+
+    @property
     def lacks(self) -> list[str]:
         """The requirements of known fields that no rule here can express."""
         return []
@@ -55,7 +59,8 @@ def with_settings(found: SourceRules, given: Json, shape: type[MergeSettings]) -
     settings, unknown = parsed(given, shape)
     lacks = [*found.lacks, *settings.lacks, *unknown]
     if settings.takes_pull_requests:
-        return replace(found, lacks=lacks, methods=settings.methods)
+        deletes = settings.deletes_branches
+        return replace(found, lacks=lacks, methods=settings.methods, deletes_branches=deletes)
     if any(each.rule.approvals is not None for each in found.rules):
         lacks.append("it takes no pull requests, and here they can change its protected branches")
     return replace(found, lacks=lacks)

@@ -64,8 +64,21 @@ class SourceRules:
     """The requirements of the repository's settings that no rule expresses."""
     methods: Methods = ALL_METHODS
     """The merge methods that the repository's settings allow."""
+    deletes_branches: bool | None = None
+    """It is ``None`` if the source does not show its merge settings."""
     host: Host | None = None
     """The host for which ``CODEOWNERS`` was written, unless that is a gitquorum cluster."""
+
+
+@dataclass(frozen=True, slots=True)
+class Merging:
+    """The merge settings, which here are the same for all branches of a repository."""
+
+    methods: Methods
+    deletes_branches: bool | None
+    is_complete: bool
+    """Whether everything that may forbid a method could be read."""
+    warnings: Sequence[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +89,7 @@ class Translation:
     """The patterns whose rules are not completely known."""
     missing: Sequence[str]
     """Names each rule of the source that these rules do not fully express."""
+    merging: Merging
 
 
 def stand_in(branch: str, reason: str, known: Rule = UNRESTRICTED) -> SourceRule:
@@ -95,11 +109,12 @@ def translate(found: SourceRules, refs: Collection[str], head: str | None) -> Tr
     rules: dict[str, Rule] = {}
     stand_ins = set[str]()
     missing = list(found.problems)
-    if lacks := [*found.lacks, *_restriction(found.methods)]:
+    merging = _merging(found, refs, head)
+    if lacks := [*found.lacks, *_unenforced(found.methods, merging)]:
         missing.append(f"the repository: {'; '.join(lacks)}")
     for each in found.rules:
         patterns, is_lasting = _patterns(each, refs, head)
-        lacks = [*each.lacks, *_restriction(each.methods)]
+        lacks = [*each.lacks, *_unenforced(each.methods, merging)]
         if not is_lasting:
             lacks.append("its pattern has no equivalent here, so it covers no future refs")
         if lacks:
@@ -117,16 +132,32 @@ def translate(found: SourceRules, refs: Collection[str], head: str | None) -> Tr
             rules[pattern] = replace(Rule(push=Allowed.ADMINS), force=rule.force)
         if rule.stored() == (Rule() if pattern in ALWAYS else UNRESTRICTED).stored():
             del rules[pattern]
-    return Translation(rules, stand_ins, missing)
+    return Translation(rules, stand_ins, missing, merging)
 
 
-def _restriction(methods: Methods) -> list[str]:
-    """Describes a choice of merge methods, because this cluster always allows all of them."""
-    if methods == ALL_METHODS:
+def _merging(found: SourceRules, refs: Collection[str], head: str | None) -> Merging:
+    """Keeps the methods that the settings and all rules allow. If those contradict each other, the
+    rules of the default branch come first."""
+    methods = found.methods or ALL_METHODS
+    warnings = []
+    restricting = [each for each in found.rules if each.methods != ALL_METHODS]
+    for each in sorted(restricting, key=lambda each: head not in each.existing(refs, head)):
+        common = methods & each.methods
+        if common and common != methods:
+            methods = common
+            warnings.append(f"the merge methods of the rule {each.name} apply to all branches here")
+    has_gaps = found.problems or found.warnings or any(each.is_stand_in for each in found.rules)
+    is_complete = found.deletes_branches is not None and not has_gaps
+    return Merging(methods, found.deletes_branches, is_complete, warnings)
+
+
+def _unenforced(methods: Methods, merging: Merging) -> list[str]:
+    if not methods:
+        return ["it allows only merge methods that do not exist here"]
+    if merging.methods <= methods:
         return []
-    forbidden = sorted(ALL_METHODS - methods)
-    noun = "method" if len(forbidden) == 1 else "methods"
-    return [f"it forbids the merge {noun} {' and '.join(forbidden)}"]
+    allowed = " or ".join(sorted(methods))
+    return [f"it merges only by {allowed}, and here all branches have the same methods"]
 
 
 def _patterns(rule: SourceRule, refs: Collection[str], head: str | None) -> tuple[set[str], bool]:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.importing.protection.reading import rules_at
-from node.importing.protection.source_rules import translate
+from node.importing.protection.source_rules import Merging, translate
 from node.importing.source import Remote
 from tests.support.cluster.gitea import gitea
 from tests.support.fakes.command_cluster import Recorder
@@ -48,12 +48,13 @@ def test_giteas_defaults_are_copied_and_its_restrictions_are_named():
 
         methods = {"has_pull_requests": True, "allow_merge_commits": False, "allow_rebase": False}
         old.call("PATCH", WEB, methods | {"default_merge_style": "squash"})
+        old.call("PATCH", WEB, methods | {"default_delete_branch_after_merge": True})
+        assert imported().merging == Merging({"squash"}, True, is_complete=True, warnings=[])
         old.call(
             "POST",
             f"{WEB}/tag_protections",
             {"name_pattern": "v*", "whitelist_usernames": ["bench"]},
         )
         assert imported().missing == [
-            "the repository: it forbids the merge methods merge and rebase",
             "the rule v* for tags: it names people, teams or keys of the source",
         ]

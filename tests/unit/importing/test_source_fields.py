@@ -174,6 +174,7 @@ PREFIXES = {
     "ruleset": "/api/v3/repos/acme/web",
     "gitquorum": "/repos/acme/web",
 }
+GITEA_METHODS = "allow_merge_commits", "allow_squash_merge", "allow_rebase"
 GITEA_RULE = "gitea", "/branch_protections", 0
 GITLAB_RULE = "gitlab", "/protected_branches", 0
 CLASSIC_REVIEWS = "classic", CLASSIC, "required_pull_request_reviews"
@@ -256,30 +257,19 @@ def test_an_unknown_field_may_have_any_type(value, is_set):
 @pytest.mark.parametrize(
     ("place", "fields", "words"),
     [
-        (("gitea", ""), {"allow_merge_commits": False, "allow_rebase": False}, "merge and rebase"),
+        (("gitea", ""), dict.fromkeys(GITEA_METHODS, False), "methods that do not exist here"),
         (("gitea", ""), {"has_pull_requests": False}, "it takes no pull requests"),
         (("gitea", ""), {"immutable_releases": True}, "immutable_releases"),
-        (GITEA_RULE, {"require_merge_queue": True}, "methods merge and rebase"),
         (GITEA_RULE, {"rule_name": "{main,{v1,v2}}"}, "its pattern has no equivalent"),
-        (("gitlab", ""), {"squash_option": "always"}, "methods merge and rebase"),
-        (("gitlab", ""), {"squash_option": "never"}, "method squash"),
-        (("gitlab", ""), {"merge_method": "ff"}, "method merge"),
         (("gitlab", ""), {"merge_method": "rebase_merge"}, "rebase_merge"),
         (("gitlab", ""), {"prevent_merge_without_jira_issue": True}, "jira"),
         (("gitlab", "/push_rule"), {"deny_delete_tag": True}, "push_rule.deny_delete_tag"),
         (GITLAB_RULE, {"unprotect_access_levels": [{"access_level": 60}]}, "may not remove"),
         ((*GITLAB_RULE, "push_access_levels", 0), {"member_role_id": 7}, "names people"),
-        (("classic", ""), {"allow_squash_merge": False}, "method squash"),
         (("classic", ""), {"web_commit_signoff_required": True}, "signoff"),
         (("classic",), {"graphql": None}, "its merge queue and required deployments cannot"),
         (CLASSIC_NODE, {"requiresDeployments": True}, "deployments"),
         (CLASSIC_NODE, {"bypassForcePushAllowances": {"totalCount": 1}}, "names people"),
-        (
-            ("classic", "graphql"),
-            {"mergeQueue": {"configuration": {"mergeMethod": "REBASE"}}},
-            "methods merge and squash",
-        ),
-        (RULESET_REVIEWS, {"allowed_merge_methods": ["squash"]}, "methods merge and rebase"),
         (("ruleset", "/rulesets/1", "rules", 1), {"type": "cooling_off"}, "it has cooling_off"),
     ],
     ids=str,
@@ -289,11 +279,64 @@ def test_a_requirement_that_has_no_equivalent_is_named(place, fields, words):
     assert words in sentence
 
 
+@pytest.mark.parametrize(
+    ("place", "fields", "methods"),
+    [
+        (("gitea", ""), {"allow_merge_commits": False, "allow_rebase": False}, "squash"),
+        (GITEA_RULE, {"require_merge_queue": True}, "squash"),
+        (("gitlab", ""), {"squash_option": "always"}, "squash"),
+        (("gitlab", ""), {"squash_option": "never"}, "merge rebase"),
+        (("gitlab", ""), {"merge_method": "ff"}, "squash rebase"),
+        (("classic", ""), {"allow_squash_merge": False}, "merge rebase"),
+        (
+            ("classic", "graphql"),
+            {"mergeQueue": {"configuration": {"mergeMethod": "MERGE"}}},
+            "merge",
+        ),
+        (("classic", "graphql"), {"mergeQueue": {"configuration": None}}, "merge squash rebase"),
+        (RULESET_REVIEWS, {"allowed_merge_methods": ["squash"]}, "squash"),
+    ],
+    ids=str,
+)
+def test_the_methods_of_the_settings_of_a_rule_and_of_a_queue_are_copied(place, fields, methods):
+    found = imported(place, **fields)
+    assert found.missing == []
+    assert found.merging.methods == set(methods.split())
+
+
+def test_the_default_branch_keeps_its_method_if_the_rules_contradict_each_other():
+    def with_queue(name, method):
+        return {
+            "rule_name": name,
+            "require_merge_queue": True,
+            "merge_queue": {"merge_method": method},
+        }
+
+    rules = [with_queue("release", "merge"), with_queue("main", "squash")]
+    found = imported(["gitea"], **{"/branch_protections": rules})
+    assert found.merging.methods == {"squash"}
+    (sentence,) = found.missing
+    assert sentence.startswith("the rule release: it merges only by merge")
+
+
+@pytest.mark.parametrize(
+    ("host", "field"),
+    [
+        ("gitea", "default_delete_branch_after_merge"),
+        ("gitlab", "remove_source_branch_after_merge"),
+        ("classic", "delete_branch_on_merge"),
+    ],
+)
+@pytest.mark.parametrize("deletes", [True, False])
+def test_the_deletion_of_merged_branches_is_copied(host, field, deletes):
+    assert imported((host, ""), **{field: deletes}).merging.deletes_branches is deletes
+
+
 def test_methods_that_rest_hides_from_a_reader_are_read_from_graphql():
     hidden = {"full_name": "acme/web", "has_pull_requests": True}
     graphql = ANSWERS["classic"]["graphql"] | {"allow_rebase_merge": False}
     found = imported(["classic"], graphql=graphql, **{"": hidden})
-    assert found.missing == ["the repository: it forbids the merge method rebase"]
+    assert found.merging.methods == {"merge", "squash"}
 
 
 def test_a_repository_without_pull_requests_restricts_no_method():
