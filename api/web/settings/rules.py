@@ -1,5 +1,5 @@
-"""The forms that set and remove protection rules, in a repository's settings and on the page of an
-account or a group."""
+"""The forms that set, edit and remove protection rules, in a repository's settings and on the
+page of an account or a group."""
 
 from collections.abc import Iterable
 from contextlib import aclosing
@@ -13,13 +13,12 @@ from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from api.web.settings import removals
+from api.web.settings.rule_fields import changed_in, filled_in
 from node.access.protection.protect import ALWAYS, full_pattern
 from node.access.protection.ref_patterns import unmatched
 from node.access.protection.reporters import why_unknown
 from node.access.protection.rule_patches import completed
 from node.access.records import (
-    APPROVALS_MAX,
-    CREDENTIAL_PREFIX,
     NAME_LISTS,
     REVIEW_FIELDS,
     Protection,
@@ -45,7 +44,6 @@ _LABELS = {
     "approvers": "Whose approvals count",
     "skip_review": "Who may skip the review",
 }
-_APPROVALS = {str(count): count for count in range(APPROVALS_MAX + 1)}
 _NO_APPROVALS = dict.fromkeys(REVIEW_FIELDS)
 
 
@@ -55,9 +53,13 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
     the rule cannot widen access."""
     typed = fields.get("pattern", "").strip()
     pattern = full_pattern(typed)
+    await req.service.access.try_refresh()  # a token may just have been created on another node
+    record = req.service.access.state.record(forms.record_of(req))
+    present = protect_of(record).get(pattern, Protection())
+    edits = "edits" in fields
     adds = fields.get("add") == "yes"
-    ends_review = fields.get("approvals") == "off"
-    rule = _rule_in(fields)
+    ends_review = fields.get("approvals") == "off" and fields.get("shown_approvals") != "off"
+    rule = changed_in(fields, present) if edits else filled_in(fields)
     try:
         RepositoryRecord(protect={pattern: Protection(**rule)})
     except ValueError as error:
@@ -65,7 +67,10 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
 
     def patch_of(record: Record | None) -> Json:
         present = protect_of(record).get(pattern)
-        has_statuses = "statuses" in rule or (adds and present and present.statuses)
+        if edits and present is None and not (pattern in ALWAYS and req.found):
+            raise NotDone("Not done: this rule has been removed meanwhile. Add it again.", 409)
+        kept_statuses = present.statuses if present and (adds or edits) else ()
+        has_statuses = rule.get("statuses", kept_statuses)
         was_reviewed = present is not None and present.needs_pull_request
         has_approvals = "approvals" in rule or (was_reviewed and not ends_review)
         if any(map(rule.get, ("approvers", "code_owners", "skip_review"))) and not has_approvals:
@@ -75,6 +80,8 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
             raise NotDone("Not done: enter the required statuses too.", at="statuses")
 
         ended = _NO_APPROVALS if ends_review else {}
+        if edits:
+            return {"protect": {pattern: rule | ended}}
         if adds and (present or (pattern in ALWAYS and req.found)):
             return {
                 "protect": {pattern: ended | added_to(msgspec.to_builtins(present or {}), rule)}
@@ -89,9 +96,6 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
             cleared["strict"] = False
         return {"protect": {pattern: ended | cleared | rule}}
 
-    await req.service.access.try_refresh()  # a token may just have been created on another node
-    record = req.service.access.state.record(forms.record_of(req))
-    present = protect_of(record).get(pattern, Protection())
     patch = patch_of(record)["protect"][pattern]
     message = _described(completed(msgspec.to_builtins(present), patch), present)
     if req.found and "reporters" in rule:
@@ -132,22 +136,6 @@ async def _owners_registers(req: PageRequest) -> list[Register]:
     return [await service.reads.read(RepositoryName.parse(each), Consistency.LOCAL) for each in ids]
 
 
-def _rule_in(fields: Fields) -> dict[str, Any]:
-    """Returns the settings that are filled in."""
-    rule: dict[str, Any] = {how: _names(fields.get(how, "")) for how in NAME_LISTS}
-    rule["statuses"] = tuple(filter(None, map(str.strip, fields.get("statuses", "").split(","))))
-    filled = {field: value for field, value in rule.items() if value}
-    for flag in ("strict", "code_owners"):
-        if fields.get(flag) in ("yes", "no"):
-            filled[flag] = fields[flag] == "yes"
-    approvals = fields.get("approvals", "")
-    if approvals in _APPROVALS:
-        filled["approvals"] = _APPROVALS[approvals]
-    elif approvals not in ("", "off"):
-        raise NotDone(f"Not done: a rule needs 0 to {APPROVALS_MAX} approvals.", at="approvals")
-    return filled
-
-
 def _described(rule: Json, present: Protection) -> str:
     said = [
         f"{_LABELS.get(how, f'Who may {how}')}: {', '.join(rule[how])}."
@@ -161,7 +149,9 @@ def _described(rule: Json, present: Protection) -> str:
         said.append("Each changed path needs the approval of one of its code owners.")
     statuses = rule.get("statuses", present.statuses)
     if rule.get("strict") and not statuses:
-        said.append("A pull request must contain the current commit.")
+        said.append(
+            "A pull request must contain the current commit, or go through the merge queue."
+        )
     if rule.keys() & {"statuses", "strict"} and statuses:
         is_strict = rule.get("strict", present.strict)
         heading = "Required statuses (strict)" if is_strict else "Required statuses"
@@ -179,14 +169,6 @@ def _check_reporters(req: PageRequest, pattern: str, reporters: tuple[str, ...])
     reason = why_unknown(reporters, before, record.tokens, record.jobs)
     if reason:
         raise NotDone(f"Not done: {reason}.")
-
-
-def _names(typed: str) -> tuple[str, ...]:
-    """Only the name of a token keeps its case."""
-    return tuple(
-        each if each.startswith(CREDENTIAL_PREFIX) else each.lower()
-        for each in typed.replace(",", " ").split()
-    )
 
 
 async def _unprotect(req: PageRequest, fields: Fields) -> None:

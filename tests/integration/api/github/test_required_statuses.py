@@ -322,7 +322,10 @@ async def test_the_pages_set_an_owners_rules_and_show_them_as_inherited(tmp_path
             assert (await ada.post(page, rule)).status == 403
             assert (await ada.post(page, rule | {"statuses": "", "token": ada.token})).status == 422
             assert (await ada.post(page, rule | {"token": ada.token})).status == 303
-            assert "statuses: ci/build, <b>lint · strict Remove" in await ada.reads(page)
+            assert (
+                "statuses: ci/build, <b>lint · merge queue (strict) Edit Remove"
+                in await ada.reads(page)
+            )
         own = rule | {"pattern": "main", "token": bob.token}
         assert "reports count" in words(
             await bob.post(f"/{WEB}/settings", {"do": "protect", "pattern": "a", "statuses": "ci"})
@@ -336,7 +339,7 @@ async def test_the_pages_set_an_owners_rules_and_show_them_as_inherited(tmp_path
         ).status == 303
         assert "reported by: ada, token:CI" in await bob.reads(f"/{WEB}/settings")
         text = await bob.reads(f"/{WEB}/settings")
-        assert "<b>lint · strict · inherited from acme Only an admin of acme" in text
+        assert "merge queue (strict) · inherited from acme Only an admin of acme" in text
         removal = {"do": "unprotect", "pattern": "HEAD", "sure": "yes"}
         await bob.post(f"/{WEB}/settings", removal | {"token": bob.token})
         assert "inherited" in await bob.reads(f"/{WEB}/settings")
