@@ -57,7 +57,10 @@ resource "github_repository" "web" {
   has_issues  = var.issues
   topics      = var.changed ? ["shop"] : ["site", "go"]
 
-  allow_auto_merge = var.changed
+  allow_auto_merge       = var.changed
+  allow_merge_commit     = var.changed
+  allow_rebase_merge     = !var.changed
+  delete_branch_on_merge = !var.changed
 }
 resource "github_repository_deploy_key" "flux" {
   repository = github_repository.web.name
@@ -245,6 +248,8 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     }
     assert rule_of(first) == rule | {"terraform": "contexts"}
     assert [each["may"] for each in first["acme/web"]["keys"].values()] == ["read"]
+    assert first["acme/web"]["forbidden_methods"] == ["merge"]
+    assert first["acme/web"]["delete_merged_branches"] is True
     assert first["acme/web"]["topics"] == ["go", "site"]
     assert first["acme/web"]["autolinks"] == {"JIRA-": {"url": "https://jira.example/<num>"}}
     assert first[team]["members"] == {"eve": "read"}
@@ -257,7 +262,11 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     assert rule_of(records()) == rule_of(first)
 
     (outsider,) = (node for node in range(1, 5) if not nodes.folder_of(node, "acme/web").exists())
+    # The owner's choice must cause no difference in the plan.
+    nodes.cli("repo", "merging", "acme", "--methods", "squash,rebase", "--delete-branches")
     second = apply(changed=True)
+    assert second["acme/web"]["forbidden_methods"] == ["rebase"]
+    assert "delete_merged_branches" not in second["acme/web"]
     assert second["acme/web"]["about"] == "The shop"
     assert second["acme/web"]["autolinks"]["JIRA-"]["numeric"] is True
     assert second["acme/web"]["public"] is True

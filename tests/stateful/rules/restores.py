@@ -18,6 +18,8 @@ LEFT_OUT_AS = {
     "internal": "internal visibility",
     "archived": "archived flag",
     "archive_lfs": "large files in archives",
+    "forbidden_methods": "choice of merge methods",
+    "delete_merged_branches": "deletion of merged branches",
     "quota_bytes": "quota",
     "grants": "grant",
     "tokens": "token",

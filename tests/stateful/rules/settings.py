@@ -15,6 +15,8 @@ _VALUES = {
     "public": (True,),
     "internal": (True,),
     "archive_lfs": (True,),
+    "forbidden_methods": (["merge"], ["squash", "rebase"]),
+    "delete_merged_branches": (True,),
     "grants": ({"ada": "write"},),
     "protect": (RULES,),
 }

@@ -67,6 +67,7 @@ async def test_a_team_reviews_and_merges_with_gh(tmp_path):
         await read_later_pages(bob, Api(here, token=(await bob("auth token")).strip()))
         await edit({"acme/app": {"protect": {"refs/heads/main": QUEUE_RULE}}})
         await merge_when_ready(ada, bob, carol)
+        await choose_how_to_merge(ada, bob, carol, edit)
         await use_other_commands(ada)
         assert here.forwarded
 
@@ -296,6 +297,26 @@ async def merge_when_ready(ada, bob, carol):
     await report(bob, tested, "ci", "success")
     await repeated(has_landed)
     assert (await field(bob, 7, "mergeCommit"))["oid"] == tested
+
+
+async def choose_how_to_merge(ada, bob, carol, edit):
+    options = "--enable-merge-commit=false --enable-rebase-merge=false --delete-branch-on-merge"
+    await ada(f"repo edit acme/app {options}")
+    assert "at least one" in await ada("repo edit acme/app --enable-squash-merge=false", fails=True)
+    wanted = {"mergeCommitAllowed": False, "squashMergeAllowed": True, "deleteBranchOnMerge": True}
+    assert json.loads(await bob(f"repo view --json {','.join(wanted)}")) == wanted
+    await edit({"bob": {"email": "bob@example.org", "commit_email": "bob@example.org"}})
+
+    for name, more in (("by-server", ""), ("by-both", "--delete-branch")):
+        await bob.git("fetch")
+        await report(carol, await branch(bob, name), "ci", "success")
+        await bob("pr create --fill")
+        await carol(f"pr review {name} --approve")
+        assert "not allowed" in await bob("pr merge --merge", fails=True)
+        await bob(f"pr merge --squash --author-email bob@example.org {more}")
+        assert await bob.git(f"ls-remote origin {name}") == ""
+    await bob.git("fetch")
+    assert await bob.git("log -1 --format=%ce origin/main") == "bob@example.org"
 
 
 async def use_other_commands(ada):

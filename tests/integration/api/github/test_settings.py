@@ -117,7 +117,7 @@ async def check_refusals(here, ada):
     hook = {"config": {"url": URL}}
     patches = [
         ({"has_wiki": True}, "set has_wiki to false"),
-        ({"allow_squash_merge": False}, "set allow_squash_merge to true"),
+        ({"allow_update_branch": True}, "set allow_update_branch to false"),
         ({"homepage": "https://example.org"}, "omit homepage"),
         (
             {"security_and_analysis": {"secret_scanning": {"status": "enabled"}}},
