@@ -85,8 +85,7 @@ async def index(req: ApiRequest) -> Response:
     paging = req.paging()
     page = await req.service.pulls.reader.select(req.register, wanted, paging.window)
     req.link(paging, page.total)
-    shape = shapes.of(req)
-    return req.answer([shape.summary(pull) for pull in page.pulls])
+    return req.answer(await shapes.summaries(req, page.pulls))
 
 
 async def commit_or_its_requests(req: ApiRequest) -> Response:
@@ -105,8 +104,12 @@ async def commit_or_its_requests(req: ApiRequest) -> Response:
     reader = req.service.pulls.reader
     numbers = await numbers_for(reader, req.register, Oid(found.oid), commits_of(req))
     page = [await reader.get(req.register, number) for number in req.page_of(numbers)]
-    shape = shapes.of(req)
-    return req.answer([shape.summary(each.pull) for each in page])
+    return req.answer(await shapes.summaries(req, [each.pull for each in page]))
+
+
+async def _dated(req: ApiRequest, pull: Pull) -> Pull:
+    (dated,) = await req.service.pulls.reader.with_push_times(req.register, [pull])
+    return dated
 
 
 def _branch_in(req: ApiRequest, head: str) -> str | None:
@@ -138,7 +141,7 @@ async def show(req: ApiRequest) -> Response:
     commits = commits_of(req)
     size = await reader.size_of(req.register, pull, commits)
     judged = await reader.judged(req.register, pull, req.who, commits)
-    shown = shapes.of(req).full(pull, size, judged.judgment)
+    shown = shapes.of(req).full(await _dated(req, pull), size, judged.judgment)
     shown["review_decision"] = review_decision(req.access_state, pull, judged)
     shown["merge_methods"] = allowed_methods(req.access_state, req.who, judged.facts, size)
     return req.answer(shown | await auto_merges.details(req, pull, judged))
@@ -190,7 +193,7 @@ async def update(req: ApiRequest) -> Response:
     requests = req.service.pulls.requests
     pull = (await written(req, lambda by: requests.edit(by, number_in(req), changes))).pull
     size = await req.service.pulls.reader.size_of(req.register, pull, commits_of(req))
-    return req.answer(shapes.of(req).full(pull, size))
+    return req.answer(shapes.of(req).full(await _dated(req, pull), size))
 
 
 async def is_merged(req: ApiRequest) -> Response:
@@ -246,7 +249,8 @@ async def _reviewers_in(req: ApiRequest) -> tuple[str, ...]:
 
 
 async def issue(req: ApiRequest) -> Response:
-    return req.answer(shapes.of(req).issue((await stored_pull(req)).pull))
+    pull = await _dated(req, (await stored_pull(req)).pull)
+    return req.answer(shapes.of(req).issue(pull))
 
 
 async def labels(req: ApiRequest) -> Response:

@@ -15,8 +15,7 @@ PAGE_MAX = 100
 
 async def index(req: ApiRequest) -> Response:
     found = await _found(req)
-    shape = shapes.of(req)
-    items = [shape.summary(pull) for pull in found.pulls]
+    items = await shapes.summaries(req, found.pulls)
     return req.answer(
         {"items": items, "total_count": found.total, "end": found.end, "has_more": found.has_more}
     )

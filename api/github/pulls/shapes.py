@@ -1,8 +1,12 @@
 """Connects a request of the API to GitHub's JSON for pull requests."""
 
+from collections.abc import Sequence
+
 from api.github import repositories
 from api.github.request import ApiRequest
 from node.github.pulls import PullShapes
+from node.github.values import Json
+from node.pulls.records import Pull
 
 
 def of(req: ApiRequest) -> PullShapes:
@@ -12,3 +16,8 @@ def of(req: ApiRequest) -> PullShapes:
     key = req.register.repository
     for_guest = req.service.access.is_guest(req.by, key)
     return PullShapes(config, req.access_state, key, repository, for_guest)
+
+
+async def summaries(req: ApiRequest, pulls: Sequence[Pull]) -> list[Json]:
+    dated = await req.service.pulls.reader.with_push_times(req.register, pulls)
+    return list(map(of(req).summary, dated))

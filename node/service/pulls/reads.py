@@ -4,6 +4,7 @@ import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import accumulate
 from typing import Literal, NamedTuple
 
@@ -30,6 +31,7 @@ from node.service.metadata.store import MetadataStore
 from node.service.metadata.summary import Summarizer
 from node.service.pulls.deleted_bases import DeletedBases
 from node.service.pulls.makers import CredentialMakers
+from node.service.pulls.push_times import PushTimes
 from node.service.pulls.pushers import Pushers, Pushes
 from node.service.pulls.store import (
     BLOCK,
@@ -82,6 +84,7 @@ class PullReader:
         self,
         store: PullStore,
         pushers: Pushers,
+        push_times: PushTimes,
         makers: CredentialMakers,
         metadata: MetadataStore,
         statuses: RequiredStatuses,
@@ -93,6 +96,7 @@ class PullReader:
         self._identity = identity
         self._deleted_bases = DeletedBases(store)
         self._pushers = pushers
+        self._push_times = push_times
         self._makers = makers
         self._metadata = metadata
         self._statuses = statuses
@@ -118,6 +122,18 @@ class PullReader:
             head_oid=tip_of(register, pull.head) or pull.head_oid,
             base_oid=tip_of(register, pull.base) or pull.base_oid,
         )
+
+    async def with_push_times(self, register: Register, pulls: Sequence[Pull]) -> list[Pull]:
+        """Counts a push as an update, as GitHub does. The results are only for showing."""
+        times = await self._pushed_ms(register) if any(each.is_open for each in pulls) else {}
+        return [
+            replace(each, updated_ms=max(each.updated_ms, times.get(each.number, 0)))
+            for each in pulls
+        ]
+
+    async def _pushed_ms(self, register: Register) -> dict[int, int]:
+        entries = await self.store.entries(register, OPEN_REFS)
+        return await self._push_times.of(register, [entry.summary for entry in entries])
 
     def origin_of(self, register: Register) -> Origin:
         founder = min(self._identity.founders, default="")
@@ -166,7 +182,7 @@ class PullReader:
             entries = [*entries, *closed]
 
         entries = [entry for entry in entries if wanted.has_branches_of(entry.summary)]
-        key = _updated if wanted.by_update else _number
+        key = partial(_updated, await self._pushed_ms(register)) if wanted.by_update else _number
         entries.sort(key=lambda entry: key(entry.summary), reverse=not wanted.ascending)
         stored = await self.store.load(register, entries[window])
         pulls = [await self._current(register, each.pull) for each in stored]
@@ -367,8 +383,8 @@ def _number(summary: Summary) -> tuple[int, ...]:
     return (summary.number,)
 
 
-def _updated(summary: Summary) -> tuple[int, ...]:
-    return summary.updated_ms, summary.number
+def _updated(pushed_ms: Mapping[int, int], summary: Summary) -> tuple[int, ...]:
+    return pushed_ms.get(summary.number, summary.updated_ms), summary.number
 
 
 def _number_in(prefix: str) -> int | None:

@@ -30,6 +30,7 @@ from node.service.pulls.makers import CredentialMakers
 from node.service.pulls.merging import Merges
 from node.service.pulls.open_pulls import OpenPulls
 from node.service.pulls.owner_requests import OwnerRequests
+from node.service.pulls.push_times import PushTimes
 from node.service.pulls.pushers import Pushers
 from node.service.pulls.queue_runner import QueueRunner
 from node.service.pulls.queue_steps import QueueSteps
@@ -103,7 +104,9 @@ def pull_service(
     makers = CredentialMakers(records, access)
     statuses = RequiredStatuses(reads, metadata, access)
     identity = cluster.peers.identity
-    reader = PullReader(store, pushers, makers, metadata, statuses, locks, access, identity)
+    reader = PullReader(
+        store, pushers, PushTimes(history), makers, metadata, statuses, locks, access, identity
+    )
     turns = RefTurns(env.config.timing.limit_s)
     writer = PullWriter(env, reads, metadata, reader, access, quotas, turns, commits_for)
     attention = Attention(env.config.me, reader, writer, metadata, access, commits_for)
