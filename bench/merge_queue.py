@@ -3,6 +3,8 @@ goal is missed.
 
     land    Ten approved pull requests, which are behind a strict branch, are told to merge when
             ready. CI learns of candidates from a webhook, and builds them side by side.
+    cost    The CPU time of one landing, for the nodes and their workers, with 10 entries in the
+            queue and with 100.
     idle    The nodes' CPU time with many repositories and no entries. It needs --before, a checkout
             without the queue. The two programs take turns on the same data.
 """
@@ -21,8 +23,8 @@ from functools import partial
 from pathlib import Path
 
 from bench.long_list import add_repositories, placed_on, while_stopped
-from bench.pulls.figures import Figure
-from bench.pulls.nodes import await_idle, node_processes
+from bench.pulls.figures import Figure, ratio
+from bench.pulls.nodes import await_idle, node_processes, total_cpu_s
 from bench.pulls.seeds import AUTHOR, REVIEWER
 from bench.pulls.servers import Repository, Source, on_nodes
 from node.client.rest import request
@@ -32,10 +34,15 @@ from node.protocol.model.ids import NodeId
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, tell
 from tests.support.fakes.hooks import HttpReceiver
 from tests.support.values.access import user
+from tests.support.waiting import wait
 
 PULLS = 10
 BUILD_S = 2.0
 LANDED_S_MAX = 20
+LONG_QUEUE = 100
+LANDINGS = 7
+"""The cost is the median of so many, because the nodes' timers fall into some of them."""
+COST_RATIO_MAX = 1.5
 MORE_CPU_MAX = 0.5
 """In percent of one core, for each node."""
 PATIENCE_S = 120.0
@@ -131,6 +138,47 @@ def _report(repository: Repository, oid: str) -> None:
     repository.call("POST", f"statuses/{oid}", {"context": "ci", "state": "success"})
 
 
+def cost() -> list[Figure]:
+    """The queue is filled up again after each landing."""
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        lab(access="tokens") as cluster,
+        keeping_logs(cluster),
+    ):
+        repository = _with_ready_pulls(cluster, Source(Path(folder), LONG_QUEUE + 2 * LANDINGS))
+        asked = 0
+        landed = 0
+        medians_ms = []
+        for length in (PULLS, LONG_QUEUE):
+            samples_ms = []
+            for _ in range(LANDINGS):
+                while asked - landed < length:
+                    asked += 1
+                    _enqueue(repository, asked)
+                landed += 1
+                samples_ms.append(_landing_ms(cluster, repository, landed))
+            medians_ms.append(statistics.median(samples_ms))
+    short_ms, long_ms = medians_ms
+    what = f"CPU of a landing, {LONG_QUEUE} entries to {PULLS}"
+    return [ratio(what, long_ms, short_ms, COST_RATIO_MAX)]
+
+
+def _enqueue(repository: Repository, number: int) -> None:
+    repository.call("PUT", f"pulls/{number}/auto_merge", {"merge_method": "squash"})
+    wait(lambda: repository.call("GET", f"pulls/{number}")["merge_queue_entry"], PATIENCE_S)
+
+
+def _landing_ms(cluster: Lab, repository: Repository, number: int) -> float:
+    await_idle(cluster)
+    candidate = repository.call("GET", f"pulls/{number}")["merge_queue_entry"]["candidate"]["sha"]
+    before_s = total_cpu_s(cluster)
+    _report(repository, candidate)
+    await_idle(cluster)
+    used_s = total_cpu_s(cluster) - before_s
+    assert repository.call("GET", f"pulls/{number}")["merge_commit_sha"] == candidate
+    return 1000 * used_s
+
+
 def idle(repositories: int, seconds: float, rounds: int, before: Path) -> list[Figure]:
     with lab(patience_s=PATIENCE_S) as cluster, keeping_logs(cluster):
         model = cluster.create("bench/model")
@@ -179,7 +227,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("part", nargs="?", choices=("land", "idle"), default="land")
+    parser.add_argument("part", nargs="?", choices=("land", "cost", "idle"), default="land")
     parser.add_argument("--repositories", type=int, default=5000)
     parser.add_argument("--seconds", type=float, default=15, help="of each sample of CPU time")
     parser.add_argument("--rounds", type=int, default=1)
@@ -195,6 +243,8 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     if options.part == "land":
         figures = land()
+    elif options.part == "cost":
+        figures = cost()
     else:
         before = options.before.resolve()
         figures = idle(options.repositories, options.seconds, options.rounds, before)

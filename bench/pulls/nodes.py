@@ -24,18 +24,20 @@ def memory_mb(cluster: Lab) -> list[float]:
     return [process.memory_info().rss / 1e6 for process in node_processes(cluster)]
 
 
-def await_idle(cluster: Lab) -> None:
-    def cpu_s() -> float:
-        total = 0.0
-        for node in node_processes(cluster):
-            for process in (node, *node.children(recursive=True)):
-                with suppress(psutil.NoSuchProcess):
-                    total += sum(process.cpu_times()[:4])
-        return total
+def total_cpu_s(cluster: Lab) -> float:
+    """Includes the workers, and the processes that have ended."""
+    total = 0.0
+    for node in node_processes(cluster):
+        for process in (node, *node.children(recursive=True)):
+            with suppress(psutil.NoSuchProcess):
+                total += sum(process.cpu_times()[:4])
+    return total
 
+
+def await_idle(cluster: Lab) -> None:
     def is_idle() -> bool:
-        before = cpu_s()
+        before = total_cpu_s(cluster)
         time.sleep(1)
-        return abs(cpu_s() - before) < IDLE_CORES
+        return abs(total_cpu_s(cluster) - before) < IDLE_CORES
 
     wait(is_idle, 120, "the nodes are idle", 0)
