@@ -338,7 +338,7 @@ class Runtime:
         pulls = self.service.pulls
         announced = AnnouncedPulls(pulls.reader)
         placement.hooks.delivery.subscribe_to_pulls(announced)
-        news = PullNewsReader(pulls.reader, pulls.attention, self.git.metadata)
+        news = PullNewsReader(pulls.reader, pulls.attention, pulls.auto_merges, self.git.metadata)
         placement.hooks.mail.subscribe_to_pulls(announced, news)
         keeper = self.service.pulls.keeper
         self.git.pushes.subscribe(keeper.before_push)

@@ -15,6 +15,7 @@ from api.web.contents import run_page
 from node.common.tasks import INLINE_MAX
 from node.github.values import Json, timestamp
 from node.ports.errors import RepositoryAbsent
+from node.protocol.model.candidate_refs import CANDIDATE_BRANCH_PREFIX
 from node.service.metadata import statuses
 from node.service.metadata.required import rights_of_report
 from node.service.metadata.statuses import State, Status
@@ -52,6 +53,7 @@ async def create(req: ApiRequest) -> Response:
         commit = await commit_of(req, word)
         if not commit:
             raise problem("invalid-request", f"No commit found for SHA: {word}")
+        _check_names_one_commit(word, commit)
     context = asked.context or "default"
     rights = await rights_of_report(req.service.access, req.by, name.key)
     status = Status(
@@ -113,6 +115,17 @@ async def commit_of(req: ApiRequest, word: str) -> str:
         if await _is_known_commit(req, rev.oid)
         else (await run_page(req, "archive", rev)).oid
     )
+
+
+def _check_names_one_commit(word: str, commit: str) -> None:
+    """A candidate's name is used again, so a late result could pass a candidate that nobody has
+    built."""
+    if CANDIDATE_BRANCH_PREFIX in word and not word.endswith(commit):
+        raise problem(
+            "invalid-request",
+            "A status on a candidate of the merge queue must name the commit that was built, "
+            "and not its branch.",
+        )
 
 
 async def _is_known_commit(req: ApiRequest, oid: str) -> bool:

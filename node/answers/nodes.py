@@ -62,13 +62,23 @@ class IgnoredSetting(TypedDict):
     fix: str
 
 
-@example({"repo_id": "acme/web", "number": 7, "waiting_s": 900})
+@example(
+    {
+        "repo_id": "acme/web",
+        "number": 7,
+        "waiting_s": 900,
+        "contexts": ["ci/build"],
+        "is_building": False,
+    }
+)
 class UnbuiltCandidate(TypedDict):
-    """The first entry of a merge queue, on whose candidate CI has reported nothing."""
+    """The first entry of a merge queue, whose candidate has no report of a required status."""
 
     repo_id: str
     number: int
     waiting_s: int
+    contexts: Annotated[list[str], Default([]), "At most 10 required statuses without a report."]
+    is_building: Annotated[bool, Default(False), "Whether another status is pending."]
 
 
 class Pulse(TypedDict, total=False):
@@ -271,7 +281,7 @@ class Health(Pulse, total=False):
     ]
     lfs_store: Annotated[str, Default(""), "The bucket for new large files; empty without one."]
     unbuilt_candidates: Annotated[
-        list[UnbuiltCandidate], Default([]), "At most 50 merge queues that CI seems to ignore."
+        list[UnbuiltCandidate], Default([]), "At most 50 merge queues that wait for CI in vain."
     ]
 
 

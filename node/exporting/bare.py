@@ -45,7 +45,7 @@ def fetch(source: Remote, copy: LocalRepository) -> None:
 
 def _delete_candidates(copy: LocalRepository) -> None:
     """A refspec cannot exclude them, because an older branch may have a similar name."""
-    candidates = [ref for ref, oid in copy.refs().items() if is_candidate(ref, oid)]
+    candidates = list(filter(is_candidate, copy.refs()))
     if candidates:
         copy.run("update-ref", "--stdin", given=(f"delete {ref}" for ref in candidates))
 

@@ -370,9 +370,7 @@ class Delivery:
             return None
         await self._write_out(register)
         reader = self._storage.store.reader
-        added = await commits.added(
-            reader, register.name, ZERO_OID, group.name.commit, group.parent
-        )
+        added = await commits.added(reader, register.name, ZERO_OID, group.commit, group.parent)
         identifier = self._id_of(register.repository)
         return merge_groups.body(hook.format, identifier, shapes, event, pull, group, added.head)
 

@@ -25,9 +25,10 @@ Reason = Literal["merged", "dequeued", "invalidated"]
 
 class MergeGroup(NamedTuple):
     name: CandidateName
+    commit: Oid
     parent: Oid
-    """What the candidate was built on. The record forgets that once the candidate is invalidated,
-    and the base's tip then stands in."""
+    """What the candidate was built on. The record forgets that once the candidate is invalidated.
+    If the name lacks it too, the base's tip stands in."""
     reason: Reason | None
     """Why the candidate was removed. It is ``None`` in the event that announces it."""
 
@@ -36,12 +37,14 @@ class MergeGroup(NamedTuple):
         """Returns ``None`` instead of asking CI to build a candidate that was invalidated since."""
         move = event.cause
         assert isinstance(move, Pushed)
-        is_removal = move.new == ZERO_OID
-        name = CandidateName(move.base, event.number, move.old if is_removal else move.new)
-        parent, reason = _fate(pull, name.commit)
-        if is_removal:
-            return cls(name, parent or pull.base_oid, reason)
-        return cls(name, parent, None) if parent else None
+        name = move.candidate
+        assert name is not None
+        if move.new != ZERO_OID:
+            parent, _ = _fate(pull, move.new)
+            return cls(name, move.new, parent, None) if parent else None
+        parent, reason = _fate(pull, move.old)
+        named = pull.base_oid if name.suffix == move.old else name.suffix
+        return cls(name, move.old, parent or named, reason)
 
     @property
     def action(self) -> str:
@@ -75,13 +78,13 @@ def body(
     reason = {"reason": group.reason} if group.reason else {}
     if format_ == "slack":
         what = f"removed ({group.reason})" if group.reason else "built"
-        line = f"{repository}: the candidate {name.commit[:7]} of #{name.number} was {what}"
+        line = f"{repository}: the candidate {group.commit[:7]} of #{name.number} was {what}"
         return slack.message(f"{line} {shapes.page(pull)}")
 
     if format_ == "github":
         shapes = with_usual_repository(shapes)
         merge_group = {
-            "head_sha": name.commit,
+            "head_sha": group.commit,
             "head_ref": name.ref,
             "base_sha": group.parent,
             "base_ref": branch_ref(name.base),
@@ -91,7 +94,7 @@ def body(
         sender = shapes.user(event.by)
         return msgspec.json.encode(payload | {"repository": shapes.repository, "sender": sender})
 
-    candidate = {"ref": name.ref, "commit": name.commit, "parent": group.parent, **reason}
+    candidate = {"ref": name.ref, "commit": group.commit, "parent": group.parent, **reason}
     data = {
         "repository": repository,
         "id": identifier,

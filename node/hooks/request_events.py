@@ -17,6 +17,7 @@ from node.hooks.events import EventHistory
 from node.protocol.model.candidate_refs import CandidateName
 from node.protocol.model.change import Change, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX
 from node.pulls import notes
 from node.pulls.notes import Act, Note
@@ -39,6 +40,7 @@ class Pushed(NamedTuple):
     base: str
     old: Oid
     new: Oid
+    candidate: CandidateName | None = None
 
 
 class RequestEvent(NamedTuple):
@@ -138,16 +140,22 @@ class RequestHistory:
 
 
 def _of_candidates(request: Request) -> Iterator[tuple[int, int, Act, Pushed]]:
-    """A write may replace a candidate, so its removals come first."""
-    for update in sorted(request.updates, key=lambda update: not update.deletes):
-        name = CandidateName.parse(update.ref)
-        if name is None:
-            continue
-        move = Pushed(name.base, update.old, update.new)
-        if (update.old, update.new) == (name.commit, ZERO_OID):
-            yield name.number, _REMOVED_INDEX, _REMOVED, move
-        elif (update.old, update.new) == (ZERO_OID, name.commit):
-            yield name.number, _BUILT_INDEX, _BUILT, move
+    """A write may replace a candidate, so its removals come first. A candidate that goes without a
+    write of a record is an imported one."""
+    if not any(update.ref.startswith(PULLS_PREFIX) for update in request.updates):
+        return
+    moves = [(name, each) for each in request.updates if (name := CandidateName.parse(each.ref))]
+    for name, update in moves:
+        if update.deletes:
+            yield (
+                name.number,
+                _REMOVED_INDEX,
+                _REMOVED,
+                Pushed(name.base, update.old, ZERO_OID, name),
+            )
+    for name, update in moves:
+        if update.new not in (update.old, ZERO_OID):
+            yield name.number, _BUILT_INDEX, _BUILT, Pushed(name.base, update.old, update.new, name)
 
 
 def is_copy(request: Request) -> bool:

@@ -17,6 +17,8 @@ class Feature(Enum):
     SIGN_OUTS = 10, "signing out on every node"
     MERGE_SETTINGS = 10, "merge methods, deleting merged branches, and addresses for commits"
     READINGS = 10, "remembering which diff a reviewer was shown"
+    CANDIDATE_NAMES = 10, "naming a candidate of the merge queue after its parent"
+    LAST_WISH = 10, "keeping the method and the message of an automatic merge that has ended"
     WAITING_REASONS = 10, "listing declined reviews, group mentions and idle pull requests"
 
     def __init__(self, level: int, description: str) -> None:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from node.pulls.records import DEPARTURES_MAX, Cause, Departure, Pull, Slot
+from node.pulls.records import DEPARTURES_MAX, Cause, Departure, Intent, Pull, Slot, Wish
 
 DETAIL_LENGTH_MAX = 1000
 
@@ -48,7 +48,13 @@ class Why(NamedTuple):
 
 
 def ended(pull: Pull, why: Why, now_ms: int) -> Pull:
-    return replace(_departed(pull, why, now_ms, has_ended=True), intent=None)
+    assert pull.intent is not None
+    departed = _departed(pull, why, now_ms, has_ended=True)
+    return replace(departed, intent=None, last_wish=wish_of(pull.intent))
+
+
+def wish_of(intent: Intent) -> Wish:
+    return Wish(intent.method, intent.title, intent.message)
 
 
 def dequeued(pull: Pull, why: Why, now_ms: int) -> Pull:
@@ -59,8 +65,8 @@ def dequeued(pull: Pull, why: Why, now_ms: int) -> Pull:
 
 def settled(pull: Pull, by: str, now_ms: int) -> Pull:
     """Removes an intent that the rest of the record no longer allows. Every write does this."""
-    if pull.intent and pull.state == "merged":
-        return replace(pull, intent=None)
+    if pull.state == "merged":
+        return replace(pull, intent=None, last_wish=None)
     cause = contradiction(pull)
     return ended(pull, Why(cause, by=by), now_ms) if cause else pull
 

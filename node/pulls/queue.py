@@ -33,7 +33,7 @@ from node.pulls.requirements import Judgment, Requirement, Unmet
 CANDIDATES_MAX = 10
 """So many entries of a queue have candidates."""
 UNREPORTED_MS = 10 * 60_000
-"""After so long without any status, the pages and ``doctor`` say that CI builds no candidates."""
+"""After so long, the pages and ``doctor`` name the required statuses that have no report."""
 UNREPORTED_MS_MAX = 60 * 60_000
 BUILD_MS_MAX = 6 * 60 * 60_000
 """The first entry leaves after these times: without any status, and without a result."""
@@ -49,6 +49,10 @@ class Build(NamedTuple):
     lacking: str = ""
     """Names the required statuses that are not successes."""
     url: str = ""
+    missing: tuple[str, ...] = ()
+    """The required contexts that have no report that counts."""
+    is_running: bool = False
+    """Whether any status is pending, so that the missing ones may still follow."""
 
 
 class Place(NamedTuple):
@@ -138,13 +142,10 @@ def waits_since_ms(candidate: Candidate, first_since_ms: int) -> int:
     return max(candidate.built_ms, first_since_ms)
 
 
-def is_unreported(
-    candidate: Candidate | None, build: Build | None, first_since_ms: int, now_ms: int
-) -> bool:
-    """Whether CI seems not to build candidates, judging by the first of a queue."""
-    if candidate is None or build is None or build.state != "unreported":
-        return False
-    return now_ms - waits_since_ms(candidate, first_since_ms) >= UNREPORTED_MS
+def overdue(candidate: Candidate, build: Build, first_since_ms: int, now_ms: int) -> Sequence[str]:
+    """Returns the contexts that CI seems not to report on candidates, judging by the first one."""
+    waited_ms = now_ms - waits_since_ms(candidate, first_since_ms)
+    return build.missing if waited_ms >= UNREPORTED_MS else ()
 
 
 def limit_ms(build: Build) -> int:

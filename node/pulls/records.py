@@ -284,6 +284,14 @@ class Intent(_Record, frozen=True):
     """The earlier candidate on which none could be built."""
 
 
+class Wish(_Record, frozen=True):
+    """How somebody has wanted a pull request to be merged."""
+
+    method: Method
+    title: str | None = None
+    message: str | None = None
+
+
 class Departure(_Record, frozen=True):
     """An automatic merge has ended without landing, or has left the queue to wait again."""
 
@@ -350,6 +358,8 @@ class Pull(_Record, frozen=True):
     is gone, the head is published no more widely than that."""
     intent: Intent | None = None
     departures: tuple[Departure, ...] = ()
+    last_wish: Wish | None = None
+    """That of the automatic merge that has ended last. It is offered to whoever asks again."""
 
     @property
     def is_open(self) -> bool:

@@ -46,11 +46,14 @@ def test_the_queue_goes_on_before_and_after_the_cluster_is_finalized(release, tm
         assert level_9.landed(cluster, second) == second["candidate"]
 
         cluster.finalize()
+        assert name_of_candidate(cluster, third).endswith(third["candidate"])
         level_9.report(cluster, third["candidate"])
         assert level_9.landed(cluster, third) == third["candidate"]
 
         unapproved = cluster.expected["pulls"]["unapproved"]
         level_9.approve(cluster, unapproved)
+        level_9.candidate_of(cluster, unapproved)
+        assert name_of_candidate(cluster, unapproved).endswith(third["candidate"])
         receiver.announcement(deliveries, "queue", check_lands(cluster, unapproved))
         owned = check_owner_is_needed(cluster)
         level_9.approve(cluster, owned, OWNER)
@@ -164,6 +167,10 @@ def check_kept_commits(cluster):
     work = clone(cluster, 2, APP, "--single-branch")
     work.git("fetch", "origin", f"pull/{pull['number']}/head")
     assert work.tip("FETCH_HEAD") == pull["head"]
+
+
+def name_of_candidate(cluster, pull):
+    return cluster.read(1, path_of(pull))["merge_queue_entry"]["candidate"]["ref"]
 
 
 def check_lands(cluster, pull):

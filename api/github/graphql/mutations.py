@@ -3,8 +3,8 @@
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from api.github.graphql import conversation, ids, owners, pulls
-from api.github.graphql.objects import Resolvers, pairs, renamed
+from api.github.graphql import conversation, ids, merge_queues, owners, pulls
+from api.github.graphql.objects import Resolvers, pairs
 from api.github.graphql.repositories import repository
 from api.github.graphql.work import RestFailed, Work
 from api.github.root import EXCLUDED
@@ -98,12 +98,15 @@ async def _disable_auto_merge(work: Work, given: Json) -> Json:
     return {"pullRequest": pulls.pull(await work.write("DELETE", f"{_path(found)}/auto_merge"))}
 
 
-async def _enqueue(work: Work, given: Json) -> Json:
-    """This mutation names no method and no message, so it keeps those that were asked for."""
-    found = await _pull_in(work, given)
-    asked = (await pulls.numbered(work, {"path": found.path}, found.number))["autoMerge"]
-    kept = "commitHeadline:commit_title commitBody:commit_message mergeMethod:merge_method"
-    return await _enable_auto_merge(work, given | (renamed(asked, kept) if asked else {}))
+async def _dequeue(work: Work, given: Json) -> Json:
+    """Cancels the automatic merge, because the pull request would otherwise join again."""
+    found = await ids.locate(work, "PullRequest", given["id"])
+    pull = await pulls.numbered(work, {"path": found.path}, found.number)
+    if not pull["autoMerge"]:
+        raise problem("invalid-request", f"Pull request #{found.number} is not in the merge queue.")
+    entry = await merge_queues.entry_of(work, pull)
+    shown = await work.write("DELETE", f"{_path(found)}/auto_merge")
+    return {"mergeQueueEntry": entry and entry | {"pullRequest": pulls.pull(shown)}}
 
 
 def _merge_body(given: Json) -> Json:
@@ -180,7 +183,8 @@ _WRITES: Resolvers = {
     "mergePullRequest": _merge,
     "enablePullRequestAutoMerge": _enable_auto_merge,
     "disablePullRequestAutoMerge": _disable_auto_merge,
-    "enqueuePullRequest": _enqueue,
+    "enqueuePullRequest": _enable_auto_merge,
+    "dequeuePullRequest": _dequeue,
     "updatePullRequestBranch": _update_branch,
     "addComment": _comment,
     "updateIssueComment": _edit_comment,

@@ -1,33 +1,35 @@
-"""Asks for an automatic merge, and cancels it. GitHub has no such routes, but only mutations."""
+"""Asks for an automatic merge, cancels it, and lists a queue. GitHub has these only in GraphQL."""
 
 from starlette.responses import Response
 
 from api.github.pulls import shapes
-from api.github.pulls.calls import merge_options_in, number_in, written
+from api.github.pulls.calls import merge_options_in, number_in, stored_pull, written
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.web.pulls.calls import commits_of
+from api.web.revisions import default_branch
 from node.github.values import Json
-from node.pulls.intents import CAUSES, last_ending
+from node.pulls.intents import CAUSES, last_ending, wish_of
 from node.pulls.records import Pull
+from node.service.pulls.auto_merges import Progress
 from node.service.pulls.reads import Judged
 
 
 async def enable(req: ApiRequest) -> Response:
-    options = await merge_options_in(req)
     await req.read_repository()
-    await _check_has_reason_to_wait(req)
+    pull = (await stored_pull(req)).pull
+    options = await merge_options_in(req, wish_of(pull.intent) if pull.intent else pull.last_wish)
+    await _check_has_reason_to_wait(req, pull)
     auto_merges = req.service.pulls.auto_merges
     pull = (await written(req, lambda by: auto_merges.ask(by, number_in(req), options))).pull
     return req.answer(shapes.of(req).summary(pull))
 
 
-async def _check_has_reason_to_wait(req: ApiRequest) -> None:
+async def _check_has_reason_to_wait(req: ApiRequest, pull: Pull) -> None:
     """Renovate asks as soon as it has opened a pull request, and relies on this refusal of GitHub.
     If no rule waits for CI or for a reviewer, Renovate then waits for CI itself."""
     pulls = req.service.pulls
     register = req.register
-    pull = (await pulls.reader.get(register, number_in(req))).pull
     if any(rule.protection.statuses for rule in pulls.reader.rules(register, pull)):
         return
     commits = commits_of(req)
@@ -46,19 +48,42 @@ async def disable(req: ApiRequest) -> Response:
     return req.answer(shapes.of(req).summary(pull))
 
 
+async def queue(req: ApiRequest) -> Response:
+    base = req.query("base") or default_branch(req.register)
+    entries = await req.service.pulls.auto_merges.entries(req.register, base)
+    summaries = await shapes.summaries(req, [pull for pull, _ in entries])
+    return req.answer(
+        [
+            summary | {"merge_queue_entry": _entry(progress)}
+            for summary, (_, progress) in zip(summaries, entries, strict=True)
+        ]
+    )
+
+
+def _entry(progress: Progress) -> Json:
+    built = progress.candidate
+    return {
+        "position": progress.position,
+        "state": _state_of(progress),
+        "candidate": built and {"ref": built.branch, "sha": built.commit, "parent": built.parent},
+    }
+
+
+def _state_of(progress: Progress) -> str:
+    if progress.has_failed or progress.has_conflict:
+        return "unmergeable"
+    if progress.has_passed:
+        return "mergeable"
+    return "awaiting_checks" if progress.candidate else "queued"
+
+
 async def details(req: ApiRequest, pull: Pull, direct: Judged) -> Json:
     """Returns the fields that tell how far an automatic merge is, or why it has ended.
     ``direct`` is the judgment of the caller's direct merge."""
     auto_merges = req.service.pulls.auto_merges
     would_wait = await auto_merges.would_wait(req.register, direct, req.who, commits_of(req))
     progress = await auto_merges.describe(req.register, pull)
-    entry = None
-    if progress and progress.position:
-        candidate = progress.candidate
-        entry = {
-            "position": progress.position,
-            "candidate": candidate and {"ref": candidate.branch, "sha": candidate.commit},
-        }
+    entry = _entry(progress) if progress and progress.position else None
     ending = last_ending(pull)
     return {
         "auto_merge_would_wait": would_wait,

@@ -12,7 +12,7 @@ from node.access.mail import commit_address
 from node.access.merge_settings import merge_settings
 from node.protocol.model.ids import Oid
 from node.protocol.model.names import check_oid
-from node.pulls.records import Method
+from node.pulls.records import Method, Wish
 from node.service.pulls.merging import MergeOptions
 from node.service.pulls.store import Stored
 from node.service.pulls.writes import Caller, Written
@@ -32,8 +32,9 @@ class _Merge(Body):
     author_email: str | None = None
 
 
-async def merge_options_in(req: ApiRequest) -> MergeOptions:
-    """Without a method, the first one that the repository allows is used."""
+async def merge_options_in(req: ApiRequest, earlier: Wish | None = None) -> MergeOptions:
+    """A request without a method and a message repeats the ``earlier`` wish. Otherwise, the default
+    is the first method that the repository allows."""
     asked = req.decode_body(_Merge)
     head = commit_in(asked.sha)
     address = commit_address(req.access_state, req.login)
@@ -44,7 +45,12 @@ async def merge_options_in(req: ApiRequest) -> MergeOptions:
             f"Another one can be chosen only at {req.site_url}/-/account.",
         )
     repository = (await req.target()).key
-    method = asked.merge_method or merge_settings(req.access_state, repository).methods[0]
+    methods = merge_settings(req.access_state, repository).methods
+    is_plain = (asked.merge_method, asked.commit_title, asked.commit_message) == (None, None, None)
+    if earlier and is_plain:
+        method = earlier.method if earlier.method in methods else methods[0]
+        return MergeOptions(method, head, earlier.title, earlier.message)
+    method = asked.merge_method or methods[0]
     return MergeOptions(method, head, asked.commit_title, asked.commit_message)
 
 

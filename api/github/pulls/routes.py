@@ -33,6 +33,7 @@ ROUTES: tuple[tuple[str, str, Needs, Callable[[ApiRequest], Awaitable[Response]]
     ("POST", "/pulls", WRITE, requests.create),
     ("GET", "/pulls/search", FETCH, search.index),
     ("GET", "/pulls/checks", FETCH, checks.show),
+    ("GET", "/pulls/queue", FETCH, auto_merges.queue),
     ("PUT", "/pulls/last_number", ADMIN, numbers.skip),
     ("GET", _PULL, FETCH, requests.show),
     ("PATCH", _PULL, WRITE, requests.update),

@@ -33,9 +33,11 @@ from node.common.platform.machine import Sample, Sampler
 from node.common.platform.system import VERSION
 from node.facade import Service
 from node.protocol.model.reasons import Reason, code_of
+from node.pulls.queue import waits_since_ms
 from node.service.backups.report import oldest_age_s
 from node.service.cluster.status import NodeState
 from node.service.degradation import Cause
+from node.service.metadata.required import NAMED_MAX
 
 ACCESS_UNKNOWN = "this node cannot confirm access rights with its peers"
 UNBUILT_MAX = 50
@@ -223,7 +225,9 @@ def _unbuilt_candidates(service: Service) -> list[UnbuiltCandidate]:
         UnbuiltCandidate(
             repo_id=service.access.state.lists.name_of(each.repository),
             number=each.number,
-            waiting_s=int(now_s - each.since_ms / 1000),
+            waiting_s=int(now_s - waits_since_ms(each.candidate, each.first_since_ms) / 1000),
+            contexts=list(each.build.missing[:NAMED_MAX]),
+            is_building=each.build.is_running,
         )
         for each in service.pulls.queue.unreported()[:UNBUILT_MAX]
     ]

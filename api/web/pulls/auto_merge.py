@@ -1,13 +1,16 @@
 """The merge box's part for automatic merges (``pull_auto_merge.html``)."""
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 
 from api.web.page_request import PageRequest
 from api.web.pulls.calls import commits_of
+from api.web.pulls.queue import Ahead, ahead_of
 from api.web.pulls.viewed import Viewed
 from node.pulls import intents
+from node.pulls.records import Departure, Wish
 from node.pulls.requirements import Requirement, Unmet
+from node.service.metadata.records import Status
 from node.service.pulls.auto_merges import Progress
 from node.service.pulls.reads import Judged
 
@@ -19,10 +22,16 @@ class AutoMerge:
     progress: Progress | None = None
     """It is ``None`` unless somebody has asked for an automatic merge."""
     awaited: Sequence[Unmet] = ()
+    ahead: Ahead = field(default_factory=Ahead)
     queue_length: int = 0
     is_offered: bool = False
     ended_because: str = ""
     """Why the last automatic merge has ended, unless it was cancelled."""
+    ending: Departure | None = None
+    failures: Sequence[Status] = ()
+    """The statuses that its candidate has failed."""
+    fields: Mapping[str, str] = field(default_factory=dict)
+    """Its method and its message, with which the form begins."""
 
 
 async def auto_merge_of(req: PageRequest, view: Viewed, direct: Judged) -> AutoMerge:
@@ -32,7 +41,7 @@ async def auto_merge_of(req: PageRequest, view: Viewed, direct: Judged) -> AutoM
     pull = view.pull
     if progress := await auto_merges.describe(register, pull):
         awaited = await auto_merges.awaited(register, pull, req.who, commits_of(req))
-        return AutoMerge(progress, awaited)
+        return AutoMerge(progress, awaited, await ahead_of(req, pull, progress))
 
     ending = intents.last_ending(pull)
     cause = ending.cause if ending else "cancelled"
@@ -40,7 +49,14 @@ async def auto_merge_of(req: PageRequest, view: Viewed, direct: Judged) -> AutoM
         queue_length=await auto_merges.queue_length(register, pull),
         is_offered=await _is_offered(req, view, direct),
         ended_because="" if cause == "cancelled" else intents.CAUSES[cause],
+        ending=ending,
+        failures=await auto_merges.failures(register, pull, ending) if ending else (),
+        fields=_fields_of(pull.last_wish) if pull.last_wish else {},
     )
+
+
+def _fields_of(wish: Wish) -> dict[str, str]:
+    return {"method": wish.method, "title": wish.title or "", "body": wish.message or ""}
 
 
 async def _is_offered(req: PageRequest, view: Viewed, direct: Judged) -> bool:

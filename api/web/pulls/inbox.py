@@ -10,6 +10,7 @@ from api.etags import REVALIDATE
 from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
 from api.web.pulls.listing import UNCHECKED, approval_state, obstacle
+from api.web.pulls.queue import queue_state
 from api.web.pulls.quick_commits import checking_address
 from api.web.pulls.waiting import Waiting, in_words, may_mark_as_done
 from node.access.rules import SELF, Right
@@ -86,7 +87,7 @@ async def _own_row(req: PageRequest, item: Item) -> Row:
     local = await _local_copy(req, item)
     found = None
     try:
-        found = await obstacle(*local) if local else None
+        found = (await queue_state(*local) or await obstacle(*local)) if local else None
     except Busy:
         row = row._replace(is_checked=False)
     except NodeError:

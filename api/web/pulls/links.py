@@ -110,6 +110,6 @@ def _may_open(req: PageRequest) -> bool:
 def _branch_of(req: PageRequest, rev: Rev) -> str:
     """Returns an empty string for a tag, a commit or a candidate."""
     ref = ref_of(req.refs, rev.word) or ""
-    if is_candidate(ref, rev.oid):
+    if is_candidate(ref):
         return ""
     return ref.removeprefix(_HEADS) if ref.startswith(_HEADS) else ""

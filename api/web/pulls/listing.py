@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from api.web.page_request import Page, PageRequest
+from api.web.pulls.queue import queue_state
 from api.web.pulls.quick_commits import checking_address, may_run_git, quick_commits_of
 from api.web.pulls.stacks import merged_base
 from api.web.pulls.viewed import Viewer
@@ -71,6 +72,7 @@ async def index(req: PageRequest) -> Page:
         refusal=refusal,
         counts={"open": open_count, "closed": count - open_count, "all": count},
         rows=rows,
+        has_queue=bool(await req.service.pulls.auto_merges.queued_bases(req.register)),
         checking="" if all(row.is_checked for row in rows) else checking_address(req),
         skipped=skipped,
         following=found.end if found.has_more else 0,
@@ -99,6 +101,8 @@ async def _review_state(req: PageRequest, pull: Pull) -> tuple[str, str, bool]:
     leading to a merge comes first."""
     if not pull.is_open:
         return "", "", True
+    if queued := await queue_state(req, pull):
+        return *queued, True
     try:
         return *(await obstacle(req, pull) or await _verdict_state(req, pull)), True
     except Busy:

@@ -241,7 +241,9 @@ async def _merge(req: PageRequest, form: PullForm) -> Response:
 async def _merge_when_ready(req: PageRequest, form: PullForm) -> Response:
     options = _merge_options(form)
     auto_merges = req.service.pulls.auto_merges
-    await form.write(lambda caller: auto_merges.ask(caller, number_of(req), options))
+    # Only a page that shows no automatic merge has this form.
+    ask = partial(auto_merges.ask, expects_none=True)
+    await form.write(lambda caller: ask(caller, number_of(req), options))
     return back(req)
 
 

@@ -52,7 +52,7 @@ def _may_restore(req: PageRequest, version: int) -> bool:
 
 
 def _is_restorable(req: PageRequest, update: RefUpdate) -> bool:
-    if update.old in (ZERO_OID, update.new) or is_candidate(update.ref, update.old):
+    if update.old in (ZERO_OID, update.new) or is_candidate(update.ref):
         return False
     if is_metadata(update.ref) or update.ref.startswith(HIDDEN_PREFIX):
         return False

@@ -191,7 +191,12 @@ def _of_outcome(waiting: WaitingMail, note: Note, name: str) -> _Story:
     because = CAUSES[note.departure.cause]
     if note.departure.cause == "cancelled" and notice.by:
         because = f"{notice.by} cancelled it"
-    return _Story(f"The automatic merge of {name} has ended, because {because}.", "merge")
+    failures = [
+        _Quote(f"{each.context} has failed at {each.commit[:7]}.\n{each.description}\n{each.url}")
+        for each in waiting.news.failures[:QUOTES_MAX]
+    ]
+    sentence = f"The automatic merge of {name} has ended, because {because}."
+    return _Story(sentence, "merge", failures)
 
 
 def _is_person(login: str) -> bool:

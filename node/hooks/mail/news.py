@@ -34,6 +34,8 @@ class News(NamedTuple):
     at_ms: int
     by: str
     cause: Note | Pushed | FailedStatus | BaseDeleted
+    failures: Sequence[FailedStatus] = ()
+    """The statuses of a candidate, if they have ended an automatic merge."""
 
 
 class Told(NamedTuple):

@@ -1,10 +1,12 @@
 """The names of the branches that hold a merge queue's candidates.
 
-    gh-readonly-queue/BASE/pr-NUMBER-COMMIT
+    gh-readonly-queue/BASE/pr-NUMBER-PARENT
 
-The prefix is GitHub's, so a CI configuration that builds its queue also builds this one. ``COMMIT``
-is the candidate itself, so such a branch never moves. On GitHub it is the candidate's parent, which
-tells imported branches from the cluster's own.
+The form is GitHub's, so a CI configuration that builds its queue also builds this one. ``PARENT``
+is the commit that the candidate was built on, with which scripts compare to find the changed files.
+A later candidate on the same parent has the same name, so only the record says what may land.
+
+At level 9, the name ends with the candidate itself, because 0.10.0 recognizes no other.
 """
 
 import re
@@ -22,7 +24,7 @@ class CandidateName(NamedTuple):
     base: str
     """The short name of the branch that the pull request is to land on."""
     number: int
-    commit: Oid
+    suffix: Oid
 
     @classmethod
     def parse(cls, ref: str) -> CandidateName | None:
@@ -34,14 +36,13 @@ class CandidateName(NamedTuple):
 
     @property
     def branch(self) -> str:
-        return f"{CANDIDATE_BRANCH_PREFIX}{self.base}/pr-{self.number}-{self.commit}"
+        return f"{CANDIDATE_BRANCH_PREFIX}{self.base}/pr-{self.number}-{self.suffix}"
 
     @property
     def ref(self) -> RefName:
         return RefName(f"refs/heads/{self.branch}")
 
 
-def is_candidate(ref: str, oid: str) -> bool:
-    """Whether a ref with this value is a candidate, and not an older branch below the prefix."""
-    name = CandidateName.parse(ref)
-    return name is not None and name.commit == oid
+def is_candidate(ref: str) -> bool:
+    """Whether a ref is a candidate, and not an older branch below the prefix."""
+    return CandidateName.parse(ref) is not None

@@ -14,8 +14,9 @@ from node.pulls import intents, queue
 from node.pulls.commits import Commits
 from node.pulls.edits import Edited, check_open
 from node.pulls.intents import Why
-from node.pulls.records import INTENTS_MAX, Candidate, Intent, Pull, Slot
+from node.pulls.records import INTENTS_MAX, Candidate, Departure, Intent, Pull, Slot
 from node.pulls.requirements import Unmet
+from node.service.metadata.records import Status
 from node.service.pulls.candidates import Candidates
 from node.service.pulls.checks import Check, must_be_up_to_date
 from node.service.pulls.intent_checks import IntentChecks
@@ -34,12 +35,16 @@ class Progress:
     """The place in the base's queue, counted from 1. It is 0 while the intent waits."""
     length: int = 0
     """How many entries that queue has."""
+    earlier: Sequence[int] = ()
+    """The numbers of the entries before it."""
     checks: Sequence[Check] = ()
     """The statuses of the candidate, and the required ones that it lacks."""
+    has_passed: bool = False
     has_failed: bool = False
     """Whether the candidate has failed. It stays until the entries before it have landed."""
-    is_unreported: bool = False
-    """Whether CI has said nothing of the queue's first candidate for ``queue.UNREPORTED_MS``."""
+    overdue: Sequence[str] = ()
+    """The required contexts that neither this candidate nor the queue's first one has, after
+    ``queue.UNREPORTED_MS``."""
     leaves_ms: int = 0
     """When the entry leaves if CI has no result by then. Only the first entry has such a time."""
 
@@ -70,9 +75,11 @@ class AutoMerges:
         self._checks = checks
         self._candidates = candidates
 
-    async def ask(self, caller: Caller, number: int, options: MergeOptions) -> Written[Edited]:
-        """Stores an intent. The same wish again changes nothing, and another replaces it.
-        Raises ``HeadMoved`` too."""
+    async def ask(
+        self, caller: Caller, number: int, options: MergeOptions, *, expects_none: bool = False
+    ) -> Written[Edited]:
+        """Stores an intent. The same wish again changes nothing. Another one replaces only the
+        caller's own, and not even that if the caller ``expects_none``. Raises ``HeadMoved`` too."""
         options = checked(options)
 
         async def change(attempt: Attempt, _: Stored, edited: Edited) -> Edited:
@@ -101,10 +108,15 @@ class AutoMerges:
                 await self._check_room(register)
             elif _wish(pull.intent) == _wish(intent):
                 return edited
+            elif (holder := await self._checks.holder(register, pull)) and (
+                expects_none or holder != attempt.login
+            ):
+                _check_agrees(pull.intent, intent, holder, expects_none=expects_none)
+                return edited
             else:
                 why = Why("cancelled", "It was asked for again", by=attempt.login)
                 edited.pull = intents.ended(pull, why, attempt.now_ms)
-            edited.change(intent=intent)
+            edited.change(intent=intent, last_wish=None)
             return edited
 
         return await self._writer.edit(caller, Right.WRITE, number, change)
@@ -182,7 +194,28 @@ class AutoMerges:
 
     async def queue_length(self, register: Register, pull: Pull) -> int:
         entries = intents.queue_of(await self._reader.store.slots(register), pull.base)
-        return len(entries) if entries and self.has_queue(register, pull) else 0
+        if not (entries and self.has_queue(register, pull)):
+            return 0
+        # The list of a restored repository still has the void intents.
+        first = await self._reader.get(register, entries[0].number)
+        return len(entries) if first.pull.intent else 0
+
+    async def queued_bases(self, register: Register) -> list[str]:
+        slots = await self._reader.store.slots(register)
+        return sorted({each.base for each in slots if each.is_queued})
+
+    async def entries(self, register: Register, base: str) -> list[tuple[Pull, Progress]]:
+        """Returns a queue in its order."""
+        entries = []
+        for slot in intents.queue_of(await self._reader.store.slots(register), base):
+            pull = (await self._reader.get(register, slot.number)).pull
+            if progress := await self.describe(register, pull):
+                entries.append((pull, progress))
+        return entries
+
+    async def failures(self, register: Register, pull: Pull, ending: Departure) -> list[Status]:
+        """Returns the statuses because of which an automatic merge has ended."""
+        return await self._candidates.failures(register, ending, self._reader.rules(register, pull))
 
     async def describe(self, register: Register, pull: Pull) -> Progress | None:
         """Returns ``None`` without an intent. ``pull`` comes from ``PullReader.get``."""
@@ -193,7 +226,8 @@ class AutoMerges:
         numbers = [each.number for each in entries]
         if pull.number not in numbers:
             return Progress(intent, length=len(entries))
-        progress = Progress(intent, numbers.index(pull.number) + 1, len(entries))
+        earlier = numbers[: numbers.index(pull.number)]
+        progress = Progress(intent, len(earlier) + 1, len(entries), earlier)
 
         rules = self._reader.rules(register, pull)
         build = await self._candidates.build_of(register, intent.candidate, rules)
@@ -202,26 +236,36 @@ class AutoMerges:
         if progress.position == 1:
             since_ms = queue.waits_since_ms(intent.candidate, entries[0].first_since_ms)
             progress = replace(progress, leaves_ms=since_ms + queue.limit_ms(build))
-        is_silent = build.state == "unreported"
+        overdue = await self._overdue(register, entries[0]) if build.missing else ()
         return replace(
             progress,
             checks=await self._candidates.checks(register, intent.candidate, rules),
+            has_passed=build.state == "passed",
             has_failed=build.state == "failed",
-            is_unreported=is_silent and await self._is_unreported(register, entries[0]),
+            overdue=[each for each in overdue if each in build.missing],
         )
 
-    async def _is_unreported(self, register: Register, first: Slot) -> bool:
+    async def _overdue(self, register: Register, first: Slot) -> Sequence[str]:
         pull = (await self._reader.get(register, first.number)).pull
         candidate = pull.intent.candidate if pull.intent else None
         rules = self._reader.rules(register, pull)
         build = await self._candidates.build_of(register, candidate, rules)
-        now_ms = self._clock.bounds().best_ms
-        return queue.is_unreported(candidate, build, first.first_since_ms, now_ms)
+        if candidate is None or build is None:
+            return ()
+        return queue.overdue(candidate, build, first.first_since_ms, self._clock.bounds().best_ms)
+
+
+def _check_agrees(present: Intent, wanted: Intent, holder: str, *, expects_none: bool) -> None:
+    if expects_none or intents.wish_of(present) != intents.wish_of(wanted):
+        raise EditRefused(
+            f"{holder} has already asked for this, with the method {present.method}: "
+            "to change the method or the message, cancel the automatic merge first"
+        )
 
 
 def _wish(intent: Intent) -> object:
     return (
         (intent.actor, intent.token_sha256),
-        (intent.method, intent.title, intent.message),
+        intents.wish_of(intent),
         (intent.base, intent.head, intent.labeled, intent.safeguards),
     )

@@ -19,6 +19,7 @@ from node.access.rules import Right, Who
 from node.ports.errors import EditRefused
 from node.ports.objects import Quarantine
 from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.features import Feature
 from node.protocol.model.candidate_refs import CandidateName
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid
@@ -27,12 +28,14 @@ from node.protocol.model.register import Register
 from node.pulls.commits import Landing
 from node.pulls.edits import Edited
 from node.pulls.queue import Build
-from node.pulls.records import Candidate, Pull, branch_ref
+from node.pulls.records import Candidate, Departure, Pull, branch_ref
 from node.service.access.authorizer import Access
 from node.service.metadata.commits import joined_packs
+from node.service.metadata.records import Status
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.summary import Summarizer
 from node.service.pulls.announcements import note_for
+from node.service.pulls.attention import FAILED
 from node.service.pulls.checks import Check, checks_of
 from node.service.pulls.merging import HookOutput, has_lost_a_race
 from node.service.pulls.reads import tip_of
@@ -112,8 +115,9 @@ class Candidates:
         earlier = (
             [] if commit == pull.head_oid else await self._statuses.of(attempt.register, commit)
         )
+        suffix = parent if Feature.CANDIDATE_NAMES.allowed_at(self._access.state.level) else commit
         return Candidate(
-            branch=CandidateName(pull.base, pull.number, commit).branch,
+            branch=CandidateName(pull.base, pull.number, suffix).branch,
             commit=commit,
             tree=landing.assessment.tree,
             parent=parent,
@@ -134,12 +138,31 @@ class Candidates:
             return Build("passed")
         required, others = await self._statuses.counted(*question)
         for status in required:
-            if status.state in ("failure", "error"):
+            if status.state in FAILED:
                 return Build("failed", lacking, status.target_url or "")
-        if not (required or others):
-            return Build("unreported", lacking)
+        reported = {each.context.casefold() for each in required}
+        names = dict.fromkeys(each.context for each in contexts)
         urls = (each.target_url for each in required if each.state == "pending")
-        return Build("pending", lacking, next(filter(None, urls), ""))
+        return Build(
+            "pending" if required or others else "unreported",
+            lacking,
+            url=next(filter(None, urls), ""),
+            missing=tuple(name for name in names if name.casefold() not in reported),
+            is_running=any(each.state == "pending" for each in (*required, *others)),
+        )
+
+    async def failures(
+        self, register: Register, departure: Departure, rules: Sequence[Rule]
+    ) -> list[Status]:
+        """Returns the required statuses that have made a candidate fail. A later report on that
+        commit does not hide them."""
+        candidate = departure.candidate
+        if departure.cause != "failed" or candidate is None:
+            return []
+        found = await self._statuses.of(register, candidate.commit, candidate.after_status)
+        failed = [each for each in found if each.state in FAILED]
+        checks = checks_of(Summarizer(self._access, register.repository)(failed), rules)
+        return [each.status for each in checks if each.status and each.is_required]
 
     async def checks(
         self, register: Register, candidate: Candidate, rules: Sequence[Rule]

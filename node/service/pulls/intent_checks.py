@@ -58,6 +58,16 @@ class IntentChecks:
             return Why("rights", refusal)
         return decision.who
 
+    async def holder(self, register: Register, pull: Pull) -> str:
+        """Returns the giver's present name, or an empty string if the intent may be about to
+        end."""
+        intent = pull.intent
+        if intent is None or intent.head != pull.head_oid:
+            return ""
+        if isinstance(await self.giver(register, pull, intent), Why):
+            return ""
+        return people.present(self._access.state, intent.giver)
+
     def _why_refused(self, register: Register, intent: Intent, who: Who) -> str:
         """The decision's own reason names the repository by its ID, which may be an old name."""
         if self._access.state.repository(register.repository).archived:

@@ -123,9 +123,7 @@ class CommitKeeper:
 
     async def before_push(self, name: RepositoryName, updates: Sequence[RefUpdate]) -> None:
         """Records the last head of the open pull requests whose branches these updates delete."""
-        refs_deleted = (
-            each.ref for each in updates if each.deletes and not is_candidate(each.ref, each.old)
-        )
+        refs_deleted = (each.ref for each in updates if each.deletes and not is_candidate(each.ref))
         deleted = {ref.removeprefix(_HEADS) for ref in refs_deleted if ref.startswith(_HEADS)}
         if not deleted:
             return

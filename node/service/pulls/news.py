@@ -26,6 +26,7 @@ from node.service.metadata.retention import DECODER
 from node.service.metadata.statuses import of_commits
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.attention import FAILED, Attention
+from node.service.pulls.auto_merges import AutoMerges
 from node.service.pulls.reads import PullReader, tip_of
 from node.service.pulls.store import OPEN_REFS, Stored
 
@@ -36,7 +37,10 @@ WRITE_MS_MAX = 60_000
 class PullNewsReader:
     """Implements ``PullNews``."""
 
-    def __init__(self, reader: PullReader, facts: Attention, metadata: MetadataStore) -> None:
+    def __init__(
+        self, reader: PullReader, facts: Attention, auto_merges: AutoMerges, metadata: MetadataStore
+    ) -> None:
+        self._auto_merges = auto_merges
         self._reader = reader
         self._facts = facts
         self._metadata = metadata
@@ -74,6 +78,9 @@ class PullNewsReader:
             else:
                 notices += await self._of_act(register, stored, event.cause, event.act, event.by)
         news = News(_write_of(first), first.number, first.at_ms, first.by, first.cause)
+        if isinstance(first.cause, Note) and (departure := first.cause.departure):
+            failures = await self._auto_merges.failures(register, stored.pull, departure)
+            news = news._replace(failures=tuple(map(_as_failed, failures)))
         return Told(news, stored.pull, notices)
 
     async def _of_push(self, register: Register, pull: Pull, push: Pushed, by: str) -> list[Notice]:
@@ -96,7 +103,7 @@ class PullNewsReader:
             case "opened" | "submitted" | "created":
                 remarks = await self._facts.remarks(register, stored)
                 return attention.of_text(pull, remarks, act.id or attention.description_id(pull))
-            case "auto_merge_disabled" if note.departure:
+            case "auto_merge_disabled" if note.departure and not _is_asked_again(note):
                 return attention.of_ended_merge(pull, note.departure.giver, note.departure.by)
             case "closed":
                 is_merged = note.state == "merged"
@@ -125,7 +132,7 @@ class PullNewsReader:
             update.ref
             for update in request.updates
             if update.deletes and update.ref.startswith("refs/heads/")
-            if not is_candidate(update.ref, update.old)
+            if not is_candidate(update.ref)
         }
         if not deleted:
             return
@@ -189,10 +196,18 @@ def _last_id(lines: bytes) -> int:
     return DECODER.decode(lines.splitlines()[-1]).id if lines.strip() else 0
 
 
-def _of_failure(register: Register, request: Request, pull: Pull, status: Status) -> Told:
-    failed = FailedStatus(
+def _is_asked_again(note: Note) -> bool:
+    return any(act.action == "auto_merge_enabled" for act in note.acts)
+
+
+def _as_failed(status: Status) -> FailedStatus:
+    return FailedStatus(
         status.commit, status.context, status.description or "", status.target_url or ""
     )
+
+
+def _of_failure(register: Register, request: Request, pull: Pull, status: Status) -> Told:
+    failed = _as_failed(status)
     identifier = f"{register.repository} status {status.id} {pull.number}"
     by = client_of(request.actor) or request.actor
     notices = attention.of_failed_status(pull, pull.intent.giver if pull.intent else "")

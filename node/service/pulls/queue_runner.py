@@ -22,6 +22,7 @@ from node.protocol.model.metadata_refs import INTENTS_REF
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register, preferred
+from node.pulls import queue
 from node.replica.parts import ClusterView, Environment, Storage
 from node.service.access.authorizer import Access
 from node.service.pulls.queue_steps import Look, QueueSteps, Unreported
@@ -62,9 +63,16 @@ class QueueRunner:
         self._is_watching = asyncio.Event()
 
     def unreported(self) -> list[Unreported]:
-        """Lists the queues whose candidates CI does not build, among the repositories on which this
-        node votes. It reads nothing, and is as old as the timer's period at most."""
-        return [each for look in self._looks.values() for each in look.unreported]
+        """Lists the queues whose first candidate is overdue for a required status, among the
+        repositories on which this node votes. It reads nothing, so a report that has arrived
+        within the timer's period may be missed."""
+        now_ms = self._clock.bounds().best_ms
+        return [
+            each
+            for look in self._looks.values()
+            for each in look.unreported
+            if queue.overdue(each.candidate, each.build, each.first_since_ms, now_ms)
+        ]
 
     def on_commit(self, register: Register) -> None:
         repository = register.repository

@@ -5,11 +5,17 @@ index. Nothing else is remembered that matters, so any voter can take the next o
 try at once, one writes. The cluster makes these writes in its own name, except for the landing,
 which is the giver's merge.
 
+A landing changes what every other intent would merge into. Its cost must not grow with their
+number, so only the first entries of a queue, and the first intents that wait to join it, are judged
+again at once. Later entries are judged when they move up, and later intents every few minutes.
+
 An error concerns only its entry. If it stays while the repository can be read, it ends that intent.
 """
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from math import inf
 from typing import NamedTuple, assert_never
 
 import structlog
@@ -21,12 +27,13 @@ from node.ports.errors import EditRefused, NodeError
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import Oid, RepoId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 from node.pulls import intents, queue
 from node.pulls.edits import Edited
 from node.pulls.errors import NotMergeable
 from node.pulls.intents import Why
-from node.pulls.queue import BuildOn, Dequeue, End, Join, Land, Place, Renew, Standing, Step
-from node.pulls.records import Intent, Pull, Slot
+from node.pulls.queue import Build, BuildOn, Dequeue, End, Join, Land, Place, Renew, Standing, Step
+from node.pulls.records import Candidate, Intent, Pull, Slot
 from node.pulls.requirements import Unmet
 from node.replica.parts import Environment
 from node.service.access.authorizer import Access
@@ -44,17 +51,20 @@ ERROR_S_MAX = 300.0
 """An intent ends once so many attempts in a row have failed, over so long a time."""
 JUDGMENTS_MAX = 10_000
 """How many judgments are kept, so that a commit costs git only for the intents that it concerns."""
+REJUDGE_S = 600.0
+"""How long a later intent that waits to join a queue can miss a move of its base."""
 
 log = structlog.get_logger()
 
 
 class Unreported(NamedTuple):
-    """The first candidate of a queue, on which CI has said nothing for ``queue.UNREPORTED_MS``."""
+    """The first candidate of a queue, if a required status has no report on it yet."""
 
     repository: RepoId
     number: int
-    branch: str
-    since_ms: int
+    candidate: Candidate
+    build: Build
+    first_since_ms: int
 
 
 class Failures(NamedTuple):
@@ -104,6 +114,8 @@ class QueueSteps:
         self._checks = checks
         self._access = access
         self._judgments = LruCache[object, Sequence[Unmet]](JUDGMENTS_MAX)
+        self._resting = LruCache[object, float](JUDGMENTS_MAX)
+        """Until when a later intent with these inputs is assumed to have no step to take."""
 
     async def take(self, name: RepositoryName, earlier: Look) -> Look:
         """Takes one step, if there is any. ``earlier`` is this node's last look at the repository.
@@ -137,17 +149,35 @@ class QueueSteps:
             return Written(None, register, None)
 
         places: dict[str, Place] = {}
+        counts = Counter[tuple[str, bool]]()
         for slot in sorted(slots, key=lambda each: not each.is_queued):
             stored = records[slot.number]
             assert stored.pull.intent is not None
             first = Place(0, tip_of(register, slot.base), slot.first_since_ms)
             place = places.get(slot.base, first)
-            written = await self._guarded(run, stored, place)
+            counts[slot.base, slot.is_queued] += 1
+            if counts[slot.base, slot.is_queued] <= queue.CANDIDATES_MAX:
+                written = await self._guarded(run, stored, place)
+            else:
+                written = await self._unless_resting(run, stored, slot, place)
             if written is None or written.outcome:
                 return written
             if slot.is_queued:
                 places[slot.base] = _behind(place, slot, stored.pull.intent, run.look)
         return Written(None, register, None)
+
+    async def _unless_resting(
+        self, run: _Pass, stored: Stored, slot: Slot, place: Place
+    ) -> Written[None] | None:
+        register = run.attempt.register
+        inputs = _own_inputs(register, stored.pull, run.revision)
+        now = self._env.clock.now()
+        if now < (self._resting.get(inputs) or -inf):
+            return Written(None, register, None)
+        written = await self._guarded(run, stored, place)
+        if written and not written.outcome and slot.number not in run.look.failures:
+            self._resting.put(inputs, inf if slot.is_queued else now + REJUDGE_S)
+        return written
 
     async def _guarded(self, run: _Pass, stored: Stored, place: Place) -> Written[None] | None:
         number = stored.pull.number
@@ -211,10 +241,10 @@ class QueueSteps:
             return End(why)
         candidate = intent.candidate
         build = await self._candidates.build_of(register, candidate, rules)
-        is_unreported = queue.is_unreported(candidate, build, place.first_since_ms, attempt.now_ms)
-        if candidate and is_unreported and not place.ahead:
-            since_ms = queue.waits_since_ms(candidate, place.first_since_ms)
-            found = Unreported(register.repository, pull.number, candidate.branch, since_ms)
+        if candidate and build and build.missing and not place.ahead:
+            found = Unreported(
+                register.repository, pull.number, candidate, build, place.first_since_ms
+            )
             run.look.unreported.append(found)
         standing = Standing(unmet, must_be_up_to_date(rules), build)
         return queue.next_step(intent, standing, place, attempt.now_ms)
@@ -224,12 +254,8 @@ class QueueSteps:
         register = attempt.register
         assert pull.intent is not None
         # The default branch's CODEOWNERS may apply to any base.
-        refs = (pull.head_ref, pull.base_ref, register.head, log_of(pull.head_oid))
-        key = (
-            (register.repository, register.deleted_at_version, register.head, register.locks.sum),
-            (pull.number, pull.updated_ms, self._access.revision),
-            tuple(register.refs.get(ref) for ref in refs),
-        )
+        bases = pull.base_oid, register.refs.get(register.head)
+        key = _own_inputs(register, pull, self._access.revision), bases
         known = self._judgments.get(key)
         if known is not None:
             return known
@@ -285,6 +311,17 @@ class QueueSteps:
     async def _write(self, run: _Pass, stored: Stored, pull: Pull) -> Written[None] | None:
         edited = Edited(pull)
         return await self._writer.submit(run.caller, Right.WRITE, run.attempt, None, stored, edited)
+
+
+def _own_inputs(register: Register, pull: Pull, revision: object) -> object:
+    """Returns what an intent's step depends on, except its place, the time, and the tips of the
+    base and of the default branch."""
+    return (
+        (register.repository, register.deleted_at_version, register.labeled),
+        (register.head, register.locks.sum, revision),
+        (pull.number, pull.updated_ms, pull.base, pull.base_ref in register.refs),
+        tuple(register.refs.get(ref) for ref in (pull.head_ref, log_of(pull.head_oid))),
+    )
 
 
 def _giver(run: _Pass, pull: Pull) -> Caller:

@@ -330,6 +330,6 @@ def _required_tip(register: Register, branch: str, role: str) -> Oid:
     tip = tip_of(register, branch)
     if tip is None:
         raise EditRefused(f"there is no branch {branch[:200]!r}: push it first", invalid(role))
-    if is_candidate(branch_ref(branch), tip):
+    if is_candidate(branch_ref(branch)):
         raise EditRefused(f"{NAMES_RESERVED}: choose another branch", invalid(role))
     return tip

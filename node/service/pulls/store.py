@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from node.common.lru_cache import LruCache
 from node.ports.errors import EditRefused
+from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.metadata_refs import INTENTS_REF, OPEN_PULLS_PREFIX, PULLS_PREFIX
@@ -265,6 +266,8 @@ class PullStore:
     ) -> Prepared:
         """``former`` are the indexes that the records may be leaving."""
         records = [each._replace(pull=self._stamped(register, each.pull)) for each in records]
+        if not Feature.LAST_WISH.allowed_at(self._access.state.level):
+            records = [each._replace(pull=replace(each.pull, last_wish=None)) for each in records]
         numbers = {record.pull.number for record in records}
         emptied = []
         for ref in {*former, *(_ref_of(record.pull) for record in records)}:

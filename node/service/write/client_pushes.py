@@ -13,7 +13,7 @@ from node.ports.errors import AccessRefused, HistorySkipped
 from node.ports.journal import Journal
 from node.ports.objects import Quarantine
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.candidate_refs import CandidateName, is_candidate
+from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, RefName, TxnId
 from node.protocol.model.metadata_refs import (
@@ -134,7 +134,7 @@ class ClientPushes:
         lacks the statuses that the rules for ``HEAD`` require, or the review.
         ``head`` must be a valid name."""
         who = await self._protector.admit_head(name, by)
-        if CandidateName.parse(head):
+        if is_candidate(head):
             return _rejected(f"{NAMES_RESERVED}: choose another branch")
         contexts = self._protector.required_of_head(name, who)
         needs_review = self._protector.head_needs_review(name, who)
@@ -210,7 +210,7 @@ class PullPusher(ReleasePusher):
         moving = [
             update
             for update in updates
-            if update.old != update.new and not is_candidate(update.ref, update.old)
+            if update.old != update.new and not is_candidate(update.ref)
         ]
         verdict = await super().protect(moving, quarantine, revalidation)
         if verdict.head in (None, self.head):

@@ -10,7 +10,7 @@ from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import INCOMPLETE_PREFIXES
-from node.protocol.model.reserved_refs import refusal_of
+from node.protocol.model.reserved_refs import refusal_of, refused_deletions
 from node.protocol.unset import UNSET, Unset
 from node.service.access.authorizer import Access
 from node.service.write.command import Command, PushRequest, Refusals, select
@@ -134,4 +134,7 @@ class ClientPusher(Pusher):
             merged=self.merged,
             is_restore=self.is_restore,
         )
-        return self._judged
+        candidates = refused_deletions(revalidation.register, updates)
+        if not candidates:
+            return self._judged
+        return self._judged._replace(refusals=Refusals(candidates) | self._judged.refusals)

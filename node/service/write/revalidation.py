@@ -51,6 +51,11 @@ class Revalidation:
         self._uncompared = ""
 
     @property
+    def register(self) -> Register:
+        """The repository as this node had it when the push began."""
+        return self._register
+
+    @property
     def is_confirmed(self) -> bool:
         """Whether the latest attempt to catch up, if any, has succeeded."""
         return not self._uncompared

@@ -95,7 +95,7 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
     fields = output.split(b"\0")
     width = len(_FIELDS)
     listed = (fields[at : at + width] for at in range(0, len(fields) - width, width))
-    others = (row for row in listed if not is_candidate(text_of(row[0]).lstrip(), text_of(row[-1])))
+    others = (row for row in listed if not is_candidate(text_of(row[0]).lstrip()))
     rows = (map(decode_field, row) for row in islice(others, (page - 1) * SHOWN, end))
     refs = [
         Ref(name.lstrip("\n"), seconds(at), author[:200], subject[:400], kind, oid)

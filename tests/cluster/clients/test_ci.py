@@ -215,7 +215,7 @@ def test_buildbot_keeps_a_change_out_that_fails_only_behind_another_in_the_queue
     (team.work.path / "CODEOWNERS").write_text("/last @dave\n")
     team.commit("test ! -e left -o ! -e right")
     team.work.git("push", "origin", "main")
-    team.stack.enter_context(buildbot(team, "queue"))
+    team.stack.enter_context(buildbot(team, "requests"))
     carol, dave = (
         team.cluster.cli("user", "add", name, "--admin", "--json").json()["token"]
         for name in ("carol", "dave")

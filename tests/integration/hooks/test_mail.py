@@ -13,7 +13,7 @@ from tests.support.fakes.mail import text_of
 from tests.support.github import WEB
 from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.terminal import terminal
-from tests.support.merge_queue import Queue
+from tests.support.merge_queue import STRICT, Queue
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("unpaced_queries")]
@@ -98,6 +98,7 @@ async def test_a_group_is_asked_and_an_automatic_merge_reports_its_end(tmp_path)
         assert await post.news() == {"carol": asked, "dave": asked}
 
         await queue.ask(1, who="dave")
+        await queue.ask(1, "merge", who="dave")
         await queue.cancel(1, who="ada")
         ended = [f"The automatic merge of {WEB}#1 has ended, because ada cancelled it."]
         assert await post.news() == {"bob": ended, "dave": ended}
@@ -108,6 +109,23 @@ async def test_a_group_is_asked_and_an_automatic_merge_reports_its_end(tmp_path)
         assert (await post.news())["bob"][1:] == [
             f"{WEB}#1 was merged into main, as bob had asked."
         ]
+
+
+@pytest.mark.long
+async def test_the_mail_about_a_failed_candidate_has_its_status(tmp_path):
+    async with mailing(tmp_path) as (t, post):
+        await t.protect(**STRICT)
+        queue = Queue(t)
+        await queue.ask(await queue.ready("topic"))
+        commit = (await queue.candidate(1)).commit
+        await post.news()
+        await queue.report(commit, "failure", context="optional")
+        await queue.report(commit, "failure", description="3 tests", target_url="https://ci/7")
+        await queue.ended(1)
+        assert (await post.news()).keys() == {"bob"}
+        (mail,) = post.last
+        assert f"> ci has failed at {commit[:7]}.\n> 3 tests\n> https://ci/7\n" in text_of(mail)
+        assert "optional" not in text_of(mail)
 
 
 @pytest.mark.long

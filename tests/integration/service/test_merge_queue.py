@@ -1,6 +1,7 @@
 """Pull requests land by themselves, at exactly the commits that have passed."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 from structlog.testing import capture_logs
@@ -11,6 +12,7 @@ from node.protocol.model.register import preferred
 from node.pulls import queue
 from node.service.pulls import auto_merges, queue_runner, queue_steps
 from node.service.pulls.merging import Merges
+from node.service.pulls.reads import PullReader
 from node.service.records.access_edits import TokenRequest
 from tests.support.github import WEB, Api
 from tests.support.in_process.forwarding import forwarding_site, switch_off
@@ -235,8 +237,8 @@ async def test_statuses_from_before_the_build_do_not_count(tmp_path, monkeypatch
 
         monkeypatch.setattr(queue, "UNREPORTED_MS", 0)
         await q.idle()
-        assert (await q.progress(number)).is_unreported
-        assert [each.branch for each in q.service.pulls.queue.unreported()] == [candidate.branch]
+        assert (await q.progress(number)).overdue == ["ci"]
+        assert [each.candidate for each in q.service.pulls.queue.unreported()] == [candidate]
         monkeypatch.setattr(queue, "UNREPORTED_MS_MAX", 0)
         await q.idle()
         assert (await q.ended(number)).cause == "unbuilt"
@@ -333,6 +335,51 @@ async def test_voters_that_step_at_once_land_once_and_another_follows_a_dead_one
             await q.report(candidate.commit)
             assert (await q.landed(three)).commit == candidate.commit
             assert await q.branches() == []
+
+
+@pytest.mark.long
+async def test_a_landing_judges_only_the_first_entries_and_the_first_waiting_intents(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(queue, "CANDIDATES_MAX", 1)
+    async with team(tmp_path) as t:
+        await t.protect(**STRICT)
+        q = Queue(t)
+        first = await q.ready("first", "text", text(l1="first"))
+        second = await q.ready("second")
+        late = await q.ready("late", "text", text(l1="late"))
+        waiting = await t.propose("waiting")
+        also_waiting = await t.propose("also-waiting", "text", text(l1="also"))
+        for number in (first, second, late, waiting, also_waiting):
+            await q.ask(number)
+            await q.idle()
+        judged = PullReader.judged
+        numbers = set()
+
+        async def counting(self, register, pull, *arguments, **options):
+            numbers.add(pull.number)
+            return await judged(self, register, pull, *arguments, **options)
+
+        # Two commits can share a log of statuses, whose change makes the queue judge again.
+        monkeypatch.setattr(queue_steps, "log_of", lambda _: "unused")
+        await q.idle()
+        monkeypatch.setattr(PullReader, "judged", counting)
+        await q.report((await q.candidate(first)).commit)
+        candidate = await q.candidate(second)
+        await q.idle()
+        assert numbers == {second, waiting}
+
+        await q.report(candidate.commit)
+        assert (await q.ended(late)).cause == "conflict"
+        await q.idle()
+        assert (await q.pull(also_waiting)).intent
+        clock = q.service.pulls.queue._clock
+        with monkeypatch.context() as patch:
+            steps = q.service.pulls.queue._steps
+            later = SimpleNamespace(now=lambda: clock.now() + queue_steps.REJUDGE_S)
+            patch.setattr(steps, "_env", SimpleNamespace(clock=later, config=steps._env.config))
+            await q.idle()
+        assert (await q.ended(also_waiting)).cause == "conflict"
 
 
 @pytest.mark.long

@@ -80,12 +80,17 @@ class MergeQueue:
         base = request.base
         rule = model.rules.get(base)
         self.wishes[request] = Wish(giver, method, base, request.base_changes, head, moves, rule)
-        self._records[request] = await self._read(request)
+        self._records[request] = await self.read(request)
         require(self._records[request].intent, "an acknowledged intent is stored")
 
     async def note_cancellation(self, request):
-        require(not (await self._read(request)).intent, "a cancelled intent is gone")
+        require(not (await self.read(request)).intent, "a cancelled intent is gone")
         self._forget(request)
+
+    def is_held(self, request):
+        """Whether only its giver may replace the intent."""
+        is_current = self.wishes[request].head == self.s.model.tips.get(request.head)
+        return is_current and self._may_merge(request)
 
     async def take_a_step(self):
         """Returns whether the cluster has written anything."""
@@ -93,7 +98,7 @@ class MergeQueue:
         look = await self._steps.take(self._name, Look())
         require(not look.failures and not look.is_undecided, "no step of the cluster fails")
         for request, before in list(self._records.items()):
-            after = await self._read(request)
+            after = await self.read(request)
             if after.state == "merged":
                 await self._check_landing(request, before, after)
             elif (after.intent, after.departures) != (before.intent, before.departures):
@@ -125,7 +130,7 @@ class MergeQueue:
 
     async def check(self):
         for request in list(self.wishes):
-            pull = self._records[request] = await self._read(request)
+            pull = self._records[request] = await self.read(request)
             if pull.intent:
                 is_possible = request.state == "open" and not request.is_draft
                 require(is_possible, f"the intent of #{request.number} has ended")
@@ -143,7 +148,7 @@ class MergeQueue:
         self.wishes.pop(request, None)
         self._records.pop(request, None)
 
-    async def _read(self, request):
+    async def read(self, request):
         service = self.s.team.site.service
         register = await service.reads.read(self._name, Consistency.LINEARIZABLE)
         return (await service.pulls.reader.get(register, request.number)).pull
@@ -219,7 +224,8 @@ class MergeQueue:
         others = [each for each in self.candidates if each.branch.startswith(prefix)]
         parents = [tips[base], *(each.commit for each in others if each != former)]
         require(candidate.parent in parents, "a candidate is built on the base, or on another")
-        require(candidate.branch.startswith(f"{prefix}pr-{request.number}-"), "GitHub's prefix")
+        name = f"{prefix}pr-{request.number}-{candidate.parent}"
+        require(candidate.branch == name, "a candidate is named as on GitHub")
         require(not self._judge(request).surely - {"behind"}, "only what is ready is built")
         await s.git.fetch(s.team.ada, candidate.commit, tips.values())
         method = self.wishes[request].method

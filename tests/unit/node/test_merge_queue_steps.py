@@ -145,9 +145,8 @@ def test_only_an_exemption_by_name_from_reviews_holds_for_an_automatic_merge():
     )
 
 
-def test_a_candidates_name_has_its_own_commit():
+def test_a_candidates_name_has_its_base_and_its_number():
     name = CandidateName("release/pr-1", 12, BUILT)
     assert CandidateName.parse(name.ref) == name
-    assert is_candidate(name.ref, BUILT)
-    assert not is_candidate(name.ref, OTHER)
-    assert CandidateName.parse("refs/heads/gh-readonly-queue/main") is None
+    assert is_candidate(name.ref)
+    assert not is_candidate("refs/heads/gh-readonly-queue/main")

@@ -14,7 +14,6 @@ CANDIDATE = f"refs/heads/{SHORT}"
 @pytest.mark.parametrize(
     "ref",
     [
-        CANDIDATE,
         "refs/heads/gh-readonly-queue",
         "refs/heads/gh-readonly-queue/main",
         "refs/heads/GH-Readonly-Queue",
@@ -40,13 +39,15 @@ def test_a_similar_name_is_free(ref):
 
 @pytest.mark.parametrize(
     ("old", "new"),
-    [(ZERO_OID, OWN), (OWN, OTHER), (OWN, ZERO_OID), (OTHER, OWN), (ZERO_OID, ZERO_OID)],
+    [(ZERO_OID, OWN), (OWN, OTHER), (ZERO_OID, OTHER), (OTHER, OWN), (ZERO_OID, ZERO_OID)],
 )
 def test_not_even_a_restore_writes_a_candidate(old, new):
     assert refusal_of(CANDIDATE, old, new, is_restore=True)
 
 
-@pytest.mark.parametrize("ref", [CANDIDATE, "refs/heads/gh-readonly-queue"])
+@pytest.mark.parametrize(
+    "ref", ["refs/heads/gh-readonly-queue/older", "refs/heads/gh-readonly-queue"]
+)
 @pytest.mark.parametrize("new", [ZERO_OID, "c" * 40])
 def test_an_older_branch_can_be_moved_and_deleted(ref, new):
     assert not refusal_of(ref, OTHER, new)

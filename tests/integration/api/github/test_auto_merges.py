@@ -2,6 +2,7 @@
 
 import pytest
 
+from node.protocol.features import Feature
 from tests.support.github import WEB, validate
 from tests.support.graphql_calls import ON_WEB, data, error, pull
 from tests.support.merge_queue import STRICT, Queue
@@ -34,6 +35,71 @@ async def test_tools_ask_for_a_merge_follow_it_through_the_queue_and_cancel_it(t
         await t.protect(**STRICT)
         await check_with_a_queue(t, Queue(t))
         await check_that_gh_waits(t, Queue(t))
+
+
+async def test_tools_list_the_queue_take_an_entry_out_and_put_it_back(tmp_path):
+    async with team(tmp_path) as t:
+        await t.protect(**STRICT)
+        queue = Queue(t)
+        one, two = [await queue.ready(name) for name in ("one", "two")]
+        await queue.ask(two, title="Second")
+        first = await queue.candidate(two)
+        await queue.ask(one)
+        await queue.report((await queue.candidate(one)).commit, "failure")
+
+        fields = "position state enqueuer{login} pullRequest{number}"
+        listing = ON_WEB % f"mergeQueue{{entries(first:5){{totalCount nodes{{{fields}}}}}}}"
+        entries = (await data(t.rita, listing))["mergeQueue"]["entries"]
+        assert entries["totalCount"] == 2
+        assert [tuple(each.values()) for each in entries["nodes"]] == [
+            (1, "AWAITING_CHECKS", {"login": "bob"}, {"number": two}),
+            (2, "UNMERGEABLE", {"login": "bob"}, {"number": one}),
+        ]
+        entry = (await pull(t.rita, "mergeQueueEntry{baseCommit{oid}}", one))["mergeQueueEntry"]
+        assert entry == {"baseCommit": {"oid": first.commit}}
+
+        identifier = (await t.bob.get(f"pulls/{two}"))["node_id"]
+        selected = "mergeQueueEntry{position pullRequest{isInMergeQueue}}"
+        dequeue = f'mutation{{dequeuePullRequest(input:{{id:"{identifier}"}}){{{selected}}}}}'
+        assert "FORBIDDEN" in await error(t.rita, dequeue)
+        assert await data(t.dave, dequeue) == {
+            "mergeQueueEntry": {"position": 1, "pullRequest": {"isInMergeQueue": False}}
+        }
+        assert "is not in the merge queue" in await error(t.dave, dequeue)
+
+        await data(t.dave, await mutation(t, "enqueuePullRequest", two))
+        intent = (await queue.pull(two)).intent
+        assert (intent.giver, intent.method, intent.title) == ("dave", "squash", "Second")
+
+
+async def test_a_colleague_neither_replaces_an_automatic_merge_nor_takes_its_place(tmp_path):
+    async with team(tmp_path) as t:
+        number = await t.propose("topic")
+        queue = Queue(t)
+        await queue.ask(number, title="Mine")
+        before = await queue.pull(number)
+        other = await mutation(t, ENABLE, number, "mergeMethod:MERGE")
+        assert "bob has already asked for this" in await error(t.dave, other)
+        await data(t.dave, await mutation(t, "enqueuePullRequest", number))
+        assert await queue.pull(number) == before
+
+        await data(t.bob, other)
+        assert (await queue.pull(number)).intent.method == "merge"
+
+
+async def test_level_9_has_the_names_and_the_records_of_its_release(tmp_path, monkeypatch):
+    for feature in (Feature.CANDIDATE_NAMES, Feature.LAST_WISH):
+        monkeypatch.setattr(feature, "level", 99)
+    async with team(tmp_path) as t:
+        await t.protect(**STRICT)
+        queue = Queue(t)
+        number = await queue.ready("topic")
+        await queue.ask(number)
+        candidate = await queue.candidate(number)
+        assert candidate.branch.endswith(candidate.commit)
+        await queue.report(candidate.branch, "failure")
+        await queue.ended(number)
+        assert (await queue.pull(number)).last_wish is None
 
 
 async def check_without_a_queue(t):

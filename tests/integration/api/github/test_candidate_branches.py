@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from unittest.mock import patch
 
 import pytest
@@ -10,6 +11,7 @@ from githubkit.webhooks import parse
 from node.access.hooks.hooks import Hook
 from node.hooks.mirrors.history import selection_of
 from node.protocol.model.candidate_refs import CANDIDATE_PREFIX
+from tests import ROOT
 from tests.support.github import WEB, file
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR, A
@@ -96,7 +98,7 @@ async def test_only_the_cluster_writes_a_candidate_and_no_rule_stops_it(tmp_path
 
 @pytest.mark.long
 async def test_a_copy_has_the_older_branches_and_no_candidate(tmp_path, capsys):
-    older = sorted(f"refs/heads/{each}" for each in (OLDER, FROM_GITHUB))
+    older = [f"refs/heads/{OLDER}"]
     async with team(tmp_path / "here") as t, terminal(t.site, capsys) as shell:
         await branch_as_before(t, OLDER, FROM_GITHUB)
         await queued(t)
@@ -119,6 +121,63 @@ async def test_a_copy_has_the_older_branches_and_no_candidate(tmp_path, capsys):
         async with site(tmp_path / "there") as there, terminal(there, capsys) as other:
             await other.run(f"restore {tmp_path / 'saved'}")
             assert await reserved_in(other.remote(WEB)) == older
+
+
+async def test_a_script_finds_the_changed_files_from_the_end_of_the_name(tmp_path):
+    async with team(tmp_path) as t:
+        _, first = await queued(t, "first")
+        _, second = await queued(t, "second")
+        assert first.branch == f"gh-readonly-queue/main/pr-1-{await t.tip()}"
+        base = second.branch.rpartition("-")[2]
+        compared = await t.bob.get(f"compare/{base}...{second.commit}")
+        assert [each["filename"] for each in compared["files"]] == ["second"]
+
+
+async def test_the_manuals_status_of_jenkins_passes_the_queue(tmp_path):
+    """The calls are those of the plugin GitHub Branch Source, which discovers all branches."""
+    recipe = (ROOT / "docs/use/ci.md").read_text().partition("## Jenkins")[2]
+    (required,) = re.findall(r"Require `(\S+)`", recipe)
+
+    async def build(branch):
+        commit = (await t.dave.get(f"branches/{branch}"))["commit"]["sha"]
+        files = await t.dave.get(f"contents/?ref=refs/heads/{branch}")
+        assert "Jenkinsfile" in [each["path"] for each in files]
+        for state in ("pending", "success"):
+            await queue.report(commit, state, context="continuous-integration/jenkins/branch")
+        return commit
+
+    async with team(tmp_path) as t:
+        await t.protect(**STRICT | {"statuses": [required]})
+        queue = Queue(t)
+        number = await t.propose("topic", "Jenkinsfile")
+        await t.review(number)
+        await queue.ask(number)
+        await build("topic")
+        built = await build((await queue.candidate(number)).branch)
+        assert (await queue.landed(number)).commit == built
+
+
+async def test_a_late_result_does_not_pass_the_next_candidate_with_the_same_name(tmp_path):
+    async with team(tmp_path) as t:
+        queue, first = await queued(t)
+        await queue.cancel(1)
+        await queue.ask(1, "merge")
+        second = await queue.candidate(1)
+        assert second.branch == first.branch
+
+        await queue.report(first.commit)
+        passed = {"context": "ci", "state": "success"}
+        for name in (first.branch, f"refs/heads/{first.branch}"):
+            await t.dave("POST", f"statuses/{name}", passed, 422)
+        await queue.idle()
+        assert (await queue.pull(1)).is_open
+
+
+async def test_a_candidate_from_github_can_be_deleted_while_nothing_waits(tmp_path):
+    async with team(tmp_path) as t:
+        await branch_as_before(t, FROM_GITHUB)
+        await t.bob("DELETE", f"git/refs/heads/{FROM_GITHUB}", status=204)
+        assert not await Queue(t).branches()
 
 
 async def test_an_older_branch_that_is_in_the_way_is_named_and_can_be_deleted(tmp_path):

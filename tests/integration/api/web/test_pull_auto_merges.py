@@ -63,10 +63,15 @@ async def check_the_queue(t, queue, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(rules, "UNREPORTED_MS", -60_000)
         page = await visit(t, "bob", FIRST)
-        assert "does not build the branches gh-readonly-queue/**" in page.words
-        await queue.idle()
-        (found,) = await findings(t)
-        assert found.detail.endswith(f"on the candidates of {WEB}#1")
+        assert "first candidate has no report of ci." in page.words
+        for state, level in (("", "problem"), ("pending", "note"), ("success", "problem")):
+            if state:
+                await queue.report(candidate.commit, state, context="ci/branch")
+            await queue.idle()
+            (found,) = await findings(t)
+            assert found.state == level
+            assert f"{WEB}#1 has no report of ci" in found.detail
+        assert "has no report of ci." in (await visit(t, "bob", FIRST)).words
         await queue.report(candidate.commit, "pending")
         await queue.idle()
         assert await findings(t) == []

@@ -137,7 +137,20 @@ async def ask_for_a_merge(s):
     unmet = s.model.judge(request, giver, is_automatic=True).surely
     must = may and bool(unmet or s.model.rule_for(request).statuses)
     path = f"pulls/{request.number}/auto_merge"
-    if await s.send(giver, "PUT", path, {"merge_method": method}, must=must, may=may):
+    wish = s.queue.wishes.get(request)
+    if wish and wish.giver is not giver and s.queue.is_held(request):
+        before = await s.queue.read(request)
+        is_same = wish.method == method
+        is_sent = await s.send(
+            giver, "PUT", path, {"merge_method": method}, must=must and is_same, may=may
+        )
+        is_kept = (await s.queue.read(request)).intent == before.intent
+        is_own = wish.giver.answerable is giver.answerable
+        require(is_kept or (is_sent and is_own), "nobody replaces another's automatic merge")
+        if not is_kept:
+            s.model.note_write(request)
+            await s.queue.note_wish(request, giver, method)
+    elif await s.send(giver, "PUT", path, {"merge_method": method}, must=must, may=may):
         s.model.note_write(request)
         await s.queue.note_wish(request, giver, method)
 
