@@ -64,7 +64,10 @@ _TO = {
 }
 _KEEP = {
     "type": "boolean",
-    "description": "Keep grants, tokens, deploy keys and CI jobs although the owner changes.",
+    "description": (
+        "Keep grants, tokens, deploy keys, CI jobs, webhooks and push mirrors "
+        "although the owner changes."
+    ),
 }
 RENAME_BODY = _body("RenameRepository", {"to": "acme/shop"}, to=_TO, keep_access=_KEEP)
 UNDELETE_BODY = _body("UndeleteRepository", {}, to=_TO)

@@ -3,19 +3,18 @@
 
 A deleted repository moves from a hook's ``repos`` to its ``deleted``, so a new repository of that
 name does not get the hook. A transfer to another owner drops the repository from its hooks, as it
-drops grants and tokens. The exceptions are a transfer that keeps access, and a hook whose creator
-could add it again under the new name.
+drops grants and tokens, unless the transfer keeps access. That holds for a cluster admin's hooks
+too, because their targets were chosen for the former owner.
 
 Until an old hook is migrated (``migrations/hooks.py``), its record gets no new fields, and it only
 follows renames.
 """
 
 from collections.abc import Iterable
-from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
-from node.access.hooks.hook_rights import covering, creator_administers, of_owner, of_pattern
+from node.access.hooks.hook_rights import covering, of_owner, of_pattern
 from node.access.hooks.hooks import OPERATOR, PATTERNS_MAX, Deleted, Hook
 from node.access.records import encode, tag_of
 from node.access.rules import rights
@@ -26,9 +25,6 @@ from node.protocol.model.ids import RefName, RepoId
 
 Hooks = dict[str, Hook | None]
 """The new hooks by record name. ``None`` deletes a hook."""
-
-ANY_TIME = datetime.fromtimestamp(0, UTC)
-"""A creator's rights do not expire."""
 
 
 def renamed(after: AccessState, old: RepoId, new: RepoId, *, keep_access: bool) -> Hooks:
@@ -143,10 +139,11 @@ def tags_of(hooks: Hooks) -> dict[RefName, bytes | None]:
 def _follows(
     after: AccessState, hook: Hook, old: RepoId, new: RepoId, *, keep_access: bool
 ) -> bool:
-    if not hook.owned:  # without a right on the repository, the creator must not learn its new name
-        return hook.by == OPERATOR or any(rights(after, hook.by, new))
     owners = {after.present_owner(name.partition("/")[0]) for name in (old, new)}
-    return keep_access or len(owners) == 1 or creator_administers(after, hook, new, ANY_TIME)
+    if len(owners) > 1 and not keep_access:
+        return False
+    # Without a right on the repository, the creator must not learn its new name.
+    return bool(hook.owned) or hook.by == OPERATOR or any(rights(after, hook.by, new))
 
 
 def with_deleted(hook: Hook, gone: Deleted) -> Hook | None:

@@ -5,6 +5,7 @@ Old backups and exports bring such hooks back at any time, so a background job c
 """
 
 from collections.abc import Mapping
+from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
@@ -12,7 +13,10 @@ from node.access.hooks.hook_rights import creator_administers
 from node.access.hooks.hooks import Deleted, Hook
 from node.access.state import AccessState
 from node.answers.records import ShownRecord
-from node.catalog.hook_edits import ANY_TIME, with_deleted, without
+from node.catalog.hook_edits import with_deleted, without
+
+ANY_TIME = datetime.fromtimestamp(0, UTC)
+"""A creator's rights do not expire."""
 
 
 def migrated(access: AccessState, hook: Hook) -> Hook | None:

@@ -3,7 +3,7 @@ A hook must never pass to a repository that only shares a name."""
 
 from collections.abc import Callable, Collection, Mapping
 
-from node.access.hooks.hooks import OPERATOR, PREFIX
+from node.access.hooks.hooks import PREFIX
 from node.answers.records import ShownDeletion, ShownRecord
 
 
@@ -36,12 +36,11 @@ def following(
 ) -> dict[str, ShownRecord]:
     """Returns the records, with the hooks as if they had existed while their repositories were
     renamed. ``names`` maps saved names to present ones, or to an empty string if the repository was
-    deleted or another has taken the name. A hook follows a ``transferred`` repository only if a
-    cluster admin has created it. A hook that loses all its repositories is left out."""
+    deleted or another has taken the name. No hook follows a ``transferred`` repository.
+    A hook that loses all its repositories is left out."""
     result = dict(records)
     for name, hook in with_present_names(records, names).items():
-        follows = hook["by"] == OPERATOR or records.get(hook["by"], {}).get("admin")
-        kept = [each for each in hook["repos"] if each and (follows or each not in transferred)]
+        kept = [each for each in hook["repos"] if each and each not in transferred]
         if hook["repos"] and not kept:
             del result[name]
         else:

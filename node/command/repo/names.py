@@ -105,7 +105,7 @@ def rename(
     if drops_access:
         lines.insert(
             1,
-            "any grants, tokens, deploy keys and CI jobs were removed, "
+            "any grants, tokens, deploy keys, CI jobs, webhooks and push mirrors were removed, "
             "because the owner has changed",
         )
     lines[-1:-1] = _changes(body)

@@ -138,12 +138,10 @@ async def test_the_record_of_an_ended_hook_is_removed_once_its_last_event_has_ha
 
 
 @pytest.mark.parametrize(
-    ("by", "keep_access", "kept"), [(EVE, False, False), (EVE, True, True), (ADA, False, True)]
+    ("by", "keep_access", "kept"), [(EVE, False, False), (EVE, True, True), (ADA, False, False)]
 )
 @simulated
-async def test_a_transfer_drops_a_hook_unless_access_is_kept_or_its_creator_is_still_an_admin(
-    by, keep_access, kept
-):
+async def test_a_transfer_drops_a_hook_unless_access_is_kept(by, keep_access, kept):
     async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"public": True}})

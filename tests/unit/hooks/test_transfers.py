@@ -52,7 +52,7 @@ async def test_a_hook_of_the_new_owner_receives_only_pushes_made_after_the_trans
     [
         (BOB, "bob/*", ["after"]),
         (ADA, "*", ["abroad", "after"]),
-        (ADA, "bob/web", ["abroad", "after"]),
+        (ADA, "bob/web", []),
     ],
 )
 @simulated

@@ -5,7 +5,7 @@ from urllib.parse import urlencode
 
 from node.hooks.mirrors.tokens import authorization
 from tests.stateful.cluster import NODES
-from tests.stateful.rights.decisions import ADMIN, READ, WRITE, Caller, caller_of, rank_of
+from tests.stateful.rights.decisions import ADMIN, READ, WRITE, caller_of, rank_of
 from tests.stateful.rights.edits import perform
 from tests.stateful.rights.model import ADA, ADAS_TOKEN, GUEST
 from tests.stateful.rights.probes import REFUSALS
@@ -39,8 +39,7 @@ def manage_a_mirror(s):
     edit = choose(s)
     perform(s, edit)
     is_transferred = s.model[repository].owner != owner and "--keep-access" not in edit.words
-    creators_rank = rank_of(s.model, Caller(mirror.creator, ADMIN), repository)
-    if is_transferred and not is_for_owner and creators_rank < ADMIN:
+    if is_transferred and not is_for_owner:
         answer = mirror.send(ADAS_TOKEN, "GET", mirror.path)
         require(answer.status == 404, f"a transfer has kept the mirror: {answer}")
         return
