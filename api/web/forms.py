@@ -6,7 +6,7 @@ already checked the form's origin, and the service decides whether the action is
 import json
 import re
 import unicodedata
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -22,8 +22,9 @@ from api.rest.outcomes import note
 from api.server.middleware import noted
 from api.web.page_request import Page, PageRequest, invalid_form
 from api.web.paging import position
+from node.access.credentials.makers import Made
 from node.access.records import Record, RecordRefused, RepositoryRecord
-from node.access.rules import Credential, Ruling
+from node.access.rules import RIGHTS, Credential, Right, Ruling, allowed_by, has_left
 from node.access.state import AccessState
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import AccessRefused, Busy, NodeError, QuotaExceeded, ReadUnavailable
@@ -133,6 +134,23 @@ def record_of(req: PageRequest) -> str:
     """Returns the name of the access record that the page manages: a repository, a named owner, or
     the viewer's account."""
     return str(req.name).lower() if req.found else req.parts.get("name", req.who.holder)
+
+
+def weakened(req: PageRequest, credentials: Iterable[tuple[str, Made]]) -> dict[str, str]:
+    """Returns a warning, by their labels, for those tokens and keys of the page's record that allow
+    less than their scope says."""
+    access = req.service.access.state
+    holder = record_of(req)
+    if has_left(access, holder):  # the page says so once, for all credentials
+        return {}
+    warnings = {}
+    for label, credential in credentials:
+        may, _ = allowed_by(access, holder, credential)
+        if may < Right.READ:
+            warnings[label] = "It has stopped, because its creator has lost access."
+        elif may < min(RIGHTS[credential.may], Right.WRITE):
+            warnings[label] = "It cannot push, because its creator may only read."
+    return warnings
 
 
 async def edit(

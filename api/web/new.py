@@ -143,7 +143,9 @@ async def _describe(req: PageRequest, name: RepositoryName, about: str) -> None:
     """Sets the description only if there is none, so that a late resubmission cannot overwrite a
     newer description."""
     access = req.service.access
-    await req.service.reads.require_exists(name, Consistency.LINEARIZABLE, client=req.client)
-    if about and not access.open and not access.state.named(name.key).about:
-        forms.check(req, await req.service.edits.edit(req.by, {name.key: {"about": about}}))
+    found = await access.resolve(name, req.by)
+    await req.service.reads.require_exists(found, Consistency.LINEARIZABLE, client=req.client)
+    record = str(found).lower()
+    if about and not access.open and not access.state.named(record).about:
+        forms.check(req, await req.service.edits.edit(req.by, {record: {"about": about}}))
         await access.try_refresh()  # the next page must show the new description

@@ -23,6 +23,7 @@ async def edit(
     expect: Callable[[Record | None], None] = lambda record: None,
     *,
     opens: bool = False,
+    warning: str = "",
 ) -> None:
     """Does what ``forms.confirm`` and ``forms.edit`` do. A handover needs the token again."""
     effects = await _preview(req, patch, _PREVIEW)
@@ -60,6 +61,7 @@ async def edit(
         title,
         message,
         opens=opens or bool(successor),
+        warning=warning,
         effects=[each.text for each in effects],
         why=why,
         template="offspring.html" if effects else "question.html",

@@ -36,8 +36,8 @@ async def _undelete(req: PageRequest, fields: Fields) -> Response:
     repository = check_repo_id(fields.get("id", ""))
     name = RepositoryName.new(fields.get("name", "").strip())
     message = (
-        "Its settings are restored too. Grants, tokens, "
-        "deploy keys and CI jobs are restored only for the same owner."
+        "Its settings are restored too. Grants, tokens, deploy keys, CI jobs, "
+        "webhooks and push mirrors are restored only for the same owner."
     )
     warning = forms.unknown_owner(req, name)
     used = await req.service.names.why_used(name, by=req.by, taker=repository)

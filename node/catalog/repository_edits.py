@@ -262,13 +262,18 @@ def _settled(lists: Lists, repository: RepoId) -> Listing:
     return listing
 
 
-def _check_free(access: AccessState, name: RepositoryName, repository: str = "") -> None:
-    """A name is also taken if another repository is about to get it, because its owner is being
-    renamed (N8)."""
-    lists = access.lists
+def check_untaken(access: AccessState, name: RepositoryName, repository: str = "") -> None:
+    """Raises ``NameTaken`` if another repository has the name, or is about to get it because its
+    owner is being renamed (N8)."""
+    holder = access.lists.holder
     owners = access.names_of(access.present_owner(name.owner_id))
-    if any(lists.holder(f"{owner}/{name.name}") not in (None, repository) for owner in owners):
+    if any(holder(f"{owner}/{name.name}") not in (None, repository) for owner in owners):
         raise NameTaken(name)
+
+
+def _check_free(access: AccessState, name: RepositoryName, repository: str = "") -> None:
+    check_untaken(access, name, repository)
+    lists = access.lists
     former = lists.id_of(name.key)
     if lists.get(former):
         _settled(lists, former)

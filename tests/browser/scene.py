@@ -84,6 +84,7 @@ class Scene:
     push: str
     """The transaction ID of an ordinary push."""
     hostile_push: str
+    host: OtherHost
 
     @property
     def url(self) -> str:
@@ -121,7 +122,7 @@ def arrange(cluster: Lab, host: OtherHost, folder: Path) -> Scene:
     _add_mirrors(cluster, host)
     _propose(ada, "ada/web", "topic", "Add a list", README)
     _propose(mallory, HOSTILE, HOSTILE_BRANCH, SCRIPT + BIDI + LONG[:100], HOSTILE_README)
-    return Scene(cluster, ada, ada.cookie(), push, hostile_push)
+    return Scene(cluster, ada, ada.cookie(), push, hostile_push, host)
 
 
 def _publish(cluster: Lab) -> None:

@@ -62,6 +62,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         sends_mail=req.service.hooks.mailer.is_configured,
         tokens=tokens,
         uses=uses,
+        weakened=forms.weakened(req, [*tokens.rows, *keys_of(user).items()]),
         unmatched=await rules.unmatched_among(req, user.protect if user and manages else ()),
         groups=[
             (name, state.role_among(state.members(name), who.holder))

@@ -27,9 +27,9 @@ async def add(req: PageRequest, fields: Fields) -> None:
             )
         return {"keys": {name: {"key": key, "may": may}}}
 
-    await req.service.access.try_refresh()
     holder = forms.record_of(req)
-    patch_of(req.service.access.state.record(holder))  # refuses before it asks for the token
+    # A refusal comes before the question for the token.
+    await req.service.edits.apply(req.by, {holder: patch_of}, dry_run=True)
     message = (
         "Anyone with the private key can "
         f"{'read and push' if may == 'write' else 'read'} as {holder}."

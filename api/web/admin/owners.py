@@ -18,6 +18,8 @@ from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.settings import roles, rules
 from node.access.credentials import links
+from node.access.offboarding.dependents import has_admin
+from node.access.offboarding.survey import NO_ADMIN_LEFT
 from node.access.records import Group, Record, Removed, User
 from node.access.rules import Right
 from node.access.terms import Term
@@ -129,6 +131,7 @@ async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
             values["logins"].append((issuer, subject, links.further_label(issuer, subject)))
         tokens = paging.entries(req, "tokens", record.tokens)
         values["tokens"] = tokens
+        values["weakened"] = forms.weakened(req, [*tokens.rows, *record.keys.items()])
         values["uses"] = await req.service.last_uses.of(
             {**dict(tokens.rows), **record.keys}, req.client
         )
@@ -183,11 +186,16 @@ async def _add(req: PageRequest, fields: Fields) -> Response:
     kind = req.parts["kind"]
     message = f"The {kind} will own every repository whose name begins with {name}/."
     used = await req.service.owners.why_used(name, by=req.by)
-    forms.confirm(req, fields, f"Add the {kind} {name}", message, opens=True, used=used)
     patch: dict[str, object] = {name: {"kind": "user" if kind == "account" else kind}}
+    taken = NotDone(f"Not done: the {kind} {name} already exists.", 409, "name")
+    if req.service.access.state.record(name) is not None:
+        # This says why if the name is reserved, or belongs to another kind of owner.
+        await req.service.edits.apply(req.by, patch, dry_run=True)
+        raise taken
+    forms.confirm(req, fields, f"Add the {kind} {name}", message, opens=True, used=used)
     outcome = (await req.service.edits.apply(req.by, patch, reuse_name=bool(used))).outcome
     if outcome is None:
-        raise NotDone(f"Not done: the {kind} {name} already exists.", 409, "name")
+        raise taken
     forms.check(req, outcome)
     return forms.redirect(f"{req.here}/{name}")
 
@@ -202,7 +210,7 @@ async def _rename(req: PageRequest, fields: Fields) -> Response:
         f"Its repositories move to {new}/. Rights, credentials and old URLs keep working, "
         f"and nobody else can take {old}."
     )
-    used = await req.service.owners.why_used(new, by=req.by)
+    used = await req.service.owners.why_used(new, by=req.by, taker=old)
     forms.confirm(req, fields, f"Rename {old} to {new}", message, opens=True, used=used)
     if not (await req.service.owners.rename(old, new, by=req.by, reuse_name=bool(used))).finished:
         command = f"gitquorum {'user' if kind == 'account' else kind} rename {old} {new}"
@@ -220,7 +228,11 @@ async def _set_flag(req: PageRequest, fields: Fields) -> Response | None:
     locks_out = name == req.who.holder and not opens
     if locks_out:
         message += " This is your own account, so you will lose access to this page."
-    await offspring.edit(req, fields, title.format(name), message, patch, opens=opens)
+    is_last = not opens and not has_admin(req.service.access.state, apart_from=name)
+    warning = f"Afterwards {NO_ADMIN_LEFT}." if is_last else ""
+    await offspring.edit(
+        req, fields, title.format(name), message, patch, opens=opens, warning=warning
+    )
     return forms.note_lost_access(req, "/") if locks_out else None
 
 

@@ -19,7 +19,7 @@ from api.web.admin.hooks import adopt as adopt_hook
 from api.web.admin.hooks import remove as remove_hook
 from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
-from api.web.settings import mirrors, removals, roles, rules
+from api.web.settings import mirrors, removals, roles, rules, transfers
 from node.access.protection.protect import rules_of
 from node.access.records import SYSTEM, Record, RepositoryRecord
 from node.access.removals import Json
@@ -76,6 +76,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         uses=await req.service.last_uses.of(
             {**dict(tokens.rows), **state.repository(key).keys}, req.client
         ),
+        weakened=forms.weakened(req, [*tokens.rows, *state.repository(key).keys.items()]),
         MAY=account.MAY,
         trash_days=_trash_days(req),
         readers=_READERS,
@@ -164,19 +165,32 @@ async def _rename(req: PageRequest, fields: Fields) -> None:
     if str(old) == str(new) and not req.old:
         return
     message = "The old name keeps working until it is used again."
+    await req.service.names.admit_name(req.by, new)
+    used = await req.service.names.why_used(new, by=req.by, taker=old.key)
+    wiki = _following_wiki(req)
     warning = ""
+    transfer = None
     if new.owner_id != old.owner_id:
         warning = forms.unknown_owner(req, new)
+        transfer = transfers.planned(req, new, wiki)
         message += (
             f" The repository then belongs to {new.owner}, and loses its grants, tokens, "
             "deploy keys, CI jobs, webhooks and push mirrors."
         )
-    wiki = _following_wiki(req)
     if wiki:
         message += f" The same happens to the wiki {wiki}."
-    used = await req.service.names.why_used(new, by=req.by, taker=old.key)
-    title = f"Rename {old} to {new}"
-    forms.confirm(req, fields, title, message, opens=True, warning=warning, used=used)
+    forms.confirm(
+        req,
+        fields,
+        f"Rename {old} to {new}",
+        message,
+        opens=True,
+        warning=warning,
+        used=used,
+        effects=transfer or (),
+        template="transfer.html" if transfer else "question.html",
+        details=transfer and {"removals": transfer.removals, "stays": transfer.kept},
+    )
     forms.check(req, await req.service.names.rename(old, new, by=req.by, reuse_name=bool(used)))
 
 

@@ -1,4 +1,5 @@
-"""Checks an edit for credentials and hooks that would stop because their maker loses access."""
+"""Checks an edit for what depends on the access that it ends: the credentials and hooks of a maker,
+and the cluster of its last admin."""
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -11,9 +12,9 @@ from node.access.hooks import hook_rights
 from node.access.hooks.hooks import short_name
 from node.access.offboarding.bucket import bucket_effects
 from node.access.offboarding.created import weakened
-from node.access.offboarding.survey import Survey
+from node.access.offboarding.survey import NO_ADMIN_LEFT, Survey
 from node.access.records import Record, RecordRefused, Removed, RepositoryRecord, User
-from node.access.rules import Right, Who, right_to_record
+from node.access.rules import Right, Who, has_left, right_to_record
 from node.access.state import AccessState
 from node.access.terms import Term
 from node.protocol.model.ids import RepoId
@@ -117,6 +118,22 @@ def stopped_notes(
         f"these lose access together with their creator: {named}. To keep one, rotate the token, "
         "adopt the webhook, or remove the key, CI job or mirror and add it again"
     ]
+
+
+def last_admin_notes(access: AccessState, changed: Changed) -> list[str]:
+    """Tells the caller if the edit withdraws the role of the last cluster admin."""
+    demotes = any(
+        isinstance(after, User)
+        and not after.admin
+        and (before := access.user(name))
+        and before.admin
+        for name, after in changed.items()
+    )
+    return [NO_ADMIN_LEFT] if demotes and not has_admin(_after(access, changed)) else []
+
+
+def has_admin(access: AccessState, apart_from: str = "") -> bool:
+    return any(name != apart_from and not has_left(access, name) for name in access.admins())
 
 
 def _some(texts: Sequence[str], separator: str = ", ") -> str:

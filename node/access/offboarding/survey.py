@@ -44,6 +44,7 @@ from node.answers.effects import Kind
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import Lock
 
+NO_ADMIN_LEFT = "no cluster admin is left: only an operator can appoint one"
 Section = Iterator[tuple[str, list[Effect]]]
 _Lists = Mapping[tuple[str, str, str], tuple[str, ...]]
 """The lists of names in rules, by record, pattern and action."""
@@ -114,8 +115,7 @@ class Survey:
         name = self.name
         if isinstance(record, User):
             if record.admin and not any(map(self._remaining.is_enabled, self._after.admins())):
-                text = "no cluster admin is left: only an operator can appoint one"
-                yield Effect("unusable", "cluster", "", "", text)
+                yield Effect("unusable", "cluster", "", "", NO_ADMIN_LEFT)
             for label, key in sorted(record.keys.items()):
                 if not key.ended(self._now):
                     yield self._stops("key", label, f"the SSH key {label}")

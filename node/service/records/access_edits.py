@@ -17,6 +17,7 @@ from node.access.basis import present_basis, require_basis
 from node.access.changes import SettingChange, changes_of
 from node.access.credentials.new_tokens import PURGED_MAX, new_token, with_tokens
 from node.access.credentials.new_tokens import TokenRequest as TokenRequest
+from node.access.credentials.stopped_keys import check_added_again
 from node.access.credentials.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 from node.access.edit import (
     Changed,
@@ -34,7 +35,7 @@ from node.access.edit import (
     with_issuer,
 )
 from node.access.mail_limit import ChoiceLimit, changes_choice
-from node.access.offboarding.dependents import require_settled, stopped_notes
+from node.access.offboarding.dependents import last_admin_notes, require_settled, stopped_notes
 from node.access.offboarding.effects import Effect
 from node.access.offboarding.endings import endings_of
 from node.access.offboarding.lineage import Lineage
@@ -291,8 +292,10 @@ class AccessEdits:
                 )
             if not settles_later:
                 require_settled(access, changed, self._access.now)
+                check_added_again(access, now, changed, self._access.now)
             result.changes = changes_of(access, changed)
             notes[:0] = stopped_notes(access, changed, result.changes, who, self._access.now)
+            notes.extend(last_admin_notes(access, changed))
             endings = endings_of(
                 access, now, changed, self._access.now, cluster_admin=cluster_admin
             )

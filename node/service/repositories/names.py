@@ -270,13 +270,17 @@ class NameService:
 
     async def why_used(self, name: RepositoryName, *, by: Credential, taker: str = "") -> str:
         """Returns why the caller must agree to reuse this name, so that a page can ask first.
-        ``taker`` is the ID of the repository that would get the name, unless that is a new one."""
+        ``taker`` is the ID of the repository that would get the name, unless that is a new one.
+        Raises ``RecordRefused`` if that repository cannot have the name at all."""
         decision = await self._access.decide(by, Right.ADMIN, Creation(name.owner_id))
         if decision.answer is not Ruling.ALLOWED:
             return ""
         await self._access.refresh()
         unused = None if taker else await self._unused(name)
         access = self._access.state
+        if taker:
+            naming.check_present_owner(access, name)
+            naming.check_untaken(access, name, taker)
         why = partial(
             used_names.why_used,
             access,

@@ -96,12 +96,14 @@ class OwnerRenames:
             )
         return progress
 
-    async def why_used(self, name: OwnerId, *, by: Credential) -> str:
+    async def why_used(self, name: OwnerId, *, by: Credential, taker: str = "") -> str:
         """Returns why the caller must agree to give an account or a group this name, so that a page
-        can ask first."""
+        can ask first. Raises ``RecordRefused`` if the owner ``taker`` cannot be renamed to it."""
         await self._access.require(by, Right.ADMIN)
         await self._access.refresh()
         access = self._access.state
+        if taker:
+            self._renamed(taker, name, True, access)
         if access.record(name) is not None:
             return ""
         return used_names.why_owner_is_used(access.lists, self._catalog.index, name)
