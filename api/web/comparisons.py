@@ -2,8 +2,9 @@
 
 from starlette.responses import RedirectResponse, Response
 
+from api.web.contents import resolved
 from api.web.page_request import Page, PageRequest
-from api.web.revisions import default_branch, rev_of
+from api.web.revisions import default_branch
 
 NAME_LENGTH_MAX = 1024
 
@@ -12,7 +13,7 @@ async def choose(req: PageRequest) -> Page | Response:
     """Redirects to the comparison, or shows the form if a side is missing or unknown."""
     base = req.query("base").strip()[:NAME_LENGTH_MAX] or default_branch(req.register)
     head = req.query("head").strip()[:NAME_LENGTH_MAX]
-    unknown = [each for each in (base, head) if head and not rev_of(req.refs, each).oid]
+    unknown = [each for each in (base, head) if head and not (await resolved(req, each)).oid]
     if head and not unknown:
         return RedirectResponse(req.links.compare(base, head), 302)
     return req.page(

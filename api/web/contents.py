@@ -1,6 +1,7 @@
 """Pages that show a repository's content.
 Each handler defines a job, and a worker renders the body (``node/workers/html``)."""
 
+import re
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -34,6 +35,8 @@ QUERY_LENGTH_MAX = 200
 MISSING_WAIT_S = 0.25
 """How long the front page waits for the list of missing large files.
 If the list is not ready, a later visit shows it."""
+
+_ANCESTOR = re.compile(r"(?P<start>[^~^]+)(?P<steps>(?:[~^][0-9]{0,4}){1,10})")
 
 
 async def front(req: PageRequest) -> Page | Response:
@@ -102,7 +105,7 @@ async def blame(req: PageRequest) -> Page | Response:
 async def commit(req: PageRequest) -> Page:
     """Shows a commit and the branches that contain it.
     The page therefore depends on the repository's version."""
-    rev = rev_of(req.refs, req.parts["rev"])
+    rev = await resolved(req, req.parts["rev"])
     tag_oid = tag_object(req.refs, rev)
     version = req.register.position.version
     options = diff_options(req)
@@ -114,9 +117,16 @@ async def commit(req: PageRequest) -> Page:
 
 
 async def compare(req: PageRequest) -> Page:
-    base = rev_of(req.refs, req.parts["base"] or "HEAD")
-    rev = rev_of(req.refs, req.parts["rev"] or "HEAD")
+    """As in ``git diff``, ``A...B`` begins at the merge base, and ``A..B`` at ``A`` itself."""
+    left, right = req.parts["base"], req.parts["rev"]
+    is_direct = not left and ".." in right
+    if is_direct:
+        left, _, right = right.partition("..")
+    base = await resolved(req, left or "HEAD")
+    rev = await resolved(req, right or "HEAD")
     options = diff_options(req)
+    options["is_direct"] = is_direct
+    options["commits_page"] = req.number("commits", 1, PAGES_MAX)
     page = await _streamed(
         req, "refs", "compare", rev, base=base.word, base_oid=base.oid, **options
     )
@@ -130,6 +140,16 @@ async def refs(req: PageRequest) -> Page:
     query = _search_text(req)
     listed = await _streamed(req, "refs", "refs", rev, version=version, page=page, query=query)
     return await pull_links.of_branches(req, listed)
+
+
+async def resolved(req: PageRequest, word: str) -> Rev:
+    """Like ``rev_of``, but also finds an ancestor such as ``main~3``, and names it by its ID."""
+    found = _ANCESTOR.fullmatch(word)
+    if found is None:
+        return rev_of(req.refs, word)
+    start = rev_of(req.refs, found["start"])
+    oid = start.oid and (await run_page(req, "ancestor", start, steps=found["steps"])).commit
+    return Rev(oid or word, oid)
 
 
 async def run_page(
@@ -239,6 +259,8 @@ async def _with_bar(
     The menu links to the same path on other branches, where it may not exist. ``or=top`` then
     redirects to the root directory.
     """
+    if not rev.oid:
+        rev = await resolved(req, rev.word)
     links = req.links.at(rev.word)
     if req.query("or") == "top" and rev.oid:
         result = await run_page(req, kind, rev, path, **options)

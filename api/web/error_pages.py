@@ -45,7 +45,7 @@ def explained(req: PageRequest, error: Exception) -> Trouble:
     ):
         req.found = None
         req.old = False
-        return Trouble("Not found", 404, NOTHING)
+        return Trouble("Not found" if req.signed_in else "Sign in to see this page", 404, NOTHING)
     if isinstance(error, AccessRefused) and error.decision.answer is Ruling.UNKNOWN:
         req.found = None
         req.old = False

@@ -1,9 +1,10 @@
 """Turns the references that workers have marked into links, separately for each reader
 (``node/workers/html/references.py``).
 
-<!--ref-->@ada<!--/ref-->       the pull requests of an account, or those that wait for a group
-<!--ref-->#12<!--/ref-->        a pull request
-<!--ref-->1a2b3c4<!--/ref-->    a commit
+<!--ref-->@ada<!--/ref-->          the pull requests of an account, or those that wait for a group
+<!--ref-->#12<!--/ref-->           a pull request
+<!--ref-->acme/web#12<!--/ref-->   a pull request of any repository, whose number is not checked
+<!--ref-->1a2b3c4<!--/ref-->       a commit
 
 A reference stays text if it leads nowhere, or to something that the reader may not see. So does
 a name whose mention tells nobody. Guests get a link for every name, so that they cannot tell which
@@ -18,6 +19,7 @@ from functools import partial
 from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.revisions import Rev
+from node.access.rules import Right
 from node.common.lru_cache import LruCache
 from node.ports.errors import NodeError
 from node.protocol.model.ids import Position, RepoId
@@ -25,6 +27,7 @@ from node.pulls.owners.names import OwnerNames
 from node.pulls.review_requests import may_be_asked
 from node.service.pulls.store import closed_ref, open_ref
 from node.workers.html.commit_ids import CommitIdsJob
+from node.workers.links import Links
 
 LINKS_MAX = 5000
 """How many references of one page are examined."""
@@ -47,8 +50,9 @@ async def with_references(req: PageRequest, html: bytes) -> bytes:
     words = [each.decode() for each in dict.fromkeys(marked)]
     names = [each for each in words if each[0] == "@"]
     numbers = [each for each in words if each[0] == "#"]
-    commits = [each for each in words if each[0] not in "@#"]
-    targets = _of_names(req, names[:TARGETS_MAX])
+    pulls = [each for each in words if "#" in each[1:]]
+    commits = [each for each in words if each.isalnum()]
+    targets = _of_names(req, names[:TARGETS_MAX]) | _of_pulls(req, pulls[:TARGETS_MAX])
     with suppress(NodeError):
         targets |= await _of_numbers(req, numbers[:TARGETS_MAX])
     with suppress(NodeError):
@@ -78,6 +82,23 @@ def _of_names(req: PageRequest, words: Collection[str]) -> dict[str, str]:
         if name and may_be_asked(access, repository, name):
             term = "author" if access.user(name) else "review-requested"
             targets[word] = f"{search}{term}:{name}"
+    return targets
+
+
+def _of_pulls(req: PageRequest, words: Collection[str]) -> dict[str, str]:
+    """Only the list of repositories is read, because this node may have no copy of the others."""
+    lists = req.service.access.state.lists
+    targets = {}
+    for word in words:
+        name, _, number = word.partition("#")
+        repository = lists.id_of(name)
+        listing = lists.get(repository)
+        if (
+            listing
+            and listing.state == "live"
+            and (req.is_open or req.may(Right.FETCH, repository))
+        ):
+            targets[word] = Links(name, root=req.root).pull(int(number))
     return targets
 
 

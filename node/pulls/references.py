@@ -1,4 +1,4 @@
-"""Finds what a text refers to: ``@ada``, ``#12`` and the IDs of commits.
+"""Finds what a text refers to: ``@ada``, ``#12``, ``acme/web#12`` and the IDs of commits.
 
 Only the spelling is judged here, so a reference may lead nowhere. Pages and mentions both read
 texts through this module, and therefore agree.
@@ -19,6 +19,7 @@ word follows a reference without a space."""
 REFERENCE = re.compile(
     r"://\S++|\bwww\.\S++|[\w.][/+=-]++@"
     rf"|(?<!{LETTER}|@)@(?P<name>{_NAME}(?:/{_NAME})?+)(?!{LETTER}|@)"
+    rf"|(?<!{LETTER}|[@/.-])(?P<pull>{_NAME}/[A-Za-z0-9_.-]{{1,100}}+#[1-9][0-9]{{0,9}})(?!{LETTER})"
     rf"|(?<!{LETTER}|[&#])#(?P<number>[1-9][0-9]{{0,9}})(?!{LETTER})"
     rf"|(?<!{LETTER}|[@/#=-])(?P<commit>[0-9a-f]{{7,64}}+)(?!\.?{LETTER}|[@/]|-(?!>))"
 )

@@ -40,8 +40,9 @@ class Links:
     def commit(self, oid: str) -> str:
         return f"{self.root}/{self.repository}/commit/{oid}"
 
-    def compare(self, base: str, topic: str) -> str:
-        return f"{self.root}/{self.repository}/compare/{quote(base)}...{quote(topic)}"
+    def compare(self, base: str, topic: str, *, is_direct: bool = False) -> str:
+        dots = ".." if is_direct else "..."
+        return f"{self.root}/{self.repository}/compare/{quote(base)}{dots}{quote(topic)}"
 
     def pull(self, number: int, tab: str = "") -> str:
         return self(f"pull/{number}/{tab}")

@@ -6,6 +6,7 @@ from playwright.sync_api import expect
 from tests.browser.chromium import back
 from tests.browser.colleagues import REPOSITORY, colleagues, press
 from tests.browser.examination import examine
+from tests.browser.settings_steps import call
 from tests.support.cluster.people import History
 
 pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("browser")]
@@ -192,7 +193,7 @@ def test_a_draft_stays_out_of_the_repository_that_takes_the_name(team, scene, tm
     source = history.write(tmp_path / "source")
 
     def create():
-        scene.cluster.create("pia/taken")
+        call(scene, "POST", "/repos?reuse_name=true", {"repo_id": "pia/taken"})
         team.pia.push(source, "pia/taken")
         team.pia.call("POST", "pia/taken/pulls", {"title": "Work", "head": "work", "base": "main"})
 
@@ -269,3 +270,103 @@ def test_a_comment_is_deleted_only_after_a_question(team):
         assert team.texts(f"issues/{number}/comments") == ["Long thought"]
         press(page, "Delete comment")
     assert team.texts(f"issues/{number}/comments") == []
+
+
+@pytest.mark.long
+def test_a_branch_has_one_draft_at_every_address_of_its_new_pull_request(team):
+    team.push("refs/heads/fix/one", {"one": "1\n"})
+    with team.tab(team.pia) as page:
+        description = page.get_by_label("Description")
+        page.goto(f"/{REPOSITORY}/pull/new/fix/one")
+        description.fill("First")
+        page.get_by_role("link", name="Ignore whitespace").click()
+        page.wait_for_url("**w=1*")
+        expect(description).to_have_value("First")
+        description.fill("Second")
+        press(page, "Compare")
+        expect(description).to_have_value("Second")
+        description.fill("Third")
+        page.goto(f"/{REPOSITORY}/pull/new/fix/one")
+        expect(description).to_have_value("Third")
+        press(page, "Create pull request")
+        expect(page.locator(".prose")).to_have_text("Third")
+        assert page.evaluate("localStorage.length") == 0
+
+
+def begin_thread(team, number, path):
+    head = team.call(team.pia, "GET", f"pulls/{number}")["head"]["sha"]
+    body = {"body": "Why?", "commit_id": head, "path": path, "line": 1}
+    return team.call(team.pia, "POST", f"pulls/{number}/comments", body)["id"]
+
+
+@pytest.mark.long
+def test_both_tabs_share_a_reply_and_the_conversation_counts_pending_comments(team):
+    number, pull = team.propose("shared")
+    begin_thread(team, number, "shared")
+    with team.tab(team.rob) as page:
+        files = page.context.new_page()
+        page.goto(pull)
+        files.goto(f"{pull}/files")
+        page.get_by_label("Reply").fill("Because")
+        expect(files.get_by_label("Reply")).to_have_value("Because")
+        expect(page.locator("#unsent")).to_be_hidden()
+        comment_on_line(files, 2, "Later")
+        expect(page.locator("#unsent")).to_contain_text("You have not sent 1 pending comment")
+        press(page, "Reply")
+        expect(files.get_by_label("Reply")).to_have_value("")
+        examine(page)
+        page.get_by_role("link", name="Finish your review").click()
+        expect(page.locator(".draft textarea")).to_have_value("Later")
+    assert team.texts(f"pulls/{number}/comments") == ["Why?", "Because"]
+
+
+@pytest.mark.long
+def test_a_reply_to_a_deleted_thread_is_given_back(team):
+    number, pull = team.propose("deleted")
+    thread = begin_thread(team, number, "deleted")
+    with team.tab(team.rob) as page:
+        page.goto(pull)
+        page.get_by_label("Reply").fill("Because")
+        team.call(team.pia, "DELETE", f"pulls/comments/{thread}")
+        press(page, "Reply")
+        expect(page.get_by_label("Your text")).to_have_value("Because")
+        expect(page.get_by_role("button", name="Send again")).to_have_count(0)
+        page.goto(pull)
+        expect(page.get_by_label("Your unsent reply")).to_have_value("Because")
+        page.get_by_label("Your unsent reply").fill("")
+        assert page.evaluate("localStorage.length") == 0
+
+
+@pytest.mark.long
+def test_an_edit_of_a_text_that_was_not_saved_outlasts_a_reload(team):
+    number, pull = team.propose("unsaved")
+    with team.tab(team.rob) as page:
+        page.goto(pull)
+        page.get_by_label("Add a comment").fill("Original")
+        cookies = page.context.cookies()
+        page.context.clear_cookies()
+        press(page, "Comment")
+        page.get_by_label("Your text").fill("Edited")
+        page.reload()
+        expect(page.get_by_label("Your text")).to_have_value("Edited")
+        page.context.add_cookies(cookies)
+        press(page, "Send again")
+        assert page.evaluate("localStorage.length") == 0
+    assert team.texts(f"issues/{number}/comments") == ["Edited"]
+
+
+@pytest.mark.long
+def test_the_separate_drafts_of_the_previous_release_are_joined(team):
+    team.push("refs/heads/old/one", {"one": "1\n"})
+    with team.tab(team.pia) as page:
+        page.goto(f"/{REPOSITORY}/pull/new/old/one")
+        place = f"draft  pia {page.locator('[name=repository]').first.input_value()}/pull/new"
+        for address, age_ms, text in (("main...old/one", 1, "Newer"), ("old%2Fone", 9000, "Older")):
+            page.evaluate(
+                "([name, age, draft]) => "
+                "localStorage[name] = JSON.stringify({...draft, at: Date.now() - age})",
+                [f"{place}/{address} new", age_ms, {"account": "pia", "texts": {"body": text}}],
+            )
+        page.reload()
+        expect(page.get_by_label("Description")).to_have_value("Newer")
+        assert page.evaluate("localStorage.length") == 1

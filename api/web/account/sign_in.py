@@ -8,7 +8,7 @@ user signs in again, and gets a second, short-lived cookie.
 
 import re
 from contextlib import suppress
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlencode, urlsplit
 
 from starlette.responses import RedirectResponse, Response
 
@@ -22,6 +22,7 @@ from node.access.rules import ANONYMOUS, Credential
 from node.config import Issuer
 from node.ports.errors import NodeError
 from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavailable
+lazy from api.web import addresses  # it imports this module
 
 COOKIE = "gitquorum"
 ATTEMPT_COOKIE = "gitquorum-sign-in"
@@ -38,7 +39,23 @@ async def ask(req: PageRequest) -> Page | Response:
     """Shows the form. ``next`` defaults to the referrer, so that pages need not embed their URL and
     all 404s are identical."""
     back = _own(req.query("next") or _referrer(req))
-    return RedirectResponse(req.root + back, 303) if req.service.access.open else _form(req, back)
+    if req.service.access.open:
+        return RedirectResponse(req.root + back, 303)
+    if req.signed_in and req.query("done") and _is_download(back):
+        return _download(req, back)
+    return _form(req, back)
+
+
+def _is_download(address: str) -> bool:
+    found = addresses.find("GET", unquote(urlsplit(address).path))
+    return found is not None and found[0].answer in addresses.DOWNLOADS
+
+
+def _download(req: PageRequest, address: str) -> Page:
+    file = unquote(urlsplit(address).path).rpartition("/")[2]
+    page = req.page("signed_in.html", "Signed in", address=req.root + address, file=file)
+    page.headers["refresh"] = f"0; url={req.root}{address}"
+    return page
 
 
 async def begin(req: PageRequest) -> Page | Response:
@@ -81,6 +98,8 @@ async def _end_session(req: PageRequest) -> bool:
 async def _signed_in(req: PageRequest, to: str, by: Credential) -> Response:
     """Also ends the session that the new one replaces, which no sign-out could reach afterwards.
     An operator does not wait for that, and may be signing in because there is no majority."""
+    if _is_download(to):  # the browser would go on showing the form
+        to = f"/-/sign-in?{urlencode({'next': to, 'done': 1})}"
     answer = _with_session(req, _redirect(req, to), by)
     if req.by.session and not by.operator:
         with suppress(NodeError):

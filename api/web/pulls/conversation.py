@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from starlette.responses import Response
 
+from api.web import static
 from api.web.forms import UNSENT, SubmittedForm, redirect
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import forms as pull_forms
@@ -44,7 +45,8 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     pull = view.pull
     ids = {entry.id for entry in pull.comments}
     comments = await req.service.pulls.reader.store.comments(req.register, view.stored, ids)
-    texts = await rendered(req, {0: pull.body or "", **{each.id: each.body for each in comments}})
+    bodies = {each.id: each.body for each in comments if each.kind != "line"}
+    texts = await rendered(req, {0: pull.body or "", **bodies})
     happened = await events_of(req, pull)
     written = _entries(pull, comments, await threads_of(req, view, comments))
     entries = _with_events(written, happened.events)
@@ -64,6 +66,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         waiting=awaited.get(pull.number),
         may_mark=waiting.may_mark_as_done(req),
         typed=typed,
+        script=req.root + static.address("conversation.js"),
     )
     is_short = len(comments) + len(happened.events) <= LOOP_COMMENTS_MAX
     return render() if is_short else await asyncio.to_thread(render)
@@ -132,7 +135,10 @@ async def _set_state(req: PageRequest, form: PullForm, changes: Changes) -> Resp
     """The state changes first, because it is the likelier write to be refused."""
     requests = req.service.pulls.requests
     await repeats.check_texts(form, {repeats.CONVERSATION: form.get("body")})
-    await form.write(lambda caller: requests.edit(caller, number_of(req), changes))
+    await form.write(
+        lambda caller: requests.edit(caller, number_of(req), changes),
+        lambda pull: pull.state in (changes.state, "merged"),
+    )
     if form.get("body").strip():
         await _write_comment(req, form)
     return merge_box.back(req)

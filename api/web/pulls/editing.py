@@ -12,7 +12,7 @@ from api.web.pulls.choices import branch_names
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import number_of, pull_page, viewed
 from node.pulls.errors import PullAbsent
-from node.pulls.records import number_of_id
+from node.pulls.records import Pull, number_of_id
 from node.pulls.stale import fingerprint
 from node.service.pulls.requests import Changes, editable_fields
 from node.service.pulls.reviews import Kind
@@ -82,8 +82,16 @@ async def _save(req: PageRequest, form: PullForm) -> Response:
         seen={name: form.get(f"shown-{name}") for name in changed},
     )
     number = number_of(req)
-    await form.write(lambda caller: req.service.pulls.requests.edit(caller, number, changes))
+    await form.write(
+        lambda caller: req.service.pulls.requests.edit(caller, number, changes),
+        lambda pull: not _is_as_shown(pull, changes.seen),
+    )
     return redirect(req.links.pull(number))
+
+
+def _is_as_shown(pull: Pull, seen: Mapping[str, str]) -> bool:
+    present = editable_fields(pull)
+    return all(fingerprint(present[name]) == shown for name, shown in seen.items())
 
 
 async def ask_comment(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:

@@ -27,13 +27,14 @@ from api.web.forms import (
     check,
     refusals,
 )
-from api.web.page_request import Page, PageRequest, invalid_form
+from api.web.page_request import Page, PageRequest, invalid_form, is_text
 from api.web.pulls.calls import caller_of
 from node.ports.errors import EditRefused, PackRefused, PreReceiveFailed
 from node.pulls.errors import AlreadyWritten, HeadMoved, NotMergeable, PullAbsent
 from node.pulls.people import login_of
 from node.pulls.records import Pull, Receipt
 from node.service.pulls.writes import Caller, Written
+from node.service.read.reads import Consistency
 
 KEY_LENGTH = 16
 WRITTEN_COOKIE = "gitquorum-written"
@@ -54,19 +55,45 @@ class PullForm:
     def get(self, name: str) -> str:
         return self.fields.get(name, "")
 
-    async def write(self, write: Callable[[Caller], Awaitable[Written[Any]]]) -> Receipt:
+    async def write(
+        self,
+        write: Callable[[Caller], Awaitable[Written[Any]]],
+        holds: Callable[[Pull], bool] | None = None,
+    ) -> Receipt:
         """Makes a write, unless an earlier POST of this form has made it.
-        Raises unless it is committed."""
+        Raises unless it is committed.
+
+        ``holds`` tells whether a write that can be undone is still in effect. Two tabs may have the
+        same form, so a late repetition looks like a new wish, and the viewer is asked."""
         req = self.req
         key = self._next_key()
         self.writes += 1
         try:
             written = await write(caller_of(req, req.name, key))
         except AlreadyWritten as earlier:
+            if holds:
+                await self._require_in_effect(holds, earlier.receipt)
             return earlier.receipt
         check(req, written.outcome, "Send it again.")
         assert written.receipt is not None
         return written.receipt
+
+    async def _require_in_effect(self, holds: Callable[[Pull], bool], receipt: Receipt) -> None:
+        req = self.req
+        req.found = await req.service.reads.read(req.name, Consistency.LINEARIZABLE)
+        stored = await req.service.pulls.reader.get(req.register, receipt.number)
+        if holds(stored.pull):
+            return
+        question = req.page(
+            "pull_undone.html",
+            "Do it again",
+            status=409,
+            tab="pulls",
+            fields={**self.fields, "key": str(req.register.position.version)},
+            action=f"{req.here}?{req.request.url.query}".removesuffix("?"),
+            back=req.links.pull(receipt.number),
+        )
+        raise Unconfirmed(question)
 
     def has_written(self, pull: Pull) -> bool:
         """Whether an earlier POST of this form has made its next write."""
@@ -121,7 +148,11 @@ async def _run(change: Change, form: PullForm) -> Page | Response:
         message = f"Not done: {shortened(str(error), MESSAGE_LENGTH_MAX).rstrip('.')}."
         is_push = isinstance(error, PackRefused | PreReceiveFailed)
         cause = problem("push-refused", message) if is_push else error
-        raise NotDone(message, noted(cause, form.req.request.scope).kind.status) from error
+        status = noted(cause, form.req.request.scope).kind.status
+        # A pull request that has refused a form accepts it only with other texts.
+        has_text = any(is_text(name) and text.strip() for name, text in form.fields.items())
+        is_final = isinstance(error, PullAbsent) or not has_text
+        raise NotDone(message, status, is_final=is_final) from error
 
 
 def _place(req: PageRequest) -> str:

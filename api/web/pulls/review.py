@@ -19,8 +19,8 @@ from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewer, number_of, viewed
 from node.ports.errors import EditRefused
 from node.pulls.commits import Diff
-from node.pulls.records import Verdict
-from node.service.pulls.reviews import NewReview
+from node.pulls.records import Pull, Review, Verdict
+from node.service.pulls.reviews import LINE_COMMENTS_MAX, NewReview
 from node.service.read.reads import Consistency
 
 
@@ -45,6 +45,12 @@ async def _review(req: PageRequest, form: PullForm) -> Page | Response:
     if form.get("verdict") not in get_args(Verdict) or not form.get("base"):
         raise pull_forms.invalid()
     drafts = drafts_in(form.fields)
+    if len(drafts) > LINE_COMMENTS_MAX:
+        raise EditRefused(
+            f"a review can have {LINE_COMMENTS_MAX} comments on lines, and yours has "
+            f'{len(drafts):,}. First choose "Send it now" or "Discard" for '
+            f"{len(drafts) - LINE_COMMENTS_MAX:,} of them"
+        )
     new = NewReview(
         verdict=cast(Verdict, form.get("verdict")),
         body=form.get("body"),
@@ -65,12 +71,16 @@ async def _review(req: PageRequest, form: PullForm) -> Page | Response:
 async def _sent(req: PageRequest, form: PullForm, new: NewReview, diff: Diff) -> int:
     """Returns the review's ID. A bare verdict that stands already is not written again."""
     number = number_of(req)
-    if not (new.body.strip() or new.comments):
-        pull = (await req.service.pulls.reader.get(req.register, number)).pull
-        if same := repeats.same_review(Viewer(req), pull, new.verdict, diff, form.get("base")):
-            return same.id
-    reviews = req.service.pulls.reviews
-    return (await form.write(partial(reviews.review, number=number, new=new))).id
+    review = partial(req.service.pulls.reviews.review, number=number, new=new)
+    if new.body.strip() or new.comments:
+        return (await form.write(review)).id
+
+    def standing(pull: Pull) -> Review | None:
+        return repeats.same_review(Viewer(req), pull, new.verdict, diff, form.get("base"))
+
+    if same := standing((await req.service.pulls.reader.get(req.register, number)).pull):
+        return same.id
+    return (await form.write(review, lambda pull: standing(pull) is not None)).id
 
 
 async def _comment(req: PageRequest, form: PullForm) -> int:

@@ -3,9 +3,12 @@
 Each text is cached by itself, and one job renders those that are missing. So a new comment costs
 one text, however long the conversation is. Readers share a text only if they may see the
 same autolinks.
+
+HTML can be many times as long as its text. So a page leaves out its longest texts once it is full,
+and links to each of them.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 
@@ -14,22 +17,66 @@ from markupsafe import Markup
 from api.web.autolinks import for_reader
 from api.web.contents import run_job
 from api.web.page_request import PageRequest
+from api.web.pulls.viewed import number_of
 from api.web.revisions import Rev
 from node.common.lru_cache import LruCache
 from node.ports.errors import Busy
+from node.workers.charsets import visible
 from node.workers.html.comments_job import CommentsJob
 from node.workers.html.references import Autolinks
 from node.workers.links import Links
 
 CACHE_BYTES_MAX = 8 * 1024**2
+PAGE_BYTES_MAX = 1280 * 1024
+"""A conversation has so much room for its comments, for those of its threads, and for the threads'
+lines. That keeps it below the limit of any page."""
 _ENTRY_BYTES = 400
+_PLAIN = Markup('<pre class="plain">{}</pre>')
+_LEFT_OUT = Markup(
+    '<p class="quiet">This page has no room for this long text. '
+    '<a href="{}?text={}#text" rel="nofollow">Show it</a></p>'
+)
 
 _rendered = LruCache[tuple[Links, Autolinks, int, str], Markup](CACHE_BYTES_MAX)
 
 
 async def rendered(req: PageRequest, texts: Mapping[int, str]) -> dict[int, Markup]:
-    """Returns the HTML of texts by their IDs. A description has the ID 0.
-    A text is left out if there was no time for it, and ``pull_parts.text`` then shows it plain."""
+    """Returns the HTML of a pull request's texts by their IDs. Its description has the ID 0."""
+    found = await _as_markdown(req, texts)
+
+    def html_of(identifier: int) -> Markup:
+        html = found.get(identifier)
+        if html is None or len(html.encode()) > PAGE_BYTES_MAX:
+            html = _PLAIN.format(visible(texts[identifier].replace("\r\n", "\n")))
+        is_chosen = req.query("text") == str(identifier)
+        return Markup('<span id="text"></span>') + html if is_chosen else html
+
+    shown = fitted(req, {**texts, **found}, html_of)
+    address = req.links.pull(number_of(req))
+    return {
+        each: shown[each] if each in shown else _LEFT_OUT.format(address, each) for each in texts
+    }
+
+
+def fitted(
+    req: PageRequest, texts: Mapping[int, str], html_of: Callable[[int], Markup]
+) -> dict[int, Markup]:
+    """Returns the HTML of the texts that fit into a page. The one that the address names comes
+    first, and then the shortest, so that nobody can displace the comments of others."""
+    chosen = req.query("text")
+    shown: dict[int, Markup] = {}
+    left_bytes = PAGE_BYTES_MAX
+    for identifier in sorted(texts, key=lambda each: (str(each) != chosen, len(texts[each]))):
+        html = html_of(identifier)
+        left_bytes -= len(html.encode())
+        if shown and left_bytes < 0:
+            break
+        shown[identifier] = html
+    return shown
+
+
+async def _as_markdown(req: PageRequest, texts: Mapping[int, str]) -> dict[int, Markup]:
+    """A text is left out if there was no time for it."""
     links = req.links
     autolinks = for_reader(req)
     found = {}

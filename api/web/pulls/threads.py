@@ -1,5 +1,6 @@
 """The threads on a request's lines (``pull_threads.html``), and the buttons that answer them."""
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -18,7 +19,7 @@ from api.web.pulls.viewed import Viewed
 from node.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
 from node.pulls.commits import Diff, Moved
-from node.pulls.records import Anchor, Comment, Resolution, number_of_id
+from node.pulls.records import Anchor, Comment, Pull, Resolution, number_of_id
 from node.workers.charsets import revealed, visible
 from node.workers.html.rows import row_html, rows_of
 
@@ -38,6 +39,8 @@ class Thread:
     """Where its lines are in the diff that the page shows."""
     resolution: Resolution | None
     may_resolve: bool
+    excerpt: Markup
+    """The rows that the first comment was written on, if the page has room for them."""
 
     @property
     def id(self) -> int:
@@ -75,12 +78,6 @@ class Thread:
             return f"{old}lines {place.start_line} to {place.line}"
         return f"{old}line {place.line}"
 
-    @property
-    def excerpt(self) -> Markup:
-        """The rows that the first comment was written on."""
-        _, *rows = rows_of(self.anchor.hunk.split("\n"))
-        return Markup("".join(row_html(row, visible(revealed(row.text))) for row in rows))
-
 
 async def threads_of(
     req: PageRequest, view: Viewed, comments: Sequence[Comment], diff: Diff | None = None
@@ -98,6 +95,8 @@ async def threads_of(
     places = await _followed(req, view, list(anchors.values()), diff)
     bodies = {each.id: each.body for group in groups.values() for each in group}
     html = await texts.rendered(req, bodies)
+    hunks = {thread: anchor.hunk for thread, anchor in anchors.items() if anchor.hunk}
+    excerpts = await asyncio.to_thread(texts.fitted, req, hunks, lambda each: _excerpt(hunks[each]))
     resolutions = {each.thread: each for each in view.pull.resolutions}
     viewer = view.viewer
 
@@ -107,9 +106,22 @@ async def threads_of(
         return is_writer or (viewer.may_comment and has_begun)
 
     return [
-        Thread(group, html, anchors[thread], moved, resolutions.get(thread), may_resolve(group[0]))
+        Thread(
+            group,
+            html,
+            anchors[thread],
+            moved,
+            resolutions.get(thread),
+            may_resolve(group[0]),
+            excerpts.get(thread, Markup()),
+        )
         for (thread, group), moved in zip(groups.items(), places, strict=True)
     ]
+
+
+def _excerpt(hunk: str) -> Markup:
+    _, *rows = rows_of(hunk.split("\n"))
+    return Markup("".join(row_html(row, visible(revealed(row.text))) for row in rows))
 
 
 async def _followed(
@@ -153,7 +165,12 @@ async def answer(req: PageRequest, form: PullForm) -> int:
         await form.write(partial(reviews.reply, number=number, to=int(last), body=body))
     if button != "reply":
         is_resolved = button == "resolve"
-        await form.write(lambda caller: reviews.resolve(caller, int(last), is_resolved))
+
+        def holds(pull: Pull) -> bool:
+            resolution = pull.resolution(int(thread))
+            return bool(resolution and resolution.is_resolved) == is_resolved
+
+        await form.write(lambda caller: reviews.resolve(caller, int(last), is_resolved), holds)
     return int(thread)
 
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any, Literal
 
+from api.web.autolinks import for_reader
 from api.web.page_request import Page, PageRequest
 from api.web.pulls.calls import commits_of
 from node.access.rules import Right
@@ -82,4 +83,5 @@ def pull_page(
 ) -> Page:
     """Renders a template that extends ``pull_header.html``."""
     title = visible(f"{view.pull.title} · #{view.pull.number}")
-    return req.page(template, title, status=status, tab="pulls", view=view, pull_tab=tab, **values)
+    values |= {"view": view, "pull_tab": tab, "autolinks": for_reader(req)}
+    return req.page(template, title, status=status, tab="pulls", **values)

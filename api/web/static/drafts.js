@@ -7,15 +7,21 @@
 //   shown   for an edit, the fingerprint of the text that each change began with (the hidden field shown-NAME, or shown)
 //   id      the name of the last attempt to send it, which the node repeats once that is written
 //   sent    the key and the texts of that attempt
+//
+// Several forms may share a draft. One with data-part shows only the texts for which it has a field.
 
 const KEPT_MS = 7 * 24 * 3600 * 1000;
 const WRITTEN = /(?:^|; )gitquorum-written=(\w+)/;
 
 const script = document.querySelector("script[data-account]");
-const { account, root } = script.dataset;
+const { root } = script.dataset;
 const prefix = `draft ${root} `;
 const path = location.pathname.slice(root.length);
-const [pull] = path.match(/^\/[^/]+\/[^/]+\/pull\/(\d+|new\/.*)/) ?? [];
+const [pull] = path.match(/^\/[^/]+\/[^/]+\/pull\/(\d+|new)/) ?? [];
+const viewerOf = (form) => form?.querySelector("[name=viewer]")?.value;
+// A form that is given back still names its account after the session has ended. It is no draft of another account.
+const account = script.dataset.account || viewerOf(document.querySelector("form[data-part]"));
+for (const form of document.querySelectorAll("form[data-part]")) if (viewerOf(form) !== account) delete form.dataset.draft;
 const forms = [...document.querySelectorAll("form[data-draft]")];
 
 // ---- fields
@@ -87,6 +93,19 @@ function adoptEarlier(form) {
   localStorage.removeItem(name);
 }
 
+/** Earlier releases have kept a draft for each reply, and for each address of a new pull request. The newest text counts. */
+function joinEarlier() {
+  for (const [name, draft] of stored().sort(([, one], [, other]) => one.at - other.at)) {
+    const joined = name
+      .replace(/(\/pull\/\d+) reply-\d+$/, "$1 review")
+      .replace(/\/pull\/new\/(?:\S+\.\.\.)?(\S+) new$/, (_, head) => `/pull/new new ${decodeURIComponent(head)}`);
+    if (joined === name) continue;
+    const other = JSON.parse(localStorage.getItem(joined));
+    save(joined, { ...draft, ...other, texts: { ...other?.texts, ...draft.texts } });
+    localStorage.removeItem(name);
+  }
+}
+
 // ---- saving
 
 let isSignedOut = false;
@@ -110,12 +129,14 @@ document.addEventListener("submit", ({ target: form }) => {
 
   const { key } = form.elements;
   const draft = load(form);
-  const fields = fieldsOf(form).filter((field) => valueOf(field) || field.name in draft.texts);
+  // A form that is given back has some of the draft in hidden fields.
+  const fields = [...form.elements].filter((field) => (isKept(field) && valueOf(field)) || field.name in draft.texts);
   const texts = JSON.stringify(fields.map((field) => [field.name, valueOf(field)]).sort());
   // The first attempt may have been written although no answer arrived. With its key, a second one writes nothing.
   if (draft.sent?.texts === texts) key.value = draft.sent.key;
   else draft.id = crypto.getRandomValues(new BigUint64Array(1))[0].toString(16);
   setHidden(form, "draft", draft.id);
+  setHidden(form, "draft-name", form.dataset.draft);
   save(nameOf(form), { ...draft, sent: { key: key.value, texts } });
 });
 
@@ -138,7 +159,9 @@ function forget(form) {
 document.addEventListener("click", ({ target }) => {
   const form = target.closest("[data-discard]")?.closest("form[data-draft]");
   if (!form) return;
-  localStorage.removeItem(nameOf(form));
+  const draft = load(form);
+  for (const field of fieldsOf(form)) delete draft.texts[field.name];
+  save(nameOf(form), draft);
   show(form);
 });
 
@@ -168,14 +191,15 @@ function removeWritten() {
 
 function show(form) {
   const draft = load(form);
-  for (const name of Object.keys(draft.texts)) {
-    if (form.elements.namedItem(name)) continue;
+  const sharing = forms.filter((each) => each.dataset.draft === form.dataset.draft);
+  for (const name of "part" in form.dataset ? [] : Object.keys(draft.texts)) {
+    if (sharing.some((each) => each.elements.namedItem(name))) continue;
     const isPlaced = !form.dispatchEvent(new CustomEvent("draft", { cancelable: true, detail: name }));
     if (!isPlaced && name.startsWith("body")) addField(form, name);
   }
   for (const field of fieldsOf(form)) showIn(field, draft);
   announce(form, draft);
-  form.dispatchEvent(new Event("drafts"));
+  form.dispatchEvent(new CustomEvent("drafts", { detail: Object.keys(draft.texts) }));
 }
 
 function showIn(field, draft) {
@@ -217,7 +241,7 @@ function announce(form, draft) {
 
 function addField(form, name) {
   const field = Object.assign(document.createElement("textarea"), { name, rows: 4 });
-  const label = Object.assign(document.createElement("label"), { className: "fields", textContent: "Unsent text" });
+  const label = Object.assign(document.createElement("label"), { className: "fields", textContent: form.dataset.label ?? "Unsent text" });
   label.append(field);
   form.append(label);
 }
@@ -227,7 +251,8 @@ function showAll() {
   if (account) forms.forEach(show);
 }
 
-remove((draft) => Date.now() - draft.at > KEPT_MS || (account && draft.account !== account));
+remove((draft) => Date.now() - draft.at > KEPT_MS || (script.dataset.account && draft.account !== account));
+joinEarlier();
 removeWritten();
 for (const form of forms) {
   // After Back, the browser would otherwise fill in texts that are written already.

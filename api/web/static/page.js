@@ -110,13 +110,14 @@ function markLines() {
     line.classList.toggle("marked", number >= first && number <= last);
   });
   keepPlaceInLinks();
+  if (range() && one("a#source")) location.replace(one("a#source").href);
 }
 
 const signInLinks = all('header a[href$="/-/sign-in"], main a.filled[href$="/-/sign-in"]');
 
 /** The node never sees the fragment, so only this script can pass it on. A rendered file shows lines only as its source. */
 function keepPlaceInLinks() {
-  for (const link of all(".actions a[data-lines]")) {
+  for (const link of all("a[data-lines]")) {
     link.hash = link.dataset.key || range() ? location.hash : "";
     if (link.dataset.lines && range()) link.search = link.dataset.lines;
   }

@@ -125,19 +125,22 @@ def _message(oid: str, part: str) -> Words:
 
 
 def compare(git: Git, job: PageJob) -> PageResult:
-    git.advise("diff", f"{job.base}...{job.rev}")
+    git.advise("diff", f"{job.base}{'..' if job.is_direct else '...'}{job.rev}")
     base = git.commit_id(job.base_oid, job.base)
     topic = git.commit_id(job.oid, job.rev)
     title = visible(f"{job.rev} compared with {job.base}")
     git.budget.preview = lambda: PageResult(title, commit=topic)
     compared = Comparison.of(git, base, topic)
-    commits = git.commits(f"-n{SHOWN}", *compared.only_in_head) if compared.ahead else []
+    skipped = (job.commits_page - 1) * SHOWN
+    window = f"--skip={skipped}", f"-n{SHOWN}"
+    commits = git.commits(*window, *compared.only_in_head) if compared.ahead else []
     # The list of pushes links here with two IDs, and a force push has removed these commits.
     shows_lost = compared.behind and (job.base == base or not compared.ahead)
-    lost = git.commits(f"-n{SHOWN}", base, "--not", *compared.merge_bases) if shows_lost else []
-    has_diff = bool(compared.fork and compared.ahead)
+    lost = git.commits(*window, base, "--not", *compared.merge_bases) if shows_lost else []
+    has_diff = base != topic if job.is_direct else bool(compared.fork and compared.ahead)
+    start = base if job.is_direct else compared.fork
     try:
-        diff = diffs.between(git, job, compared.fork, topic) if has_diff else None
+        diff = diffs.between(git, job, start, topic) if has_diff else None
     except TooMuch:  # the commits are still worth showing
         if job.file:
             raise
@@ -152,6 +155,9 @@ def compare(git: Git, job: PageJob) -> PageResult:
         command=git.advice,
         commits=commits,
         lost=lost,
+        skipped=skipped,
+        more=max(compared.ahead, compared.behind if shows_lost else 0) > skipped + SHOWN,
+        has_diff=has_diff,
         diff=diff,
         new=topic,
     )
@@ -161,6 +167,12 @@ def compare(git: Git, job: PageJob) -> PageResult:
         commit=topic,
         hurried=diff.hurried if diff else has_diff,
     )
+
+
+def ancestor(git: Git, job: PageJob) -> PageResult:
+    """The result's ``commit`` is empty if the history is too short."""
+    (found,) = git.headers([git.commit_id(job.oid, job.rev) + job.steps])
+    return PageResult(commit=found.oid if found else "")
 
 
 def _annotations(git: Git, job: PageJob, oid: str) -> bytes:

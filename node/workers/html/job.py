@@ -62,6 +62,12 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
     """Do not skip the commits in ``.git-blame-ignore-revs``."""
     base: str = ""
     base_oid: str = ""
+    is_direct: bool = False
+    """Show the diff from the base itself, and not from the merge base."""
+    commits_page: int = 1
+    """The page of a comparison's commits. ``page`` is that of its files."""
+    steps: str = ""
+    """The way from a commit to one of its ancestors, such as ``~3``."""
     ignore_spaces: bool = False
     file: int = 0
     """Show only the file with this number in the diff, counting from 1."""

@@ -86,6 +86,7 @@ PAGES: Mapping[str, Callable[[Git, PageJob], PageResult]] = {
     "blob": blob,
     "patch": patch,
     "archive": archive,
+    "ancestor": commits.ancestor,
 }
 _WALKS = ("files", "log", "commit", "compare", "proposal", "proposed", "blame")
 """The pages that walk the history."""

@@ -27,7 +27,9 @@ REFERENCES_MAX = 500
 """How many references are marked in one text."""
 
 _DIGITS = r"[0-9]{1,40}+"
-_WORD = r"[0-9a-z](?:-?[0-9a-z]){0,39}+"
+_COMPOUND = r"(?<=-)(?-i:[A-Z]?[a-z](?:-?[a-z]){0,39}+)(?!-?[0-9a-z])"
+"""Matches the rest of an ordinary word with a hyphen, such as ``JIRA-based``."""
+_WORD = rf"(?!{_COMPOUND})[0-9a-z](?:-?[0-9a-z]){{0,39}}+"
 _CODE = re.compile(
     r"^ {0,3}(?P<fence>```++(?![^\n]*`)|~~~++).*?(?:^ {0,3}(?P=fence)|\Z)"
     r"|(?:\A|(?<=\n\n))(?:(?: {4}|\t)[^\n]*+\n?)++"

@@ -1,0 +1,17 @@
+// The conversation works without this module. It shows what the review's draft has, apart from the replies to this page's threads.
+
+const form = document.querySelector("#unsent");
+const pending = form.querySelector("#pending");
+
+// Only a reply gets a field here. The other texts belong to the Files tab.
+form.addEventListener("draft", (event) => {
+  if (!event.detail.startsWith("body-reply-")) event.preventDefault();
+});
+
+form.addEventListener("drafts", ({ detail: names }) => {
+  const count = names.filter((name) => name.startsWith("body:")).length;
+  const comments = `${count} pending comment${count === 1 ? "" : "s"}`;
+  pending.querySelector("span").textContent = `! You have not sent ${count ? comments : "the summary of your review"}.`;
+  pending.hidden = !count && !names.includes("body");
+  form.hidden = pending.hidden && !form.querySelector("textarea");
+});
