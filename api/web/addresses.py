@@ -38,6 +38,7 @@ from api.web.pulls import (
     threads,
 )
 from api.web.pulls import new as new_pull
+from api.web.pulls import queue as merge_queue
 from api.web.pushes import pushes, undo
 from api.web.settings import report, settings
 from node.access.mail import UNSUBSCRIBE_PATH
@@ -142,6 +143,7 @@ ADDRESSES = (
     _of("/settings/reviews", REPORT, report.show),
     _of(r"/settings/reviews\.csv", REPORT, report.download),
     _of("/pulls/?", FETCH, listing.index),
+    _of("/queue(?:/(?P<branch>.*))?", FETCH, merge_queue.show),
     _of(r"/pull/new(?:/(?:(?P<base>.+)\.\.\.)?(?P<head>.*))?", READ, new_pull.ask),
     _of("/pull/new/(?P<head>.+)", WRITE, new_pull.create, "POST"),
     _of(f"{_PULL}/?", FETCH, conversation.show),
