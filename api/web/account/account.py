@@ -5,7 +5,7 @@ from typing import Literal
 
 from starlette.responses import Response
 
-from api.web import autolinks, forms, offspring, paging, shown
+from api.web import autolinks, forms, merge_settings, offspring, paging, shown
 from api.web.account import keys, mail, sign_in
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
@@ -143,6 +143,7 @@ CHANGES: dict[str, forms.Change] = {
     "revoke": _revoke,
     **keys.CHANGES,
     **rules.CHANGES,
+    **merge_settings.CHANGES,
     **autolinks.CHANGES,
 }
 """The forms for the tokens, keys and rules of an account. The administration pages use them too."""

@@ -11,7 +11,7 @@ from typing import Any
 from starlette.responses import RedirectResponse, Response
 
 from api.problems import problem
-from api.web import autolinks, forms, offspring, paging
+from api.web import autolinks, forms, merge_settings, offspring, paging
 from api.web.account import account, mail
 from api.web.admin import offboarding
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
@@ -293,6 +293,7 @@ _OF_A_GROUP: dict[str, forms.Change] = {
     "creators": _set_creators,
     **roles.CHANGES,
     **rules.CHANGES,
+    **merge_settings.CHANGES,
     **autolinks.CHANGES,
 }
 _OF_AN_ACCOUNT: dict[str, forms.Change] = {

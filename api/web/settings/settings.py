@@ -13,13 +13,14 @@ from itertools import islice
 import msgspec
 from starlette.responses import Response
 
-from api.web import autolinks, forms, paging
+from api.web import autolinks, forms, merge_settings, paging
 from api.web.account import account, keys
 from api.web.admin.hooks import adopt as adopt_hook
 from api.web.admin.hooks import remove as remove_hook
 from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from api.web.settings import mirrors, removals, roles, rules, transfers
+from node.access.merge_settings import inherited_settings
 from node.access.protection.protect import rules_of
 from node.access.records import SYSTEM, Record, RepositoryRecord
 from node.access.removals import Json
@@ -66,6 +67,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         head=req.register.head.removeprefix(HEADS),
         branches=branches,
         rules=rules_of(state, key),
+        inherited=inherited_settings(state, key),
         unmatched=await rules.unmatched_among(req, state.repository(key).protect),
         roles=permissions,
         hooks=hooks[:ROWS_MAX],
@@ -238,6 +240,7 @@ _OF_THE_RECORD: dict[str, forms.Change] = {
     "revoke": account.CHANGES["revoke"],
     **roles.CHANGES,
     **rules.CHANGES,
+    **merge_settings.CHANGES,
     **autolinks.CHANGES,
     **keys.CHANGES,
     **mirrors.CHANGES,

@@ -4,6 +4,7 @@ Each connection goes to the next node, and one of them has no copy of the reposi
 import asyncio
 import json
 import re
+from contextlib import asynccontextmanager
 from datetime import timedelta
 
 import pytest
@@ -22,11 +23,16 @@ URL = f"https://{HOST}/acme/app"
 ROLES = {"ada": "admin", "bob": "write", "carol": "write", "rita": "read"}
 QUEUE_RULE = {"strict": True, "code_owners": True}
 
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.loopback_only,
+    pytest.mark.skipif(not GH.exists(), reason="the current gh is not installed: run tools/gh"),
+]
 
-@pytest.mark.long
-@pytest.mark.loopback_only
-@pytest.mark.skipif(not GH.exists(), reason="the current gh is not installed: run tools/gh")
-async def test_a_team_reviews_and_merges_with_gh(tmp_path):
+
+@asynccontextmanager
+async def team(tmp_path):
+    """Yields the site, a function that edits its records, and each person's gh."""
     certificate, key = certify(tmp_path, timedelta(days=1), HOST)
     async with (
         forwarding_site(tmp_path, public_url=f"https://{HOST}") as here,
@@ -58,7 +64,16 @@ async def test_a_team_reviews_and_merges_with_gh(tmp_path):
         for each in (bob, carol, rita):
             await each("repo clone acme/app")
             each.folder /= "app"
+        yield here, edit, (ada, bob, carol, rita, eve)
 
+
+async def test_a_team_chooses_how_it_merges_with_gh(tmp_path):
+    async with team(tmp_path) as (_, edit, (ada, bob, carol, *_)):
+        await choose_how_to_merge(ada, bob, carol, edit)
+
+
+async def test_a_team_reviews_and_merges_with_gh(tmp_path):
+    async with team(tmp_path) as (here, edit, (ada, bob, carol, rita, eve)):
         await create(bob)
         await find(bob, carol, eve)
         await discuss(bob, carol, rita)
@@ -67,7 +82,6 @@ async def test_a_team_reviews_and_merges_with_gh(tmp_path):
         await read_later_pages(bob, Api(here, token=(await bob("auth token")).strip()))
         await edit({"acme/app": {"protect": {"refs/heads/main": QUEUE_RULE}}})
         await merge_when_ready(ada, bob, carol)
-        await choose_how_to_merge(ada, bob, carol, edit)
         await use_other_commands(ada)
         assert here.forwarded
 
@@ -302,7 +316,7 @@ async def merge_when_ready(ada, bob, carol):
 async def choose_how_to_merge(ada, bob, carol, edit):
     options = "--enable-merge-commit=false --enable-rebase-merge=false --delete-branch-on-merge"
     await ada(f"repo edit acme/app {options}")
-    assert "at least one" in await ada("repo edit acme/app --enable-squash-merge=false", fails=True)
+    assert "At least one" in await ada("repo edit acme/app --enable-squash-merge=false", fails=True)
     wanted = {"mergeCommitAllowed": False, "squashMergeAllowed": True, "deleteBranchOnMerge": True}
     assert json.loads(await bob(f"repo view --json {','.join(wanted)}")) == wanted
     await edit({"bob": {"email": "bob@example.org", "commit_email": "bob@example.org"}})
