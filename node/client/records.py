@@ -106,7 +106,7 @@ def record(url: str, name: str, *, entries: bool = True) -> ShownRecord:
     if present != name:
         return record(url, present, entries=entries)
     who = get(url, "/whoami").body_as(WhoAmI)
-    if who["may"] != "admin":
+    if who["access"] == "tokens" and who["may"] not in ("admin", "operator"):
         raise CommandError(
             f"the token {who['name']} cannot see the settings of {name}; "
             "this command requires a token created with --may all"
