@@ -47,6 +47,7 @@ VISITS = {
     "sides of a comparison": Visit("/ada/web/compare?base=v1.0", "Compare"),
     "refs": Visit("/ada/web/refs", "v1.0"),
     "pull requests": Visit("/ada/web/pulls", "Add a list"),
+    "merge queue": Visit("/ada/web/queue", "No pull request is queued"),
     "new pull request": Visit("/ada/web/pull/new/stable...topic", "Create pull request"),
     "pull request": Visit("/ada/web/pull/1", "not all statuses have passed"),
     "commits of a request": Visit("/ada/web/pull/1/commits", "Add a list", signed_in=False),

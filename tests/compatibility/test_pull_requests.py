@@ -118,6 +118,11 @@ def check_data(cluster, node):
     for name, repository in expected["repositories"].items():
         assert clone(cluster, node, name, "--mirror").refs() == repository["refs"], name
     found = restricted(level_8.answers(cluster, node), expected["answers"])
+    # Earlier releases did not count a push as an update.
+    pushed = f"{API}/pulls/{expected['pulls']['force-pushed']['number']}"
+    recorded_at = expected["answers"][pushed]["updated_at"]
+    assert found[pushed]["updated_at"] >= recorded_at
+    found[pushed]["updated_at"] = recorded_at
     assert found == expected["answers"], metadata.difference(expected["answers"], found)
     metadata.check(cluster, node, APP, expected["metadata"][APP])
 

@@ -108,7 +108,7 @@ OF_A_REPOSITORY = (
     *("/releases", "/releases/latest", "/releases/download/v1/app.zip"),
     *("/settings/reviews", "/settings/reviews.csv"),
     *("/pulls", "/pulls?q=author:viewer", "/pull/new/waits", "/pull/1", "/pull/1/edit"),
-    *("/pull/1/commits", "/pull/1/files", f"/pull/1/comments/{ON_LINE}"),
+    *("/queue", "/pull/1/commits", "/pull/1/files", f"/pull/1/comments/{ON_LINE}"),
 )
 FORMS = (
     "/pull/new/waits",

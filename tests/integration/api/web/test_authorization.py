@@ -32,6 +32,7 @@ OPEN = {
     "/compare?base=main": 200,
     "/refs": 200,
     "/pulls": 200,
+    "/queue/main": 200,
     "/pull/1": 200,
     "/pull/1/commits": 200,
     "/pull/1/files": 200,
