@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("br
 
 
 def filled(scene, name, folder):
-    scene.cluster.create(name)
+    call(scene, "POST", "/repos?reuse_name=true", {"repo_id": name})
     history = History()
     first = history.commit("Begin", {"a": "1\n"})
     history.commit("Go on", {"a": "2\n"}, branch="topic", onto=first)
@@ -67,7 +67,7 @@ def test_a_question_is_refused_if_its_name_leads_to_another_repository(page, sce
     page.goto(f"/ada/{name}/settings")
     press(page, button)
     call(scene, "POST", f"/repos/ada/{name}/rename", {"to": f"ada/{name}-before"})
-    scene.cluster.create(f"ada/{name}")
+    call(scene, "POST", "/repos?reuse_name=true", {"repo_id": f"ada/{name}"})
     confirm(page, scene.ada)
     says(page, f"ada/{name} is now another repository")
     expect(page.get_by_role("button", name="Send again")).to_have_count(0)

@@ -25,6 +25,7 @@ def team(browser, scene, tmp_path_factory):
     ("button", "undo", "state"),
     [
         ("Close pull request", "Reopen pull request", "Closed"),
+        ("Convert to draft", "Ready for review", "Draft"),
     ],
 )
 def test_a_second_tab_repeats_what_was_undone_after_a_question(team, button, undo, state):
@@ -72,6 +73,30 @@ def test_too_many_pending_comments_are_refused_with_advice_that_works(team):
         press(page, "Send it now")
         press(page, "Comment")
     assert team.call(team.pia, "GET", f"pulls/{number}")["review_comments"] == 101
+
+
+def test_a_draft_with_a_conflict_can_be_marked_as_ready(team):
+    team.push("refs/heads/clashing", {"text": "theirs\n"})
+    _, pull = team.propose("clash", {"text": "ours\n"}, base="clashing", draft=True)
+    with team.tab(team.pia) as page:
+        page.goto(pull)
+        expect(page.locator("#merge")).to_contain_text("conflict")
+        press(page, "Ready for review")
+        expect(page.locator(".pull-state")).to_have_text("Open")
+
+
+def test_a_stacked_pull_request_says_that_its_base_was_closed(team):
+    lower, _ = team.propose("given-up", {"g1": "1\n"})
+    _, pull = team.propose("above", {"g1": "1\n"}, {"g2": "2\n"}, base="given-up")
+    team.call(team.pia, "PATCH", f"pulls/{lower}", {"state": "closed"})
+    with team.tab(team.pia) as page:
+        page.goto(f"/{REPOSITORY}/pulls?q=above")
+        expect(page.locator(".pulls li")).to_contain_text("Its base was closed")
+        page.goto(pull)
+        expect(page.locator("#merge")).to_contain_text(f"#{lower} was closed without merging")
+        expect(page.get_by_text("Ready to merge")).to_have_count(0)
+        press(page, "Change the base to main")
+        expect(page.locator("#merge-state")).to_have_text("Ready to merge")
 
 
 def test_blame_at_a_line_keeps_the_commit_in_view(team):

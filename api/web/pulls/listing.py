@@ -8,7 +8,7 @@ from typing import NamedTuple
 from api.web.page_request import Page, PageRequest
 from api.web.pulls.queue import queue_state
 from api.web.pulls.quick_commits import checking_address, may_run_git, quick_commits_of
-from api.web.pulls.stacks import merged_base
+from api.web.pulls.stacks import ended_base
 from api.web.pulls.viewed import Viewer
 from api.web.pulls.waiting import Waiting, waiting_for
 from node.ports.errors import Busy, EditRefused
@@ -124,7 +124,10 @@ async def obstacle(req: PageRequest, pull: Pull) -> tuple[str, str] | None:
         return "warn", "Nothing to merge"
     if not found.tree:
         return "bad", "Has conflicts" if found.forks else "Cannot be merged"
-    return ("warn", "Its base has landed") if await merged_base(req, pull) else None
+    ended = await ended_base(req, pull)
+    if ended is None:
+        return None
+    return "warn", "Its base has landed" if ended.is_merged else "Its base was closed"
 
 
 async def _verdict_state(req: PageRequest, pull: Pull) -> tuple[str, str]:

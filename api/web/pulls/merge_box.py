@@ -20,7 +20,7 @@ from api.web.pulls import forms as pull_forms
 from api.web.pulls.auto_merge import AutoMerge, auto_merge_of
 from api.web.pulls.calls import caller_of, commits_of
 from api.web.pulls.forms import PullForm
-from api.web.pulls.stacks import MergedBase, merged_base
+from api.web.pulls.stacks import EndedBase, ended_base
 from api.web.pulls.viewed import Viewed, number_of
 from api.web.revisions import default_branch
 from node.access.rules import client_of
@@ -29,7 +29,7 @@ from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.pulls.commits import REBASED_MAX
 from node.pulls.owners import wording
-from node.pulls.people import may_be_asked
+from node.pulls.people import is_among, may_be_asked
 from node.pulls.records import Method, Pull, Review
 from node.pulls.requirements import (
     MergeFacts,
@@ -93,7 +93,7 @@ class Box:
     shows_rules: bool = False
     """A guest does not learn whom a rule exempts."""
     can_delete: bool = False
-    merged_base: MergedBase | None = None
+    ended_base: EndedBase | None = None
     other_base: str = ""
     """The base with which a closed request can be reopened, if its own was deleted."""
     auto: AutoMerge = field(default_factory=AutoMerge)
@@ -155,7 +155,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
     return Box(
         reviewers=await _reviewers(req, view, judged),
         is_judged=True,
-        merged_base=await merged_base(req, pull),
+        ended_base=await ended_base(req, pull),
         unmet=auto.awaited if auto.progress else unmet,
         is_exempt=judgment.is_exempt,
         is_passing=judgment.is_passing,
@@ -243,12 +243,18 @@ async def _merge_when_ready(req: PageRequest, form: PullForm) -> Response:
     auto_merges = req.service.pulls.auto_merges
     # Only a page that shows no automatic merge has this form.
     ask = partial(auto_merges.ask, expects_none=True)
-    await form.write(lambda caller: ask(caller, number_of(req), options))
+    await form.write(
+        lambda caller: ask(caller, number_of(req), options),
+        lambda pull: bool(pull.intent or pull.evidence),
+    )
     return back(req)
 
 
 async def _cancel_auto_merge(req: PageRequest, form: PullForm) -> Response:
-    await form.write(lambda caller: req.service.pulls.auto_merges.cancel(caller, number_of(req)))
+    await form.write(
+        lambda caller: req.service.pulls.auto_merges.cancel(caller, number_of(req)),
+        lambda pull: pull.intent is None,
+    )
     return back(req)
 
 
@@ -274,21 +280,35 @@ async def _update(req: PageRequest, form: PullForm) -> Response:
 
 async def _set_draft(is_draft: bool, req: PageRequest, form: PullForm) -> Response:
     requests = req.service.pulls.requests
-    await form.write(lambda caller: requests.edit(caller, number_of(req), Changes(draft=is_draft)))
+    await form.write(
+        lambda caller: requests.edit(caller, number_of(req), Changes(draft=is_draft)),
+        lambda pull: pull.draft == is_draft,
+    )
     return back(req)
 
 
 async def _ask(req: PageRequest, form: PullForm) -> Response:
     names = [each.removeprefix("@") for each in form.get("reviewers").replace(",", " ").split()]
-    await form.write(lambda caller: req.service.pulls.requests.ask(caller, number_of(req), names))
+    await form.write(
+        lambda caller: req.service.pulls.requests.ask(caller, number_of(req), names),
+        lambda pull: any(_is_asked(req, pull, name) for name in names),
+    )
     return back(req)
 
 
 async def _stop_asking(req: PageRequest, form: PullForm) -> Response:
     requests = req.service.pulls.requests
     names = [form.get("reviewers")]
-    await form.write(lambda caller: requests.stop_asking(caller, number_of(req), names))
+    await form.write(
+        lambda caller: requests.stop_asking(caller, number_of(req), names),
+        lambda pull: not _is_asked(req, pull, names[0]),
+    )
     return back(req)
+
+
+def _is_asked(req: PageRequest, pull: Pull, name: str) -> bool:
+    asked = (*pull.reviewers, *pull.reviewer_groups)
+    return is_among(req.service.access.state, name.lower(), asked)
 
 
 async def _delete_branch(req: PageRequest, form: PullForm) -> Response:
@@ -316,7 +336,10 @@ async def restore_branch(req: PageRequest, form: PullForm) -> Response:
 async def _change_base(req: PageRequest, form: PullForm) -> Response:
     requests = req.service.pulls.requests
     changes = Changes(base=form.get("to"), seen={"base": fingerprint(form.get("base"))})
-    await form.write(lambda caller: requests.edit(caller, number_of(req), changes))
+    await form.write(
+        lambda caller: requests.edit(caller, number_of(req), changes),
+        lambda pull: pull.base != form.get("base"),
+    )
     return back(req)
 
 

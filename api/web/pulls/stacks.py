@@ -1,4 +1,4 @@
-"""Finds out whether a pull request is stacked on another one that has been merged already."""
+"""Finds out whether a pull request is stacked on another one that has been merged or closed."""
 
 from typing import NamedTuple
 
@@ -10,13 +10,14 @@ SEARCHED_MAX = 10
 """How many of the latest pull requests from the base branch are examined."""
 
 
-class MergedBase(NamedTuple):
+class EndedBase(NamedTuple):
     number: int
-    """The pull request that has merged the base."""
+    """The pull request that has merged the base, or has given it up."""
     into: str
+    is_merged: bool
 
 
-async def merged_base(req: PageRequest, pull: Pull) -> MergedBase | None:
+async def ended_base(req: PageRequest, pull: Pull) -> EndedBase | None:
     """A merge into such a base reaches no other branch. That is normal for a long-lived one, which
     is the default branch, needs pull requests, or has been merged more than once."""
     reader = req.service.pulls.reader
@@ -28,12 +29,14 @@ async def merged_base(req: PageRequest, pull: Pull) -> MergedBase | None:
 
     found = await reader.select(register, Selection("all", head=pull.base), slice(SEARCHED_MAX))
     merged = [each for each in found.pulls if each.state == "merged"]
-    if len(merged) != 1 or any(each.is_open for each in found.pulls):
+    if len(merged) > 1 or not found.pulls or any(each.is_open for each in found.pulls):
         return None
-    (lower,) = merged
+    lower = max(merged or found.pulls, key=lambda each: each.closed_ms)
     was_stacked = lower.closed_ms >= pull.created_ms
     is_left_over = lower.head_oid == pull.base_oid
     if not (was_stacked or is_left_over):
         return None
     into = await reader.base_of(register, lower.base)
-    return MergedBase(lower.number, into) if into != pull.head and tip_of(register, into) else None
+    if into == pull.head or not tip_of(register, into):
+        return None
+    return EndedBase(lower.number, into, bool(merged))
