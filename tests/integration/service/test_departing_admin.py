@@ -88,6 +88,13 @@ async def test_a_demotion_names_the_accounts_that_would_be_locked_out(it):
     assert LOCKED_OUT in (await it.run("user edit ada --no-admin", code=2)).err
 
 
+async def test_only_the_demotion_of_the_last_admin_says_that_none_is_left(it):
+    warning = "no cluster admin is left"
+    for name in ("carol", "ada"):
+        assert warning not in (await it.run(f"user edit {name} --no-admin --revoke --yes")).err
+    assert warning in (await it.run("user edit root --no-admin --revoke --yes")).err
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("choice", ["--revoke", "--hand-over root"])
 async def test_a_schedule_that_an_admin_has_set_needs_a_choice(it, choice):
