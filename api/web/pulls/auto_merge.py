@@ -60,10 +60,15 @@ def _fields_of(wish: Wish) -> dict[str, str]:
 
 
 async def _is_offered(req: PageRequest, view: Viewed, direct: Judged) -> bool:
-    """Whether the viewer may ask for an automatic merge, and it would wait for something."""
+    """Whether the viewer may ask for an automatic merge, and it would wait for something. What
+    has left a queue can always join it again."""
     auto_merges = req.service.pulls.auto_merges
     unmet = direct.judgment.unmet
     if not view.viewer.may_write or (unmet and unmet[0].requirement in _WITHOUT_RESULT):
         return False
-    would_wait = await auto_merges.would_wait(req.register, direct, req.who, commits_of(req))
-    return would_wait and auto_merges.may_ask(req.register, view.pull, req.who)
+    if not auto_merges.may_ask(req.register, view.pull, req.who):
+        return False
+    ending = intents.last_ending(view.pull)
+    if ending and ending.was_queued and auto_merges.has_queue(req.register, view.pull):
+        return True
+    return await auto_merges.would_wait(req.register, direct, req.who, commits_of(req))
