@@ -109,7 +109,8 @@ async def show(
     if shown.diff.fork:
         result = await diff_view.rendered(req, shown, with_buttons=view.viewer.may_comment)
     changes = result.changes
-    if changes:
+    # A single file, or a later page, does not show what a push has changed elsewhere.
+    if changes and not shown.file and shown.page == 1:
         await note_reading(req, req.name, pull, shown.diff)
     threads = await _threads(req, view, shown)
     if shown.file and changes:

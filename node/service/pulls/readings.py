@@ -3,17 +3,21 @@
 ``gh pr review --approve`` names no commit, and may reach another node than ``gh pr diff`` has. So
 the diff is noted in the pull request's record, which costs one write for each reviewer and diff.
 That write is the cluster's own, and nobody sees it: it has no event, and no time of update.
+
+The diff is shown even if that write fails, as on a full disk. Then only this node remembers it.
 """
 
 from contextlib import suppress
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from node.access.rules import Credential, Right, Who
-from node.access.state import AccessState
+from node.common.lru_cache import LruCache
 from node.ports.errors import NodeError
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature
+from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.pulls import people
@@ -27,12 +31,13 @@ from node.service.pulls.store import PullStore, written_refs
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written, as_cluster
 from node.service.routing import require_local
 
+UNWRITTEN_MAX = 10_000
 
-def last_shown(access: AccessState, pull: Pull, login: str) -> Diff | None:
-    for each in pull.readings:
-        if people.is_among(access, login, [each.login]):
-            return Diff(each.fork, each.head)
-    return None
+
+class _Unwritten(NamedTuple):
+    shown: Diff
+    recorded: Diff | None
+    """What the record had at that time. If it has something else now, that is newer."""
 
 
 class Readings:
@@ -43,12 +48,25 @@ class Readings:
         self._writer = writer
         self._metadata = metadata
         self._access = access
+        self._unwritten = LruCache[object, _Unwritten](UNWRITTEN_MAX)
+
+    def last_shown(self, register: Register, pull: Pull, login: str) -> Diff | None:
+        recorded = self._recorded(pull, login)
+        unwritten = self._unwritten.get(_key(register.repository, pull, login))
+        return unwritten.shown if unwritten and unwritten.recorded == recorded else recorded
+
+    def _recorded(self, pull: Pull, login: str) -> Diff | None:
+        for each in pull.readings:
+            if people.is_among(self._access.state, login, [each.login]):
+                return Diff(each.fork, each.head)
+        return None
 
     def are_noted(self, register: Register, pull: Pull, who: Who) -> bool:
-        """Whether this client's account could approve, with any of its credentials."""
+        """Whether this client's account could approve, with any of its credentials. A closed
+        request can be reopened, and its diff does not say that it is closed."""
         state = self._access.state
         return (
-            pull.is_open
+            pull.state != "merged"
             and not self._access.open
             and Feature.READINGS.allowed_at(state.level)
             and people.is_account(state, who)
@@ -60,17 +78,23 @@ class Readings:
     async def note(
         self, name: RepositoryName, by: Credential, pull: Pull, who: Who, diff: Diff
     ) -> None:
-        """Raises ``Elsewhere`` on a read replica. The diff is worth showing if the write fails."""
+        """Raises ``Elsewhere`` on a read replica."""
         reading = Reading(people.login_of(who), diff.fork, diff.head)
-        if last_shown(self._access.state, pull, reading.login) == diff:
+        key = _key(name.key, pull, reading.login)
+        recorded = self._recorded(pull, reading.login)
+        if recorded == diff:
+            self._unwritten.discard(key)
             return
 
         async def once(attempt: Attempt) -> Written[None] | None:
             return await self._write(name, attempt, pull.number, reading)
 
+        self._unwritten.put(key, _Unwritten(diff, recorded))
         with suppress(NodeError):
             await require_local(name.key)
-            await self._writer.run(Caller(name, by, is_cluster=True), Right.READ, once)
+            written = await self._writer.run(Caller(name, by, is_cluster=True), Right.READ, once)
+            if written.outcome is None or written.outcome.kind is OutcomeKind.COMMITTED:
+                self._unwritten.discard(key)
 
     async def _write(
         self, name: RepositoryName, attempt: Attempt, number: int, reading: Reading
@@ -78,7 +102,7 @@ class Readings:
         register = attempt.register
         stored = await self._store.get(register, number)
         pull = stored.pull
-        if not pull.is_open or reading in pull.readings:
+        if pull.state == "merged" or reading in pull.readings:
             return Written(None, register, None)
         state = self._access.state
         others = [
@@ -87,7 +111,8 @@ class Readings:
             if not people.is_among(state, each.login, [reading.login])
         ]
         # Each write records the head, together with who may read it now.
-        head = tip_of(register, pull.head) or pull.head_oid
+        tip = tip_of(register, pull.head) if pull.is_open else None
+        head = tip or pull.head_oid
         edited = Edited(replace(pull, head_oid=head, readings=(*others, reading)[-READINGS_MAX:]))
 
         await attempt.turns.take_hidden(written_refs(stored, edited, None))
@@ -98,3 +123,8 @@ class Readings:
         if outcome.kind is OutcomeKind.COMMITTED:
             prepared.remember()
         return None if outcome.kind is OutcomeKind.REJECTED else Written(None, register, outcome)
+
+
+def _key(repository: RepoId, pull: Pull, login: str) -> object:
+    """A repository that is deleted and created again uses the same numbers."""
+    return repository, pull.number, pull.created_ms, login

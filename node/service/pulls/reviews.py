@@ -28,7 +28,7 @@ from node.pulls.review_requests import answered_by
 from node.pulls.stale import check_text_seen
 from node.service.access.authorizer import Access
 from node.service.pulls.former_bases import FormerBases, covered_by
-from node.service.pulls.readings import last_shown
+from node.service.pulls.readings import Readings
 from node.service.pulls.reads import PullReader
 from node.service.pulls.store import Stored
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
@@ -80,12 +80,14 @@ class Reviews:
         reader: PullReader,
         writer: PullWriter,
         former_bases: FormerBases,
+        readings: Readings,
         access: Access,
     ) -> None:
         self._reader = reader
         self._store = reader.store
         self._writer = writer
         self._former_bases = former_bases
+        self._readings = readings
         self._access = access
 
     async def review(self, caller: Caller, number: int, new: NewReview) -> Written[Reviewed]:
@@ -165,7 +167,7 @@ class Reviews:
         self, attempt: Attempt, pull: Pull, review: Review, *, names_commit: bool
     ) -> Review:
         """An approval that does not name both ends of its diff may be of an earlier one."""
-        shown = last_shown(self._access.state, pull, review.author)
+        shown = self._readings.last_shown(attempt.register, pull, review.author)
         if shown == Diff(review.fork, review.head):
             return review
         if names_commit:

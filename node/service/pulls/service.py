@@ -111,6 +111,7 @@ def pull_service(
     writer = PullWriter(env, reads, metadata, reader, access, quotas, turns, commits_for)
     attention = Attention(env.config.me, reader, writer, metadata, access, commits_for)
     open_pulls = OpenPulls(env, storage, cluster, replicas, reads, reader, attention, access, tasks)
+    readings = Readings(store, writer, metadata, access)
     branches = Branches(reads, reader, pushes, access)
     merges = Merges(reader, writer, pushes, statuses, branches, access)
     candidates = Candidates(store, writer, own_pushes, protector, statuses, access)
@@ -123,8 +124,8 @@ def pull_service(
         advice=Advice(reader, access),
         requests=Requests(reader, writer, pushers, access, owners),
         owners=owners,
-        readings=Readings(store, writer, metadata, access),
-        reviews=Reviews(reader, writer, FormerBases(history), access),
+        readings=readings,
+        reviews=Reviews(reader, writer, FormerBases(history), readings, access),
         merges=merges,
         branches=branches,
         auto_merges=AutoMerges(env.clock, reader, writer, checks, candidates),

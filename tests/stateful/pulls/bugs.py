@@ -9,6 +9,7 @@ from node.pulls.owners.approvals import Owners
 from node.service.pulls import former_bases, merging, pushers, reads, requests, reviews, writes
 from node.service.pulls.intent_checks import IntentChecks
 from node.service.pulls.makers import CredentialMakers
+from node.service.pulls.readings import Readings
 from node.service.write import pusher
 from node.workers.pulls.commits import WorkerCommits
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
@@ -205,7 +206,7 @@ _BUGS = (
         "approval-covers-later-push",
         "push_behind_a_reader",
         "An approval that names no commit is of the diff that was shown.",
-        replaced(reviews, "last_shown", lambda *_: None),
+        replaced(Readings, "last_shown", lambda *_: None),
     ),
     _bug(
         "token-maker-approves",

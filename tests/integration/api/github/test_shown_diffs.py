@@ -2,7 +2,9 @@
 
 import pytest
 
+from node.ports.errors import Busy
 from node.protocol.features import Feature
+from node.service.pulls.readings import Readings
 from tests.integration.api.web.pull_helpers import browser
 from tests.support.asgi import ask
 from tests.support.github import WEB
@@ -35,6 +37,12 @@ async def read_page(t, number):
     await (await browser(t, "carol")).reads(f"/{WEB}/pull/{number}/files")
 
 
+async def visible(t, number):
+    """Leaves out the repository, whose size grows with every write."""
+    pull = await t.bob.get(f"pulls/{number}")
+    return pull | {end: pull[end] | {"repo": None} for end in ("head", "base")}
+
+
 @pytest.mark.parametrize("read", [read_diff, read_files, read_page])
 async def test_a_push_after_the_reading_is_not_approved_until_it_is_read(t, read):
     number = await t.propose("topic")
@@ -51,9 +59,9 @@ async def test_a_push_after_the_reading_is_not_approved_until_it_is_read(t, read
 async def test_the_reading_counts_on_another_node_and_changes_nothing_visible(tmp_path):
     async with team(tmp_path, (A, B, C)) as t:
         number = await t.propose("topic")
-        before = await t.bob.get(f"pulls/{number}")
+        before = await visible(t, number)
         await read_diff(t, number, t.at(B, "carol"))
-        assert await t.bob.get(f"pulls/{number}") == before
+        assert await visible(t, number) == before
         head = await t.write("topic", "unseen", "1\n")
         await t.review(number, by=t.at(C, "carol"), status=422)
         await t.review(number, by=t.at(C, "carol"), commit_id=head)
@@ -69,6 +77,40 @@ async def test_names_and_later_pages_are_not_a_reading(t):
     query = f'{{ repository(owner: "acme", name: "web") {{ {files} }} }}'
     assert "unseen" in str((await t.carol("POST", "/api/graphql", {"query": query})).json)
     await t.review(number, status=422)
+
+
+async def test_the_page_of_a_single_file_is_not_a_reading(t):
+    number = await t.propose("topic")
+    await read_diff(t, number)
+    await t.write("topic", "unseen", "1\n")
+    await (await browser(t, "carol")).reads(f"/{WEB}/pull/{number}/files?file=1")
+    await t.review(number, status=422)
+
+
+async def test_a_reading_counts_although_the_request_was_closed_at_that_time(t):
+    number = await t.propose("topic")
+    await t.bob("PATCH", f"pulls/{number}", {"state": "closed"})
+    await t.write("topic", "unseen", "1\n")
+    closed = await visible(t, number)
+    await read_diff(t, number)
+    assert await visible(t, number) == closed
+    await t.bob("PATCH", f"pulls/{number}", {"state": "open"})
+    assert CHANGED in (await t.review(number, status=422))["message"]
+
+
+async def test_the_node_remembers_a_reading_that_it_could_not_write(t, monkeypatch):
+    async def refuse(*_):
+        raise Busy("try again")
+
+    number = await t.propose("topic")
+    with monkeypatch.context() as patch:
+        patch.setattr(Readings, "_write", refuse)
+        await read_diff(t, number)
+    await t.write("topic", "unseen", "1\n")
+    assert CHANGED in (await t.review(number, status=422))["message"]
+
+    await read_diff(t, number)
+    await t.land(number)
 
 
 async def test_a_new_base_after_the_reading_is_not_approved(t):
