@@ -40,11 +40,22 @@ from node.importing.protection.source_rules import (
 )
 
 
+class _SecurityFeature(Struct, frozen=True):
+    status: str | None = None
+
+
+class _Security(Struct, frozen=True):
+    """Only admins see these. The other features raise alerts, and refuse nothing."""
+
+    secret_scanning_push_protection: _SecurityFeature | None = None
+
+
 class Settings(MergeSettings, frozen=True):
     allow_merge_commit: bool | None = None
     allow_squash_merge: bool | None = None
     allow_rebase_merge: bool | None = None
     delete_branch_on_merge: bool | None = None
+    security_and_analysis: _Security | None = None
 
     HARMLESS: ClassVar = {
         "allow_auto_merge",
@@ -67,6 +78,12 @@ class Settings(MergeSettings, frozen=True):
             squash=self.allow_squash_merge,
             rebase=self.allow_rebase_merge,
         )
+
+    @property
+    def lacks(self) -> list[str]:
+        security = self.security_and_analysis or _Security()
+        scanning = security.secret_scanning_push_protection or _SecurityFeature()
+        return lacking({"it refuses pushes that contain secrets": scanning.status == "enabled"})
 
 
 class _Switch(Fields, frozen=True):

@@ -14,7 +14,7 @@ from node.importing.protection.source_rules import ALL_METHODS, Methods, SourceR
 _WORDS = re.compile(
     r"(?:\A|_)"
     r"(?:merges?|squash|rebase|fast_forward|pull_requests?|approvals?"
-    r"|requires?|required|must|protection|immutable)"
+    r"|requires?|required|must|protection|immutable|secret_detection|security_and_analysis)"
     r"(?:_|\Z)"
 )
 

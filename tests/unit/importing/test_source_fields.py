@@ -20,6 +20,7 @@ OFF = {"enabled": False}
 ON = {"enabled": True}
 MAINTAINERS = {"id": 1, "access_level": 40, "access_level_description": "Maintainers"}
 QUEUE = {"check_response_timeout_minutes": 60, "grouping_strategy": "ALLGREEN"}
+NO_SECRETS = {"secret_scanning_push_protection": {"status": "enabled"}}
 CLASSIC = "/branches/main/protection"
 
 GITHUB = {
@@ -39,6 +40,10 @@ GITHUB = {
         "squash_merge_commit_message": "COMMIT_MESSAGES",
         "web_commit_signoff_required": False,
         "stargazers_count": 3,
+        "security_and_analysis": {
+            "secret_scanning": {"status": "enabled"},
+            "secret_scanning_push_protection": {"status": "disabled"},
+        },
     },
     "/branches": [{"name": "main", "protected": True}],
 }
@@ -267,6 +272,8 @@ def test_an_unknown_field_may_have_any_type(value, is_set):
         (GITLAB_RULE, {"unprotect_access_levels": [{"access_level": 60}]}, "may not remove"),
         ((*GITLAB_RULE, "push_access_levels", 0), {"member_role_id": 7}, "names people"),
         (("classic", ""), {"web_commit_signoff_required": True}, "signoff"),
+        (("classic", ""), {"security_and_analysis": NO_SECRETS}, "pushes that contain secrets"),
+        (("gitlab", ""), {"pre_receive_secret_detection_enabled": True}, "secret_detection"),
         (("classic",), {"graphql": None}, "its merge queue and required deployments cannot"),
         (CLASSIC_NODE, {"requiresDeployments": True}, "deployments"),
         (CLASSIC_NODE, {"bypassForcePushAllowances": {"totalCount": 1}}, "names people"),
