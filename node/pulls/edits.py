@@ -32,6 +32,8 @@ class Edited:
 
     pull: Pull
     comments: list[Comment] = field(default_factory=list)
+    is_decline: bool = False
+    """Whether the writer declines to repeat an outdated verdict."""
 
     def change(self, **fields: object) -> None:
         self.pull = replace(self.pull, **fields)

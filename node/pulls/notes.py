@@ -78,6 +78,9 @@ class Note(Struct, frozen=True, omit_defaults=True):
     """Who has asked for the automatic merge that this write enables, enqueues or lands."""
     mentioned: tuple[str, ...] = ()
     """The accounts and groups that an edited text mentions now, and did not mention before."""
+    is_decline: bool = False
+    """Whether a reviewer has declined to review again. GitHub has no event for that, so such a note
+    has no acts."""
 
     @property
     def was_open(self) -> bool:
@@ -139,7 +142,7 @@ def encode(
         ]
         if before.base != pull.base:
             former_base = before.base, before.base_oid
-    if not acts:
+    if not (acts or edited.is_decline):
         return ""
     note = Note(
         number=pull.number,
@@ -154,6 +157,7 @@ def encode(
         departure=departure,
         giver=_giver(pull, acts),
         mentioned=tuple(mentioned) if any(act.action == "edited" for act in acts) else (),
+        is_decline=not acts,
     )
     return msgspec.json.encode(note).decode()
 

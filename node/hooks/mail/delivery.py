@@ -28,7 +28,7 @@ from node.hooks.outboxes import NOTHING, DeliveryResult, Outboxes, Unfinished, s
 from node.hooks.request_bodies import PullRecords
 from node.hooks.request_events import RequestEvent, RequestHistory
 from node.ports.errors import ReadUnavailable
-from node.ports.mail import REJECTED
+from node.ports.mail import POSTPONED, REJECTED
 from node.ports.reception import Reception
 from node.protocol.messages import HookCursor
 from node.protocol.model.change import Change
@@ -180,7 +180,10 @@ class MailDelivery:
             return self._dropped(repository, waiting, reception.summary)
         self.results["ok" if reception.ok else "failed"] += 1
         # Peers repeat the reason, and only this node may have a wrong password.
-        return replace(reception, summary=f"{self._env.config.me}: {reception.summary}")
+        where = str(self._env.config.me)
+        if reception.status == POSTPONED:
+            where += f", for the account {people.present(self._access.state, waiting.account)}"
+        return replace(reception, summary=f"{where}: {reception.summary}")
 
     def _address(self, repository: RepoId, pull: Pull, account: str) -> str | None:
         """Returns where a mail about this pull request may go now."""

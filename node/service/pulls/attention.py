@@ -13,10 +13,11 @@ from node.access.protection.protect import required_by
 from node.access.rules import Credential, Right
 from node.common.lru_cache import LruCache
 from node.ports.errors import EditRefused, HistorySkipped
+from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, Oid, RepoId
 from node.protocol.model.register import Register
 from node.pulls import people
-from node.pulls.attention import Remark
+from node.pulls.attention import Reason, Remark
 from node.pulls.commits import Diff
 from node.pulls.edits import Edited
 from node.pulls.mentions import mentioned_names
@@ -39,6 +40,8 @@ from node.service.metadata.store import MetadataStore
 from node.service.pulls.reads import PullReader
 from node.service.pulls.store import READ_AT_ONCE, Stored
 from node.service.pulls.writes import Attempt, Caller, CommitsFor, PullWriter, Written
+
+_TO_REVIEW_AGAIN = (Reason.PUSHED_AFTER_VETO, Reason.APPROVAL_OUTDATED)
 
 REMARKS_MAX = 40_000
 """How many remarks are cached. A mention counts as a further one."""
@@ -102,7 +105,8 @@ class Attention:
         async def change(attempt: Attempt, stored: Stored, edited: Edited) -> None:
             pull = edited.pull
             (found,) = await self.unanswered(attempt.register, [stored])
-            present = found.seen_by(Names.of(self._access.state, attempt.login))
+            names = Names.of(self._access.state, attempt.login)
+            present = found.seen_by(names)
             if not present:
                 return
             if present != seen:
@@ -114,6 +118,9 @@ class Attention:
             statuses = (await self.statuses(attempt.register, [pull]))[pull.head_oid]
             at_ms = max(pull.updated_ms, *(each.at_ms for each in statuses), 0)
             edited.pull = marked_as_done(self._access.state, pull, attempt.login, at_ms)
+            if Feature.WAITING_REASONS.allowed_at(self._access.state.level):
+                reasons = {each.reason for each in found.notices if each.name in names.own}
+                edited.is_decline = not reasons.isdisjoint(_TO_REVIEW_AGAIN)
 
         return await self._writer.edit(caller, Right.READ, number, change, finds_pushers=False)
 

@@ -16,7 +16,7 @@ from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.metadata_refs import STATUSES_PREFIX
 from node.protocol.model.register import Register
-from node.pulls import attention
+from node.pulls import attention, notes
 from node.pulls.attention import Notice
 from node.pulls.errors import PullAbsent
 from node.pulls.notes import Act, Note
@@ -56,6 +56,8 @@ class PullNewsReader:
             if not is_copy(request):
                 found += [each async for each in self._of_statuses(register, request)]
                 found += [each async for each in self._of_deletions(register, request)]
+                with suppress(PullAbsent):
+                    found += await self._of_decline(register, request)
         return [each for each in found if each.notices]
 
     async def texts(
@@ -124,6 +126,16 @@ class PullNewsReader:
             mentions = attention.of_edit(remarks, identifier, note.mentioned)
             notices += [each._replace(by=by) for each in mentions]
         return notices
+
+    async def _of_decline(self, register: Register, request: Request) -> list[Told]:
+        note = notes.of(request)
+        if note is None or not note.is_decline:
+            return []
+        pull = (await self._reader.get(register, note.number)).pull
+        by = client_of(request.actor) or request.actor
+        identifier = f"{register.repository} {request.txn} {pull.number}"
+        news = News(identifier, pull.number, request.at_ms, by, note)
+        return [Told(news, pull, attention.of_decline(pull, by))]
 
     async def _of_deletions(self, register: Register, request: Request) -> AsyncIterator[Told]:
         """A stacked pull request gets its new base without a write. Whoever has deleted the branch

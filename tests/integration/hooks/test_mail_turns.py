@@ -8,6 +8,7 @@ from tests.integration.hooks.post import mailing, say, shorten_pauses
 from tests.support.github import WEB
 from tests.support.merge_queue import Queue
 from tests.support.page_forms import visit
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("unpaced_queries")]
 
@@ -103,6 +104,27 @@ async def test_the_author_is_told_of_a_decline_by_an_account_or_a_whole_group(tm
         declined = [f"{name} declined to review {WEB}#1." for name in ("ada", "dave")]
         assert await post.news() == {"bob": declined}
         assert "Nobody else is asked" in await list_of(t, "bob")
+
+
+@pytest.mark.parametrize("verdict", ["APPROVE", "REQUEST_CHANGES"])
+async def test_the_author_is_told_that_a_reviewer_will_not_review_again(tmp_path, verdict):
+    async with mailing(tmp_path) as (t, post):
+        await t.review(await t.propose("topic"), verdict)
+        await t.write("topic", "more", "1\n")
+        await say(t.bob, "@dave")
+        await post.news()
+        for name in ("dave", "carol"):
+            await (await visit(t, name, PULL)).press("Mark as done")
+        assert await post.news() == {"bob": [f"carol declined to review {WEB}#1."]}
+
+
+async def test_a_mail_that_is_refused_names_its_account(tmp_path):
+    async with mailing(tmp_path) as (t, post):
+        await t.propose("topic")
+        post.sink.refusals["dave@example.org"] = "550 Unrouteable address"
+        await say(t.bob, "@dave")
+        await until(post.senders[0].mail_trouble)
+        assert "for the account dave" in t.site.service.status.state().mail_problem
 
 
 async def test_the_author_is_told_of_a_conflict_while_an_automatic_merge_waits(tmp_path):
