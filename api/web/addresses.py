@@ -183,9 +183,6 @@ ADDRESSES = (
     _of("/(?P<form>tarball|zipball)(?:/(?P<rev>.+))?", FETCH, downloads.archive, for_programs=True),
 )
 
-DOWNLOADS = (downloads.raw, downloads.patch, downloads.archive, releases.asset, report.download)
-"""The handlers whose answer a browser may save instead of showing it."""
-
 
 def find(method: str, path: str) -> tuple[Address, dict[str, str]] | None:
     """Returns the first matching route, and the named groups of its pattern."""

@@ -22,7 +22,6 @@ from node.access.rules import ANONYMOUS, Credential
 from node.config import Issuer
 from node.ports.errors import NodeError
 from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavailable
-lazy from api.web import addresses  # it imports this module
 
 COOKIE = "gitquorum"
 ATTEMPT_COOKIE = "gitquorum-sign-in"
@@ -33,6 +32,11 @@ A URL above this length is dropped, as it might not fit."""
 _OWN = re.compile(r"/(?![/\\])[!-~]{0,2000}")
 """Matches a path on this server.
 Browsers treat ``//host`` and ``/\\host`` as another host, and strip tabs and newlines."""
+_DOWNLOAD = re.compile(
+    r"/[^/]+/[^/]+/(?:(?:raw|media|archive|releases/(?:latest/)?download)/"
+    r"|(?:tar|zip)ball|commit/.+\.patch$|settings/reviews\.csv)"
+)
+"""Matches the routes whose answer a browser may save instead of showing it."""
 
 
 async def ask(req: PageRequest) -> Page | Response:
@@ -41,14 +45,9 @@ async def ask(req: PageRequest) -> Page | Response:
     back = _own(req.query("next") or _referrer(req))
     if req.service.access.open:
         return RedirectResponse(req.root + back, 303)
-    if req.signed_in and req.query("done") and _is_download(back):
+    if req.signed_in and req.query("done") and _DOWNLOAD.match(back):
         return _download(req, back)
     return _form(req, back)
-
-
-def _is_download(address: str) -> bool:
-    found = addresses.find("GET", unquote(urlsplit(address).path))
-    return found is not None and found[0].answer in addresses.DOWNLOADS
 
 
 def _download(req: PageRequest, address: str) -> Page:
@@ -98,7 +97,7 @@ async def _end_session(req: PageRequest) -> bool:
 async def _signed_in(req: PageRequest, to: str, by: Credential) -> Response:
     """Also ends the session that the new one replaces, which no sign-out could reach afterwards.
     An operator does not wait for that, and may be signing in because there is no majority."""
-    if _is_download(to):  # the browser would go on showing the form
+    if _DOWNLOAD.match(to):  # the browser would go on showing the form
         to = f"/-/sign-in?{urlencode({'next': to, 'done': 1})}"
     answer = _with_session(req, _redirect(req, to), by)
     if req.by.session and not by.operator:

@@ -2,6 +2,7 @@
 
 const form = document.querySelector("#unsent");
 const pending = form.querySelector("#pending");
+const link = Object.assign(document.createElement("a"), { href: form.dataset.review, textContent: "Finish your review" });
 
 // Only a reply gets a field here. The other texts belong to the Files tab.
 form.addEventListener("draft", (event) => {
@@ -11,7 +12,7 @@ form.addEventListener("draft", (event) => {
 form.addEventListener("drafts", ({ detail: names }) => {
   const count = names.filter((name) => name.startsWith("body:")).length;
   const comments = `${count} pending comment${count === 1 ? "" : "s"}`;
-  pending.querySelector("span").textContent = `! You have not sent ${count ? comments : "the summary of your review"}.`;
+  pending.replaceChildren(`! You have not sent ${count ? comments : "the summary of your review"}. `, link);
   pending.hidden = !count && !names.includes("body");
   form.hidden = pending.hidden && !form.querySelector("textarea");
 });

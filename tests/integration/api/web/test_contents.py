@@ -78,7 +78,9 @@ async def test_a_revision_is_never_interpreted_as_a_git_option(here: WebSite, yo
     for place in (
         f"{second[:6]}:a",
         "--output=x:a",
-        "main~0:a",
+        "main@{0}:a",
+        "main^{tree}:a",
+        "--all~0:a",
         "main:../a",
         "main:./a",
         "main:a/b",

@@ -47,8 +47,9 @@ async def check_asking_and_cancelling(t, queue):
     # Back and a reload send the first form again.
     again = await page.press(ASK)
     assert (await queue.pull(1)).intent is None
+    assert "that has been undone since" in again.words
     again.fields |= {"method": "squash", "title": "A subject", "body": "A body"}
-    await again.press(ASK)
+    await again.press("Do it again")
 
 
 async def check_the_queue(t, queue, monkeypatch):
