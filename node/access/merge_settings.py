@@ -33,10 +33,14 @@ class MergeSettings(NamedTuple):
 
 
 def merge_settings(access: AccessState, repository: RepoId) -> MergeSettings:
-    """Returns the settings that apply to the repository with this ID. If it has no method in common
-    with its owner, as after a transfer, the owner's methods apply."""
+    """Returns the settings that apply to the repository with this ID."""
     own = settings_in(access.repository(repository))
-    owners = inherited_settings(access, repository)
+    return combined(own, inherited_settings(access, repository))
+
+
+def combined(own: MergeSettings, owners: MergeSettings) -> MergeSettings:
+    """If a repository has no method in common with its owner, as after a transfer, the owner's
+    methods apply."""
     common = tuple(each for each in own.methods if each in owners.methods)
     return MergeSettings(common or owners.methods, own.deletes_branches or owners.deletes_branches)
 

@@ -1,4 +1,4 @@
-"""Says what a transfer to another owner takes from a repository, and what stays."""
+"""Says what a transfer to another owner changes in a repository, and what stays."""
 
 from typing import NamedTuple
 
@@ -6,6 +6,8 @@ from api.web import forms
 from api.web.page_request import PageRequest
 from node.access.hooks.hook_listing import of_repository
 from node.access.hooks.hooks import ALL, short_name
+from node.access.merge_settings import combined, merge_settings, settings_in
+from node.access.protection.protect import of_owner
 from node.common.text.wording import counted
 from node.protocol.model.names import RepositoryName
 
@@ -19,7 +21,7 @@ class Transfer(NamedTuple):
 
 
 def planned(req: PageRequest, new: RepositoryName, wiki: str) -> Transfer:
-    """Names only the hooks that the viewer may see."""
+    """The viewer must be an admin of the new owner. Only the hooks that they may see are named."""
     wide = (ALL, f"{new.owner_id}/*")
     own = _removals(req, forms.record_of(req), wide)
     of_wiki = [f"{each} ({wiki})" for each in _removals(req, wiki.lower(), wide)] if wiki else []
@@ -31,7 +33,36 @@ def planned(req: PageRequest, new: RepositoryName, wiki: str) -> Transfer:
                 f"the {hook.noun} {short_name(name)}, which covers {covers[0]}, "
                 "and so gets the pushes after the transfer"
             )
-    return Transfer([*own, *of_wiki], kept)
+    return Transfer([*own, *of_wiki, *_owners_rules(req, new), *_merging(req, new)], kept)
+
+
+def _owners_rules(req: PageRequest, new: RepositoryName) -> list[str]:
+    said = []
+    for verb, name in (("stop applying", req.name), ("apply", new)):
+        owner, rules = of_owner(req.service.access.state, name.owner_id)
+        if len(rules) > NAMED_MAX:
+            said.append(f"{verb} the {len(rules)} rules of {owner}")
+        else:
+            said += [f"{verb} the rule of {owner} for {_refs(pattern)}" for pattern in rules]
+    return said
+
+
+def _refs(pattern: str) -> str:
+    return "the default branch" if pattern == "HEAD" else pattern.removeprefix("refs/heads/")
+
+
+def _merging(req: PageRequest, new: RepositoryName) -> list[str]:
+    access = req.service.access.state
+    owner = access.present_owner(new.owner_id)
+    before = merge_settings(access, req.register.repository)
+    own = settings_in(access.repository(req.register.repository))
+    after = combined(own, settings_in(access.record(owner)))
+    said = []
+    if after.methods != before.methods:
+        said.append(f"allow the merge methods {', '.join(after.methods)}")
+    if after.deletes_branches != before.deletes_branches:
+        said.append(f"{'delete' if after.deletes_branches else 'keep'} each branch after its merge")
+    return said
 
 
 def _removals(req: PageRequest, repository: str, wide: tuple[str, ...]) -> list[str]:

@@ -124,3 +124,17 @@ async def test_the_command_shows_what_applies_and_fails_if_the_owner_overrides_i
         assert json.loads(own.out) == {"name": WEB, "methods": ["squash"], "delete_branches": True}
         overridden = await shell.run(f"repo merging {WEB} --methods merge", code=1)
         assert "the owner's settings override it" in overridden.err
+
+
+async def test_a_transfer_names_the_rules_and_merge_settings_of_both_owners(t):
+    group = {"kind": "group", "members": {"ada": "admin"}}
+    acme = {"protect": {"refs/heads/qa": {}}, "forbidden_methods": ["merge"]}
+    other = {"protect": {"HEAD": {"approvals": 2}}, "delete_merged_branches": True}
+    await t.site.edit({"acme": group | acme, "other": group | other})
+    page = await visit(t, "ada", SETTINGS)
+    page.type("name", "other/web")
+    question = await page.press("Rename")
+    assert "stop applying the rule of acme for qa" in question.words
+    assert "apply the rule of other for the default branch" in question.words
+    assert "allow the merge methods merge, squash, rebase" in question.words
+    assert "delete each branch after its merge" in question.words
