@@ -154,7 +154,7 @@ async def test_the_web_ui_asks_for_the_token_to_rename_delete_or_undelete(tmp_pa
             return await ada.post(path, {**fields, "sure": "yes", "token": ada.token})
 
         assert "is in use" in words(
-            await confirmed("/ada/web/settings", do="rename", name="ada/taken")
+            await ada.post("/ada/web/settings", {"do": "rename", "name": "ada/taken"})
         )
         assert (
             (await confirmed("/ada/web/settings", do="rename", name="ada/site"))
