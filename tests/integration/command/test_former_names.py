@@ -48,14 +48,14 @@ quota show {group}
     group list {group} | token list --user {user} | token list --repo {repo} | \
 key list --user {user} | key list --repo {repo}
     access log {user} | push-mirror list --repo {repo}
-    repo autolink {repo} | repo autolink {group}
+    repo autolink {repo} | repo autolink {group} | repo merging {repo} | repo merging {group}
 """
 """These print the same under both names."""
 FOLLOWING = """
     repo fork {repo} root/fork | repo grant {repo} {user} read | repo edit {repo} --about x | \
 repo undelete {gone}
     repo protect {repo} topic --push {user} | quota set {repo} 1GB
-    repo autolink {repo} JIRA- https://jira.example.org/<num>
+    repo autolink {repo} JIRA- https://jira.example.org/<num> | repo merging {repo} --methods squash
     hook add all https://ci.example.org/ --repos {group}/* | token create ci --repo {repo} | \
 token rotate ci --repo {repo}
     token revoke ci --repo {repo} --yes | group set testers {user} write | \
