@@ -3,6 +3,7 @@ These tests cover pack verification, size limits and cleanup."""
 
 import asyncio
 import os
+import threading
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
@@ -518,16 +519,20 @@ async def test_two_pushes_of_one_transaction_do_not_share_a_folder(objects: Disk
 
 
 async def test_a_cancelled_lookup_does_not_discard_a_needed_pack(
-    objects: DiskObjects, source: DiskObjects
+    objects: DiskObjects, source: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     value = await created(objects)
     pack, holder = await large(source)
     await objects.stage_downloaded(pack, holder.read)
     change = moved(value, {}, [pack], "accepted")
     assert await objects.missing(change) == ()
+    # A thread that is quick enough would end the lookup before it can be cancelled.
+    cancelled = threading.Event()
+    monkeypatch.setattr(objects, "_absent", lambda *_: cancelled.wait() and ())
     looking = asyncio.create_task(objects.missing(change))
     await asyncio.sleep(0)
     looking.cancel()
+    cancelled.set()
     await asyncio.wait([looking])
     assert looking.cancelled()
     assert pack.sha256 not in objects._stage._condemned
