@@ -93,6 +93,7 @@ class AccessNode(Server):
         return {
             "access": "tokens",
             "name": name,
+            "may": "admin",
             "account": held.holder if held else "",
             "cluster_admin": bool(secret),
         }

@@ -26,12 +26,12 @@ RECORD_FIELDS = {
     "never restored": "node running backup verification unconfirmed_email muted_count",
     "only compared with what a client presents": "links jobs origin",
     "a user's text, shown unchanged": (
-        "about team description target_url name body label autolinks"
+        "about team description target_url name body label autolinks commit_email"
     ),
     "names nothing outside": """
         protect tokens keys members renamed_to topics grants lost_files unfinished repos by format
         secret content_type refs deleted overwrite commit context creator rights sha256 uploader tag
-        unused_events events imported muted email_issuer made_with
+        unused_events events imported muted email_issuer made_with forbidden_methods
         target author assets at_minute zone verify_days keep
     """,
 }
