@@ -64,7 +64,7 @@ test-planted: .venv/.installed ## every rule taken out of the core: how many sch
 test-exhaustive: .venv/.installed ## every interleaving within bounds, SECONDS=1800 for all of them, two side by side
 	$(PY) -m tests.simulation.exhaustive --seconds $(or $(SECONDS),1800) --workers 2
 
-DJHTML = $(PY) -m djhtml --tabwidth 2 api/web/templates node/workers/html/templates
+DJHTML = $(PY) -m djhtml --tabwidth 2 api/web/templates node/service/workers/html/templates
 
 lint: .venv/.installed ## ruff, djhtml, mypy --strict, import contracts
 	$(PY) -m ruff check .

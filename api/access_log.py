@@ -4,12 +4,12 @@ REST and the web UI both use it, so they show the same entries."""
 from collections.abc import Sequence
 from math import inf
 
-from node.access.log import RecordChange, makers_of
-from node.access.records import Name
-from node.access.rules import CLUSTER, Right, Who, right_of, right_to_record
-from node.access.state import AccessState
-from node.facade import Service
 from node.protocol.model.names import RepositoryName
+from node.records.access.log import RecordChange, makers_of
+from node.records.access.records import Name
+from node.records.access.rules import CLUSTER, Right, Who, right_of, right_to_record
+from node.records.access.state import AccessState
+from node.service.facade import Service
 
 
 async def visible_changes(

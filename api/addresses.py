@@ -2,8 +2,8 @@
 
 import re
 
-from node.access.records import RESERVED, SYSTEM
 from node.protocol.consensus.outcome import Outcome
+from node.records.access.records import RESERVED, SYSTEM
 
 REST_ROOTS = RESERVED - {
     SYSTEM,

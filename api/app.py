@@ -77,15 +77,15 @@ from api.ssh.call import SshContext
 from api.ssh.forwarding import ForwardedCommands
 from api.sub_path import SubPath
 from api.web.app import Web
+from node.cluster.membership.membership import Membership
+from node.cluster.peers.partition import Isolation
+from node.cluster.repair.scrub import Scrub
 from node.common.platform.machine import Sampler
+from node.common.ports.transport import DirectEndpoint
 from node.config import Config
-from node.facade import Service
-from node.maintenance.repair.scrub import Scrub
-from node.membership.membership import Membership
-from node.peers.partition import Isolation
-from node.ports.transport import DirectEndpoint
+from node.service.facade import Service
 from node.service.list_gate import ListGate
-from node.workers.pool import Workers
+from node.service.workers.pool import Workers
 
 VERSION = "1.0.0"
 """The version of the API, not of the program."""

@@ -1,10 +1,10 @@
 """Defines the right that each route and git path requires, and checks the client's credential
 against it.
 
-``node/access/rules.py`` makes the decision; this file only translates HTTP. The decision comes
-before a body is read or a repository is looked up. A route that is not in ``ROUTES`` is refused.
-Messages between nodes bypass this check: they are signed, and ``broker/codec.py`` refuses every
-other sender.
+``node/records/access/rules.py`` makes the decision; this file only translates HTTP. The decision
+comes before a body is read or a repository is looked up. A route that is not in ``ROUTES`` is
+refused. Messages between nodes bypass this check: they are signed, and ``broker/codec.py`` refuses
+every other sender.
 """
 
 from base64 import b64decode
@@ -22,10 +22,15 @@ from api.problems import Problem, code_field, problem
 from api.rate_limiter import RateLimiter
 from api.readmission import remember_admission
 from api.request_log import TOKEN_HEADERS, ReadKind, client_address, log_entry_of
-from node.access import rules
-from node.access.credentials import expiry
-from node.access.records import Name
-from node.access.rules import (
+from node.common.ports.errors import AccessRefused, ListUnreadable
+from node.common.text.hosts import network_of
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.reasons import code_of
+from node.records.access import rules
+from node.records.access.credentials import expiry
+from node.records.access.records import Name
+from node.records.access.rules import (
     ANONYMOUS,
     CLUSTER,
     SELF,
@@ -38,11 +43,6 @@ from node.access.rules import (
     Who,
     right_of,
 )
-from node.common.text.hosts import network_of
-from node.ports.errors import AccessRefused, ListUnreadable
-from node.protocol.model.ids import RepoId
-from node.protocol.model.names import RepositoryName
-from node.protocol.model.reasons import code_of
 from node.service.access.authorizer import Access
 from node.service.routing import allow_stand_in, require_local
 

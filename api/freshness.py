@@ -14,8 +14,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from api.problems import problem
+from node.common.ports.errors import ReadUnavailable
 from node.config import CONSISTENCIES, Config, check_consistency
-from node.ports.errors import ReadUnavailable
 from node.protocol.model.ids import Position
 from node.service.access.authorizer import Access
 from node.service.read.reads import Bounded, Consistency, ReadConsistency

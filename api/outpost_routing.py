@@ -1,11 +1,11 @@
 """Defines which requests an outpost may serve.
-``node/peers/outpost_view.py`` decides whether an outpost is actually used."""
+``node/cluster/peers/outpost_view.py`` decides whether an outpost is actually used."""
 
 from starlette.types import Scope
 
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER
-from node.catalog.repositories import Resolved
 from node.protocol.model.names import RepositoryName
+from node.records.catalog.repositories import Resolved
 from node.service.access.authorizer import Access
 
 _NATIVE = frozenset(

@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from http import HTTPStatus
 
 from api.problems import Problem, ProblemType
-from node.ports.errors import FetchFailed
-from node.ports.stored import Stored
+from node.common.ports.errors import FetchFailed
+from node.common.ports.stored import Stored
 from node.service.read.checked_ranges import CheckedRanges, Source
 
 BAD_RANGE = ProblemType(

@@ -6,8 +6,8 @@ import time
 from cachetools import FIFOCache
 
 from api.problems import problem
-from node.access.actors import Actor
 from node.config import Config
+from node.records.access.actors import Actor
 
 BURST_S = 10.0
 """The burst size: a client may send this many seconds' worth of requests at once."""

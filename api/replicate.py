@@ -15,8 +15,8 @@ from starlette.types import Receive, Scope, Send
 from api.problems import problem
 from api.rest.bodies import read_body
 from api.streams import PASSED_ON, ByteStream
+from node.common.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, DirectEndpoint
 from node.config import Config
-from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, DirectEndpoint
 
 PATH = "/replicate/"
 _DOWNLOAD_FILE = "download-file"

@@ -18,15 +18,15 @@ from api.rest.parameters import Fresh, Limit, Name
 from api.rest.router import RestRouter
 from api.web.contents import QUERY_LENGTH_MAX
 from api.web.revisions import rev_of
-from node.access.protection.shown_refs import ShownRefs
-from node.access.rules import ANONYMOUS
-from node.answers.repositories import SearchResult
-from node.facade import Service
-from node.ports.errors import FetchFailed
-from node.workers.guest_jobs import run_restricted
-from node.workers.links import PATH_LENGTH_MAX
-from node.workers.objects.calls import Search
-from node.workers.pool import Workers
+from node.common.answers.repositories import SearchResult
+from node.common.ports.errors import FetchFailed
+from node.records.access.protection.shown_refs import ShownRefs
+from node.records.access.rules import ANONYMOUS
+from node.service.facade import Service
+from node.service.workers.guest_jobs import run_restricted
+from node.service.workers.links import PATH_LENGTH_MAX
+from node.service.workers.objects.calls import Search
+from node.service.workers.pool import Workers
 
 _ONE_LINE = r"^[^\x00\n]*$"
 

@@ -7,8 +7,8 @@ from fastapi import Response
 from starlette.types import Message, Receive, Scope, Send
 
 from api.request_log import log_entry_of
+from node.common.ports.stored import Stored
 from node.common.tasks import cancel_all
-from node.ports.stored import Stored
 
 PASSED_ON = "passed_on"
 """Set in a request's ``state`` once it is known to come from a peer that may pass the response on

@@ -14,9 +14,9 @@ from starlette.datastructures import MutableHeaders
 from starlette.types import Message, Scope, Send
 
 from api.addresses import REST_ROOTS
-from node.access.records import SYSTEM
 from node.config import Config
-from node.facade import Service
+from node.records.access.records import SYSTEM
+from node.service.facade import Service
 
 _ROUTES = REST_ROOTS | {"-"}
 

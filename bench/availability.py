@@ -23,7 +23,7 @@ import signal
 import threading
 import time
 
-from node.diagnose.drill.push import ZERO, Fate, Pushed, commit
+from node.cli.diagnose.drill.push import ZERO, Fate, Pushed, commit
 from tests.support.cluster.lab import Lab, lab, machine, spread, tell
 from tests.support.waiting import wait
 

@@ -26,9 +26,9 @@ from hashlib import sha256
 from pathlib import Path
 
 from bench.placement import create, push
-from node.backup import new_secret
-from node.client.uploads import upload_all
-from node.command.output import Output
+from node.cli.backup import new_secret
+from node.cli.client.sending.uploads import upload_all
+from node.cli.command.output import Output
 from tests import ROOT
 from tests.support.backup_bucket import URL, backup_bucket
 from tests.support.cluster import seaweedfs

@@ -19,10 +19,10 @@ from typing import Any
 import psutil
 
 from broker.topology import INSPECT_QUEUE, OPERATOR, VHOST
-from node.deploy.local import brokers, docker
-from node.deploy.local.rabbitmq import PrivateRabbitmq
-from node.diagnose.drill.load import Lane
-from node.diagnose.drill.push import Fate
+from node.cli.deploy.local import brokers, docker
+from node.cli.deploy.local.rabbitmq import PrivateRabbitmq
+from node.cli.diagnose.drill.load import Lane
+from node.cli.diagnose.drill.push import Fate
 from tests.support.cluster.brokers import rabbitmqctl
 from tests.support.cluster.lab import Lab, lab, machine, spread, tell
 from tests.support.cluster.management import Management

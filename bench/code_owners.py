@@ -20,8 +20,8 @@ from pathlib import Path
 
 from codeowners import CodeOwners
 
-from node.pulls.owners.file import PLACES, parse
-from node.pulls.owners.paths import Changed, Finder, OwnersFile, ownership
+from node.records.pulls.owners.file import PLACES, parse
+from node.records.pulls.owners.paths import Changed, Finder, OwnersFile, ownership
 
 PATHS = 3000
 LINES = 1000

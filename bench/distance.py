@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from statistics import median
 
 from bench.rounds import Work, measure
-from node.diagnose.drill.push import ZERO, commit
+from node.cli.diagnose.drill.push import ZERO, commit
 from tests.support.cluster.distance import Distance, apart
 from tests.support.cluster.lab import lab, machine, tell
 from tests.support.cluster.people import Person

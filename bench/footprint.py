@@ -19,13 +19,13 @@ from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from node.access.archive import blocks_of, content_of, tags_by_blob
-from node.access.credentials.new_tokens import PURGED_MAX
-from node.access.records import ACCESS_REPOSITORY
-from node.client.rest import request
-from node.deploy.local import processes
-from node.diagnose.drill.push import ZERO, Fate, commit
+from node.cli.client.rest import request
+from node.cli.deploy.local import processes
+from node.cli.diagnose.drill.push import ZERO, Fate, commit
 from node.protocol.model.ids import Oid
+from node.records.access.archive import blocks_of, content_of, tags_by_blob
+from node.records.access.credentials.new_tokens import PURGED_MAX
+from node.records.access.records import ACCESS_REPOSITORY
 from node.service.access.list_follower import SAVE_DELAY_S
 from node.storage.git.process import Git, GitLimits
 from node.storage.git.read.blobs import read_blobs

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import urllib3
 
-from node.client.rest import request
+from node.cli.client.rest import request
 from tests.support.cluster.gitea import gitea
 from tests.support.cluster.harness import git
 from tests.support.cluster.lab import lab, machine, tell

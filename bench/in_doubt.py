@@ -11,9 +11,9 @@ The coordinator is killed in three ways, in turn (the first two are in node/comm
 The time runs from when the client's connection breaks until ``GET /transactions/{id}`` on another
 node reports committed or aborted. The client never receives the ID, so the ID is read from that
 node's history. With at-random, some pushes never reach a voter; those are timed until no version is
-left at which they could commit (``node/diagnose/drill/doubts.py``). In the first two ways nothing
-else is pushed, and the peers settle the change by themselves (R1). A fault that did not fire fails
-the run.
+left at which they could commit (``node/cli/diagnose/drill/doubts.py``). In the first two ways
+nothing else is pushed, and the peers settle the change by themselves (R1). A fault that did not
+fire fails the run.
 
     .venv/bin/python -m bench.in_doubt [--kills 100] [--broker direct] [--minutes 30] [--json]
 """
@@ -23,10 +23,10 @@ import random
 import time
 from collections.abc import Iterator
 
-from node.deploy.local import processes
-from node.diagnose.drill.doubts import CERTAIN, Doubts
-from node.diagnose.drill.load import Lane
-from node.diagnose.drill.push import ZERO, Client, Fate, Pushed, commit
+from node.cli.deploy.local import processes
+from node.cli.diagnose.drill.doubts import CERTAIN, Doubts
+from node.cli.diagnose.drill.load import Lane
+from node.cli.diagnose.drill.push import ZERO, Client, Fate, Pushed, commit
 from tests.support.cluster.harness import DEADLINE_S
 from tests.support.cluster.lab import Lab, lab, machine, spread, tell
 from tests.support.waiting import wait

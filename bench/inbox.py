@@ -26,8 +26,8 @@ from bench.long_list import add_repositories, placed_on, while_stopped
 from bench.placement import settle
 from bench.pulls.nodes import await_idle
 from bench.rounds import Work, measure
-from node.client.rest import request
-from node.diagnose.drill.push import ZERO, commit
+from node.cli.client.rest import request
+from node.cli.diagnose.drill.push import ZERO, commit
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
 from tests.support.cluster.idle_repositories import name_of

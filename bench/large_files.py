@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from bench.real import sites
-from node.deploy.authority import CA
+from node.cli.deploy.authority import CA
 from tests.support.cluster.lab import machine, peak_mib, tell
 from tests.support.cluster.tls_cluster import create_authority
 from tests.support.values.lfs import sha256_of_zeros

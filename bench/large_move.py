@@ -21,8 +21,8 @@ from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
-from node.client.rest import request
-from node.deploy.local import processes
+from node.cli.client.rest import request
+from node.cli.deploy.local import processes
 from node.protocol.repack import PIECE_BYTES
 from tests.support.cluster.harness import Work, git, git_environment, run
 from tests.support.cluster.lab import Lab, lab, machine, peak_mib, tell

@@ -22,12 +22,12 @@ from pathlib import Path
 from threading import Event
 
 from bench.placement import PATIENCE_S, node_mib, settle
-from node.client import nodes
-from node.client.rest import request
+from node.cli.client import nodes
+from node.cli.client.rest import request
+from node.cli.deploy.local import processes
+from node.cli.diagnose.drill.push import ZERO, Fate, Pushed, commit
+from node.cluster.voter_choice import Candidate, place
 from node.config import Config
-from node.deploy.local import processes
-from node.diagnose.drill.push import ZERO, Fate, Pushed, commit
-from node.placement.voter_choice import Candidate, place
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
 from tests.support.cluster.idle_repositories import Idlers, keys_of, list_idlers, name_of

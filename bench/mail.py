@@ -23,7 +23,7 @@ from bench.pulls.nodes import await_idle
 from bench.pulls.servers import Source
 from bench.rounds import measure
 from bench.teamwork import PATIENCE_S, RATIO_MAX, RECORDS_AT_ONCE, Office, office
-from node.pulls.records import OPEN_MAX
+from node.records.pulls.records import OPEN_MAX
 from tests.support.cluster.lab import machine, tell
 from tests.support.fakes.mail import MailSink
 from tests.support.waiting import wait

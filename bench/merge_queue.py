@@ -27,9 +27,9 @@ from bench.pulls.figures import Figure, ratio
 from bench.pulls.nodes import await_idle, node_processes, total_cpu_s
 from bench.pulls.seeds import AUTHOR, REVIEWER
 from bench.pulls.servers import Repository, Source, on_nodes
-from node.client.rest import request
-from node.deploy.local import processes
-from node.diagnose.drill.push import ZERO, commit
+from node.cli.client.rest import request
+from node.cli.deploy.local import processes
+from node.cli.diagnose.drill.push import ZERO, commit
 from node.protocol.model.ids import NodeId
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, tell
 from tests.support.fakes.hooks import HttpReceiver

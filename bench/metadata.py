@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.rounds import Work, measure
-from node.client.rest import authorization, request
+from node.cli.client.rest import authorization, request
 from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.metadata_refs import RESTORE_OPTION
 from node.protocol.model.quorum import VoterSet

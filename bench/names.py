@@ -18,9 +18,9 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 
 from bench.growth.idle import process_of
-from node.client.rest import request
+from node.cli.client.rest import request
+from node.cli.deploy.local import processes
 from node.config import Config
-from node.deploy.local import processes
 from node.storage.list_index import FOLDER
 from tests.support.cluster.idle_repositories import SEED, list_idlers_in_bulk, seed
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, peak_mib, tell

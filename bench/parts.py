@@ -19,8 +19,8 @@ from functools import partial
 from threading import Barrier
 from typing import Any
 
-from node.client.records import portions
-from node.client.rest import request
+from node.cli.client.records import portions
+from node.cli.client.rest import request
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, tell
 from tests.support.waiting import wait
 

@@ -23,10 +23,10 @@ from itertools import cycle, islice, repeat
 from statistics import mean
 from typing import Any
 
-from node.client.rest import Connection, NodeSilent, get, request
-from node.deploy.local import processes
-from node.deploy.local.home import ClusterNode
-from node.diagnose.drill.push import ZERO, Fate, Pushed, commit
+from node.cli.client.rest import Connection, NodeSilent, get, request
+from node.cli.deploy.local import processes
+from node.cli.deploy.local.home import ClusterNode
+from node.cli.diagnose.drill.push import ZERO, Fate, Pushed, commit
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, peak_mib
 from tests.support.waiting import wait
 

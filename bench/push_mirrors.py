@@ -27,12 +27,12 @@ from functools import partial
 from typing import Any
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.access.hooks.hooks import HOOKS_MAX
-from node.client.rest import request
-from node.deploy.local import processes
-from node.diagnose.drill.push import ZERO, commit
-from node.hooks.backlog import PAUSE_S
-from node.hooks.sender import MIRRORS_AT_ONCE, ROUND_S
+from node.cli.client.rest import request
+from node.cli.deploy.local import processes
+from node.cli.diagnose.drill.push import ZERO, commit
+from node.records.access.hooks.hooks import HOOKS_MAX
+from node.service.delivery.backlog import PAUSE_S
+from node.service.delivery.sender import MIRRORS_AT_ONCE, ROUND_S
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, tell
 from tests.support.cluster.people import Person, edit
 from tests.support.cluster.remote import Remote

@@ -35,13 +35,13 @@ import aiohttp
 from api.git.pkt import FLUSH_PKT, pkt
 from bench.growth.idle import process_of
 from bench.names import BUILD_TIMEOUT_S, RATIO_MAX, TIMEOUT_S, restart, settle
-from node.access.credentials.tokens import sha256_of
-from node.client.rest import Connection, acting_with, request
+from node.cli.client.rest import Connection, acting_with, request
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local import processes
+from node.cli.deploy.local.home import Home
+from node.cli.diagnose.drill.push import ZERO, Fate, commit
 from node.config import Config
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local import processes
-from node.deploy.local.home import Home
-from node.diagnose.drill.push import ZERO, Fate, commit
+from node.records.access.credentials.tokens import sha256_of
 from node.service.access.authorizer import PAUSE_S
 from node.storage.list_index import FOLDER
 from tests.support.cluster.harness import free_port_range

@@ -20,9 +20,9 @@ from pathlib import Path
 from statistics import median
 
 from bench.rounds import Work, measure, push_by_git
-from node.client.rest import LOCAL, request
-from node.deploy.local import regions
-from node.deploy.local.home import ClusterNode
+from node.cli.client.rest import LOCAL, request
+from node.cli.deploy.local import regions
+from node.cli.deploy.local.home import ClusterNode
 from tests.support.cluster.lab import machine, spread
 from tests.support.cluster.remote import Branch, Remote
 from tests.support.cluster.stock_git import git

@@ -27,10 +27,10 @@ from bench.pulls.nodes import await_idle
 from bench.pulls.seeds import AUTHOR, REVIEWER, seeds
 from bench.pulls.servers import Source, on_nodes
 from bench.rounds import Work, measure
-from node.client.rest import request
+from node.cli.client.rest import request
 from node.protocol.model.metadata_refs import RESTORE_OPTION
-from node.pulls.edits import Edited
-from node.pulls.records import OPEN_MAX, Comment, Review
+from node.records.pulls.edits import Edited
+from node.records.pulls.records import OPEN_MAX, Comment, Review
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, tell
 from tests.support.cluster.remote import Branch
 from tests.support.cluster.visitor import Browser

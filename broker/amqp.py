@@ -18,8 +18,8 @@ from broker.connection import LinkLost
 from broker.consumer import Consumer
 from broker.publisher import Publisher
 from broker.topology import QueueType, for_node
-from node.ports.errors import PeerUnreachable
-from node.ports.transport import MessageSink, TaggedMessage
+from node.common.ports.errors import PeerUnreachable
+from node.common.ports.transport import MessageSink, TaggedMessage
 from node.protocol.model.ids import NodeId
 
 _log = logging.getLogger(__name__)

@@ -44,11 +44,11 @@ from broker.kinds import (
     TRANSPORT_REQUESTS,
     Kind,
 )
-from node.ports.epochs import Origin, Origins
-from node.ports.errors import NodeError
-from node.ports.journal import LevelState
-from node.ports.system import Signer
-from node.ports.transport import TaggedMessage
+from node.common.ports.epochs import Origin, Origins
+from node.common.ports.errors import NodeError
+from node.common.ports.journal import LevelState
+from node.common.ports.system import Signer
+from node.common.ports.transport import TaggedMessage
 from node.protocol.levels import HIGHEST, LOWEST
 from node.protocol.messages import Message, Ping, Pong
 from node.protocol.model.ids import NodeId

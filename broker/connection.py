@@ -31,9 +31,9 @@ from pika.adapters.asyncio_connection import AsyncioConnection, _AsyncioIOServic
 from pika.exceptions import AMQPError, ConnectionOpenAborted, ConnectionWrongStateError
 
 from node.common.backoff import Backoff
+from node.common.net.resolver import addresses_of, family_of
+from node.common.net.tls import add_machine_cas, shared_context, with_usual_checks
 from node.common.text.hosts import url_host
-from node.net.resolver import addresses_of, family_of
-from node.net.tls import add_machine_cas, shared_context, with_usual_checks
 
 CONNECT_TIMEOUT_S = 4.0
 HANDSHAKE_TIMEOUT_S = 3.5

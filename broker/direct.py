@@ -20,14 +20,20 @@ from typing import cast
 from broker.codec import Codec, EnvelopeRefused, Opened, Sealed
 from broker.http_peer import SMALL_BYTES, Dropped, HttpPeer
 from broker.kinds import BY_MESSAGE, BY_WORD, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
+from node.cluster.peers.retry_budget import RetryBudget
+from node.common.crypto.peer_tls import PeerTls
+from node.common.net.connection_watch import LATER_S
+from node.common.net.dialer import Dialer
+from node.common.net.tls import peer_context, unverified_context
+from node.common.ports.errors import NoAnswer, PeerUnreachable, TransportError
+from node.common.ports.transport import (
+    VOUCHER,
+    VOUCHER_BYTES_MAX,
+    Answers,
+    MessageSink,
+    TaggedMessage,
+)
 from node.common.tasks import cancel_all
-from node.crypto.peer_tls import PeerTls
-from node.net.connection_watch import LATER_S
-from node.net.dialer import Dialer
-from node.net.tls import peer_context, unverified_context
-from node.peers.retry_budget import RetryBudget
-from node.ports.errors import NoAnswer, PeerUnreachable, TransportError
-from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, Answers, MessageSink, TaggedMessage
 from node.protocol.messages import (
     AnyDownload,
     Commit,

@@ -18,8 +18,14 @@ import msgspec
 from broker.codec import OUTDATED, Codec, EnvelopeRefused, Opened
 from broker.direct import DirectTransport
 from broker.kinds import BY_MESSAGE, DIRECT_REQUESTS, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
-from node.ports.errors import NodeError
-from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, DirectAnswer, Respondent, TaggedMessage
+from node.common.ports.errors import NodeError
+from node.common.ports.transport import (
+    VOUCHER,
+    VOUCHER_BYTES_MAX,
+    DirectAnswer,
+    Respondent,
+    TaggedMessage,
+)
 from node.protocol.messages import (
     AnyDownload,
     DirectReply,

@@ -18,13 +18,13 @@ import msgspec
 from aiohttp.connector import Connection
 from yarl import URL
 
+from node.common.crypto.tls import expired_on
+from node.common.net.bulk.client import pieces_of
+from node.common.net.connection_watch import LATER_S, ConnectionWatch
+from node.common.net.dialer import Dialer, watched_by
+from node.common.net.resolver import refresh
+from node.common.ports.errors import NoAnswer, NotOnPeer, PeerRefused, PeerUnreachable
 from node.common.text.hosts import url_host
-from node.crypto.tls import expired_on
-from node.net.bulk.client import pieces_of
-from node.net.connection_watch import LATER_S, ConnectionWatch
-from node.net.dialer import Dialer, watched_by
-from node.net.resolver import refresh
-from node.ports.errors import NoAnswer, NotOnPeer, PeerRefused, PeerUnreachable
 from node.protocol.model.reasons import Reason
 
 PROBES = "link-probe"

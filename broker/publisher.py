@@ -23,7 +23,7 @@ from broker.codec import Sealed
 from broker.connection import Link, LinkLost, Session
 from broker.kinds import BY_MESSAGE, MANY, REPLIES, REQUESTS, TRANSPORT_REQUESTS
 from broker.topology import EXCHANGE, replies, routing_key
-from node.ports.transport import TaggedMessage
+from node.common.ports.transport import TaggedMessage
 from node.protocol.messages import Message, Prepare
 from node.protocol.model.ids import NodeId
 

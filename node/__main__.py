@@ -1,8 +1,8 @@
 """The command ``gitquorum`` (also ``python -m node``): reads the global options, and turns failures
 into exit codes.
 
-No other module imports this one. ``node.command.commands`` lists the commands. Only the one that
-runs is imported, so that ``gitquorum status`` does not wait for a web framework to load.
+No other module imports this one. ``node.cli.command.commands`` lists the commands. Only the one
+that runs is imported, so that ``gitquorum status`` does not wait for a web framework to load.
 """
 
 import gc
@@ -13,14 +13,14 @@ from typing import Annotated
 import typer
 
 from node import __version__
-from node.client.errors import CommandError, ConsentNeeded, Exit
-from node.command.commands import HELP_OPTIONS, RootGroup
-from node.command.help import Command
-from node.command.lazy import resume_collection
+from node.cli.client.errors import CommandError, ConsentNeeded, Exit
+from node.cli.command.commands import HELP_OPTIONS, RootGroup
+from node.cli.command.help import Command
+from node.cli.command.lazy import resume_collection
+from node.cli.deploy.local.home import FOLDER, Home
 from node.common.platform import console
 from node.common.text.printable import printable_lines
 from node.common.text.shell import command_line
-from node.deploy.local.home import FOLDER, Home
 
 app = typer.Typer(
     name="gitquorum",
@@ -75,8 +75,8 @@ def settings(
         home.check_found()
     # A node needs neither the user's credentials nor the command's HTTP client.
     if context.invoked_subcommand != "serve":
-        from node.command.own_folder import use_folder
-        from node.deploy.machine_node import choose_home
+        from node.cli.command.own_folder import use_folder
+        from node.cli.deploy.machine_node import choose_home
 
         use_folder(context, choose_home(home, context.invoked_subcommand, named=named), named=named)
 
@@ -99,7 +99,7 @@ def serve(
     ] = None,
 ) -> None:
     """Run one node in the foreground until SIGTERM or SIGINT."""
-    from node.serve import serve as run
+    from node.runtime.serve import serve as run
 
     resume_collection()
     run(config, log)
@@ -141,10 +141,10 @@ def _explained(error: Exception) -> tuple[str, Exit]:
     Imports are deferred for speed."""
     from pydantic import ValidationError
 
-    from node.client import proxy
-    from node.client.rest import NodeSilent
+    from node.cli.client.connection import proxy
+    from node.cli.client.rest import NodeSilent
+    from node.common.ports.errors import NodeError
     from node.common.text.files import InvalidFile
-    from node.ports.errors import NodeError
 
     if isinstance(error, NodeSilent):
         advice = proxy.advice(error.url) if error.may_need_proxy else ""

@@ -32,8 +32,6 @@ from pydantic_settings import (
     TomlConfigSettingsSource,
 )
 
-from node.access.hooks.hooks import split_url
-from node.access.records import RESERVED
 from node.common.fault_points import FaultPoint
 from node.common.text.files import read_toml
 from node.common.text.hosts import canonical_host, is_ipv6, is_loopback_host, url_host
@@ -43,6 +41,8 @@ from node.protocol.model.ids import NodeId
 from node.protocol.model.names import check_node_id, check_owner, check_token_name
 from node.protocol.model.quorum import VoterSet, quorum
 from node.protocol.timing import Timing
+from node.records.access.hooks.hooks import split_url
+from node.records.access.records import RESERVED
 
 Positive = Annotated[float, Field(gt=0, le=86_400)]
 

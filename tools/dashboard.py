@@ -11,7 +11,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
-FILE = Path(__file__).parents[1] / "node/deploy/observability/dashboard.json"
+FILE = Path(__file__).parents[1] / "node/cli/deploy/observability/dashboard.json"
 COLUMNS = 3
 """The number of panels per row."""
 WIDTH = 8

@@ -42,12 +42,12 @@ from api.problems import Problem, problem
 from api.request_log import client_address, log_entry_of
 from api.server.connection import RELAYED
 from api.site import SITE, chosen_site
+from node.cluster.peers.outages import Patience, Retry, current_patience
+from node.cluster.peers.peers import repeating
+from node.common.net.bulk.client import pieces_of
+from node.common.ports.errors import ReadUnavailable
 from node.common.tasks import cancel_all
 from node.config import Config
-from node.net.bulk.client import pieces_of
-from node.peers.outages import Patience, Retry, current_patience
-from node.peers.peers import repeating
-from node.ports.errors import ReadUnavailable
 from node.protocol.model.ids import RepoId
 from node.service.routing import WATCH_S, Elsewhere, RoutedRequest
 

@@ -28,9 +28,9 @@ from yarl import URL
 from api.problems import problem
 from api.request_log import log_entry_of
 from api.streams import PASSED_ON
-from node.net.connection_watch import ConnectionWatch
-from node.net.dialer import Dialer, watched_by
-from node.ports.errors import ReadUnavailable
+from node.common.net.connection_watch import ConnectionWatch
+from node.common.net.dialer import Dialer, watched_by
+from node.common.ports.errors import ReadUnavailable
 from node.protocol.model.ids import NodeId, RepoId, TxnId
 from node.service.routing import NodeRouting, RoutedRequest
 

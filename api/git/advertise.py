@@ -17,14 +17,14 @@ from types import MappingProxyType
 from api.git.fetch_request import LsRefs
 from api.git.pkt import FLUSH_PKT, pkt, pkt_lines
 from node import __version__
-from node.access.protection.shown_refs import ShownRefs
-from node.access.state import AccessState
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import KEPT_PREFIXES, below, is_kept_ref, visible
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
 from node.protocol.model.reserved_refs import without_candidates
+from node.records.access.protection.shown_refs import ShownRefs
+from node.records.access.state import AccessState
 
 AGENT = f"agent=gitquorum/{__version__}".encode()
 

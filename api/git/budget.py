@@ -21,7 +21,7 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 
 from node.common.fair_shares import FairShares
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
 
 SMALL_BYTES = 64 * 1024
 """The size up to which a request is not counted: about 1,300 wants, or 600 ref updates."""

@@ -19,12 +19,12 @@ from api.git.pkt import FLUSH_PKT, pkt_lines
 from api.git.problems import git_problem
 from api.outpost_routing import region_of
 from api.ranges import UNTRUSTED, Part, part_of
-from node.access.rules import Credential, Right, Ruling
+from node.common.ports.errors import NodeError
 from node.config import Config
-from node.facade import Service
-from node.ports.errors import NodeError
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.records.access.rules import Credential, Right, Ruling
+from node.service.facade import Service
 from node.service.read.bundles import SpooledBundle
 from node.service.routing import require_first
 

@@ -2,10 +2,10 @@
 
 Starlette's StreamingResponse is not used: it calls ``receive()`` and would consume a request body
 that is still being read, and a push is answered while its pack is arriving. A send waits only until
-earlier output is written. The connection drops a client that reads too slowly (``node.net.pace``).
-If a response starts before the request has been read completely, the rest of the request is
-drained, within limits, before the response ends and the connection closes. Otherwise a client that
-is still sending would see a reset instead of the response.
+earlier output is written. The connection drops a client that reads too slowly
+(``node.common.net.pace``). If a response starts before the request has been read completely, the
+rest of the request is drained, within limits, before the response ends and the connection closes.
+Otherwise a client that is still sending would see a reset instead of the response.
 
 An error (``problems.Problem``) can replace a response that has not started. On its first request,
 stock git prints only plain-text errors (``remote: …``), so it gets plain text; all other clients
@@ -25,10 +25,10 @@ from api.problems import Problem
 from api.request_log import log_entry_of
 from api.site import chosen_site
 from api.streams import body_message
+from node.common.ports.stored import Stored
 from node.common.tasks import cancel_all
 from node.common.text.printable import printable_lines
 from node.config import Config
-from node.ports.stored import Stored
 from node.protocol.model.ids import Position, TxnId
 from node.protocol.model.names import RESTORE_HEADER
 from node.service.read.reads import ReadConsistency

@@ -13,8 +13,8 @@ from api.git.exchange import GitExchange
 from api.git.fetch_request import Objects
 from api.git.moved import NoticeInserter
 from api.git.pkt import FLUSH_PKT, pkt
+from node.common.ports.stored import Stored
 from node.common.text.printable import printable_lines
-from node.ports.stored import Stored
 from node.service.read.shared_answer import Waiting
 
 RESULT = b"application/x-git-upload-pack-result"

@@ -11,10 +11,10 @@ from functools import partial
 
 from api.git.fetch_request import BadFetchRequest, Objects, read_request
 from api.git.pkt import framed, packets, pkt
-from node.access.rules import Credential
-from node.ports.errors import FetchRefused
+from node.common.ports.errors import FetchRefused
 from node.protocol.model.object_format import OID_PATTERN
 from node.protocol.model.register import Register
+from node.records.access.rules import Credential
 from node.service.read.published import PublishedObjects
 
 THREAD_ABOVE_BYTES = 64 * 1024

@@ -6,8 +6,8 @@ a redirect, and some clients do not follow redirects.
 """
 
 from api.git.pkt import BadPktLine, packet_size, pkt
-from node.catalog.repositories import Resolved
 from node.protocol.model.names import RepositoryName
+from node.records.catalog.repositories import Resolved
 
 LINE_BYTES_MAX = 900
 """The original side-band (without 64k) limits a packet to 1,000 bytes."""

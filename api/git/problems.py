@@ -11,7 +11,7 @@ from api.git.fetch_request import BadFetchRequest
 from api.git.pkt import BadPktLine, TooManyBytes
 from api.git.push_parser import BadPushRequest
 from api.problems import Problem, ProblemType, code_field, problem
-from node.ports.errors import (
+from node.common.ports.errors import (
     AccessRefused,
     Busy,
     FetchFailed,

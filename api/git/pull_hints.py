@@ -6,15 +6,15 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from api.outpost_routing import region_of
-from node.access.rules import Credential, Right
-from node.facade import Service
-from node.ports.errors import NodeError
+from node.common.ports.errors import NodeError
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.records.access.rules import Credential, Right
+from node.service.facade import Service
+from node.service.workers.links import Links
 from node.service.write.command import Command
-from node.workers.links import Links
 
 REFS_MAX = 3
 """A push of more refs is a copy or a script's, and gets no hints."""

@@ -8,11 +8,11 @@ from api.git.exchange import GitExchange
 from api.incomplete import require_complete
 from api.problems import Problem, problem
 from api.readmission import admit_again
-from node.facade import Service
-from node.ports.errors import ReadUnavailable, RepositoryAbsent
+from node.common.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason, reason_of
 from node.protocol.model.register import Register
+from node.service.facade import Service
 from node.service.read.reads import Consistency
 
 _CONSISTENCY = CONSISTENCY_HEADER.lower().encode()

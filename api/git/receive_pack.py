@@ -29,11 +29,7 @@ from api.git.unadvertised_refs import (
 from api.outpost_routing import region_of
 from api.problems import Problem
 from api.request_log import RequestLogEntry, RequestResult
-from node.access.protection.shown_refs import ShownRefs
-from node.access.rules import Credential, Ruling
-from node.config import Config
-from node.facade import Service
-from node.ports.errors import (
+from node.common.ports.errors import (
     AccessRefused,
     DiskRefused,
     NodeError,
@@ -42,7 +38,8 @@ from node.ports.errors import (
     PreReceiveFailed,
     RepositoryAbsent,
 )
-from node.ports.objects import EMPTY_PACK
+from node.common.ports.objects import EMPTY_PACK
+from node.config import Config
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import TxnId
 from node.protocol.model.names import (
@@ -53,6 +50,9 @@ from node.protocol.model.names import (
     RepositoryName,
 )
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
+from node.records.access.protection.shown_refs import ShownRefs
+from node.records.access.rules import Credential, Ruling
+from node.service.facade import Service
 from node.service.read.reads import Consistency
 from node.service.write.client_wait import ClientLeft
 from node.service.write.command import Arrival, Command, PushRequest

@@ -10,8 +10,8 @@ from types import MappingProxyType
 
 from api.addresses import transaction_path
 from api.git.pkt import FLUSH_PKT, pkt
+from node.common.ports.errors import Busy, NodeError, PreReceiveFailed
 from node.common.text.printable import printable
-from node.ports.errors import Busy, NodeError, PreReceiveFailed
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.service.write.command import Command
 

@@ -17,10 +17,10 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from node.access.protection.shown_refs import ShownRefs
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.names import NameRefused, check_deletable_ref
 from node.protocol.model.outpost_refs import KEPT_PREFIXES, is_kept_ref, recovered_ref
+from node.records.access.protection.shown_refs import ShownRefs
 from node.service.write.command import Command
 
 

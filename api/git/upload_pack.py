@@ -26,12 +26,12 @@ from api.git.fetch_request import (
 from api.git.guest_fetch import restricted
 from api.git.pkt import FLUSH_PKT
 from api.request_log import RequestLogEntry, RequestResult
-from node.access.rules import Credential
+from node.common.ports.errors import FetchFailed, FetchRefused, NodeError, RepositoryAbsent, TooSlow
+from node.common.ports.stored import Stored
 from node.config import Config
-from node.facade import Service
-from node.ports.errors import FetchFailed, FetchRefused, NodeError, RepositoryAbsent, TooSlow
-from node.ports.stored import Stored
 from node.protocol.model.register import Register
+from node.records.access.rules import Credential
+from node.service.facade import Service
 from node.service.read.shared_answer import Waiting
 from node.service.read.upload_pack import UploadPackRequest
 

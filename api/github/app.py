@@ -26,7 +26,7 @@ from api.rest.bodies import check_media_type
 from api.server.middleware import RequestMiddleware, noted
 from api.web.addresses import ADMIN, FETCH, WRITE
 from api.web.app import Web
-from node.access.rules import Right
+from node.records.access.rules import Right
 
 
 class Route:

@@ -16,9 +16,9 @@ from api.web.downloads import ARCHIVES, TEXT, Blob, download, download_archive
 from api.web.revisions import Rev
 from node.protocol.model.ids import RefName
 from node.protocol.model.object_format import OID_PATTERN
-from node.workers.git import literal_pattern
-from node.workers.objects.calls import CallResult, NewMerge
-from node.workers.revisions import link_name
+from node.service.workers.git import literal_pattern
+from node.service.workers.objects.calls import CallResult, NewMerge
+from node.service.workers.revisions import link_name
 
 COMMIT_FILES = 300
 """GitHub's page size for the files of a commit."""

@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 
 from api.github.request import ApiRequest
 from api.problems import problem
-from node.access.rules import Right
+from node.records.access.rules import Right
 from node.service.metadata.records import Origin
 
 _Text = Annotated[str, Meta(min_length=1, max_length=255)]

@@ -14,7 +14,7 @@ from api.problems import problem
 from api.request_log import log_entry_of
 from api.site import SITE, chosen_site
 from api.web.page_request import SPENT
-from node.workers.lanes import Spent
+from node.service.workers.lanes import Spent
 
 _CONSISTENCY = CONSISTENCY_HEADER.lower().encode()
 _INHERITED = frozenset(

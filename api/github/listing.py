@@ -16,13 +16,13 @@ from typing import NamedTuple
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.rest.parameters import PAGE_MAX
-from node.access.reach import Reach
-from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import CLUSTER, Right, right_to_record
-from node.access.terms import Term
-from node.access.visibility import VISIBILITIES
 from node.protocol.model.ids import RepoId, number_of
 from node.protocol.model.register import Register
+from node.records.access.reach import Reach
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import CLUSTER, Right, right_to_record
+from node.records.access.terms import Term
+from node.records.access.visibility import VISIBILITIES
 
 COUNTED_MAX = 20_000
 """The maximum number of repositories to count beyond the requested page."""

@@ -23,11 +23,11 @@ from api.rest.outcomes import committed, note, unconfirmed
 from api.rest.parameters import KeyHeader, Name, key_of
 from api.rest.router import RestRouter
 from api.web.revisions import Rev
-from node.answers.outcomes import PARENT, FilesCommitted, Unsettled
+from node.common.answers.outcomes import PARENT, FilesCommitted, Unsettled
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
-from node.workers.objects.calls import CallResult, CommitFiles, CommitTarget
+from node.service.workers.objects.calls import CallResult, CommitFiles, CommitTarget
 
 _PROBLEMS = (
     "bad-name",

@@ -12,16 +12,16 @@ from api.git.exchange import take_txn
 from api.github.request import ApiRequest
 from api.problems import Problem, ProblemType, problem
 from api.rest.outcomes import note, raise_aborted
-from node.ports.errors import PackRefused, PreReceiveFailed
-from node.ports.objects import EMPTY_PACK
+from node.common.ports.errors import PackRefused, PreReceiveFailed
+from node.common.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import check_writable_ref
 from node.protocol.model.reasons import Reason
 from node.service.records.notes import notes_of
+from node.service.workers.objects.calls import CallResult
 from node.service.write.command import Command, PushRequest
 from node.service.write.lfs_pointers import OPTION as MISSING_FILES_OPTION
-from node.workers.objects.calls import CallResult
 
 TRIES = 12
 PAUSE_S = 0.01

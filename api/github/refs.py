@@ -14,15 +14,15 @@ from api.github.settings import status_checks
 from api.problems import problem
 from api.rest.ref_pages import REFS_INLINE_MAX
 from api.web.revisions import Rev
-from node.access.protection.protect import Rule
-from node.access.protection.ref_patterns import lookup
 from node.common.tasks import offloaded
-from node.github.values import Json, escaped
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX, check_deletable_ref, check_writable_ref
 from node.protocol.model.outpost_refs import visible
-from node.workers.objects.calls import CallResult, Sha
-from node.workers.objects.shapes import short_ref
+from node.records.access.protection.protect import Rule
+from node.records.access.protection.ref_patterns import lookup
+from node.service.github.values import Json, escaped
+from node.service.workers.objects.calls import CallResult, Sha
+from node.service.workers.objects.shapes import short_ref
 
 REFS_PER_PAGE = 1000
 

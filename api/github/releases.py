@@ -26,15 +26,15 @@ from api.lfs.problems import lfs_problem, problem_of
 from api.problems import problem
 from api.web.releases import download_asset, visible_releases
 from api.web.revisions import default_branch
-from node.access.protection import protect
+from node.common.ports.errors import DiskFull, FileRefused
 from node.common.text.asset_name import NAME_LENGTH_MAX, asset_name
-from node.github.values import Json, timestamp
-from node.ports.errors import DiskFull, FileRefused
 from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import check_writable_ref
+from node.records.access.protection import protect
+from node.service.github.values import Json, timestamp
 from node.service.metadata.edits import NewTag
 from node.service.metadata.latest import UNRANKED, rank_of
 from node.service.metadata.records import created_ms_of
@@ -47,7 +47,7 @@ from node.service.metadata.releases import (
     latest_of,
     withholding,
 )
-from node.workers.objects.calls import CallResult
+from node.service.workers.objects.calls import CallResult
 
 TAG_POLL_S = 0.25
 TAG_POLLS = 20

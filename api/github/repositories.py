@@ -16,19 +16,19 @@ from api.github.request import PREFIX, ApiRequest, from_terraform
 from api.github.settings import fixed, merging
 from api.problems import Problem, problem
 from api.web.frame import forks_among
-from node.access.merge_settings import settings_in
-from node.access.records import Group, RecordRefused
-from node.access.rules import CLUSTER, Right
-from node.access.terms import Term
-from node.access.visibility import Visibility, patch_for
+from node.common.ports.errors import AccessRefused, QuotaExceeded
 from node.config import Config
-from node.github import repositories as shapes
-from node.github.values import Json, timestamp
-from node.ports.errors import AccessRefused, QuotaExceeded
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import OwnerId, number_of
 from node.protocol.model.names import RepositoryName, check_owner
 from node.protocol.model.register import Register
+from node.records.access.merge_settings import settings_in
+from node.records.access.records import Group, RecordRefused
+from node.records.access.rules import CLUSTER, Right
+from node.records.access.terms import Term
+from node.records.access.visibility import Visibility, patch_for
+from node.service.github import repositories as shapes
+from node.service.github.values import Json, timestamp
 
 PERMISSIONS = {
     "pull": Right.FETCH,

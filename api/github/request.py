@@ -27,27 +27,27 @@ from api.site import base_url
 from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.revisions import Rev, rev_of
-from node.access import rules
-from node.access.mail import commit_address
-from node.access.protection.protect import Rule, rules_of
-from node.access.records import RepositoryRecord
-from node.access.rules import ANONYMOUS, Right
-from node.access.state import AccessState
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.pacing import Pacing
 from node.common.platform.capacity import Capacity
 from node.common.tasks import offloaded
 from node.config import Config
-from node.facade import Service
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.timing import Timing
+from node.records.access import rules
+from node.records.access.mail import commit_address
+from node.records.access.protection.protect import Rule, rules_of
+from node.records.access.records import RepositoryRecord
+from node.records.access.rules import ANONYMOUS, Right
+from node.records.access.state import AccessState
+from node.service.facade import Service
 from node.service.read.reads import Consistency
-from node.workers.lanes import Lanes
-from node.workers.objects.calls import Call, CallResult, Refused, decoded
-from node.workers.pool import Workers
+from node.service.workers.lanes import Lanes
+from node.service.workers.objects.calls import Call, CallResult, Refused, decoded
+from node.service.workers.pool import Workers
 
 PREFIX = "/api/v3"
 JSON = "application/json; charset=utf-8"
@@ -316,7 +316,7 @@ class ApiRequest(PageRequest):
     async def run(
         self, operation: str, rev: Rev = NO_REV, path: str = "", base: Rev = NO_REV, **more: Any
     ) -> CallResult:
-        """Runs one of ``node.workers.objects.operations``.
+        """Runs one of ``node.service.workers.objects.operations``.
         Raises ``Problem`` if the operation is refused."""
         call = partial(
             Call,

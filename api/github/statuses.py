@@ -12,10 +12,10 @@ from api.github.repositories import user_of
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.web.contents import run_page
+from node.common.ports.errors import RepositoryAbsent
 from node.common.tasks import INLINE_MAX
-from node.github.values import Json, timestamp
-from node.ports.errors import RepositoryAbsent
 from node.protocol.model.candidate_refs import CANDIDATE_BRANCH_PREFIX
+from node.service.github.values import Json, timestamp
 from node.service.metadata import statuses
 from node.service.metadata.required import rights_of_report
 from node.service.metadata.statuses import State, Status
@@ -23,7 +23,7 @@ from node.service.metadata.summary import Summarizer
 from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency
 from node.service.routing import to_first_voter
-from node.workers.revisions import FULL_ID
+from node.service.workers.revisions import FULL_ID
 
 
 class _NewStatus(Struct):

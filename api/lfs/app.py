@@ -21,8 +21,8 @@ from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from node.common.text.printable import printable_lines
 from node.config import Config
-from node.facade import Service
 from node.protocol.model.names import RepositoryName
+from node.service.facade import Service
 from node.service.routing import allow_stand_in
 
 PATH = re.compile(r"/([^/]+)/([^/]+)\.git/info/lfs/(.*)", re.DOTALL)

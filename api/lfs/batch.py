@@ -15,13 +15,13 @@ from api.lfs.problems import problem_of
 from api.outpost_routing import region_of
 from api.problems import problem
 from api.site import base_url
-from node.access.credentials.tickets import LIFETIME_S
-from node.access.rules import Credential, Right
+from node.cluster.replica.transfer.availability import REPAIR_ADVICE
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.transfer.availability import REPAIR_ADVICE
+from node.records.access.credentials.tickets import LIFETIME_S
+from node.records.access.rules import Credential, Right
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency
 

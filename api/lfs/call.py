@@ -12,15 +12,15 @@ from api.git.exchange import GitExchange
 from api.lfs.problems import lfs_problem
 from api.problems import problem
 from api.rate_limiter import RateLimiter
-from node.access.rules import Credential, Right, Who
+from node.common.ports.errors import RepositoryAbsent
 from node.common.text.files import InvalidFile, decode
 from node.config import Config
-from node.facade import Service
-from node.ports.errors import RepositoryAbsent
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
+from node.records.access.rules import Credential, Right, Who
+from node.service.facade import Service
 from node.service.read.reads import Bounded, Consistency
 
 MEDIA_TYPE = b"application/vnd.git-lfs+json"

@@ -17,9 +17,9 @@ import msgspec
 from api.lfs.call import Call
 from api.lfs.problems import lfs_problem
 from api.problems import problem
-from node.access.rules import Right, owns_lock
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.lfs import Lock
+from node.records.access.rules import Right, owns_lock
 
 PAGE = 1000
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 from api.git import problems as git
 from api.problems import Problem, ProblemType, problem
 from api.ranges import BAD_RANGE
-from node.ports.errors import (
+from node.common.ports.errors import (
     BucketUnavailable,
     DiskFull,
     FileRefused,

@@ -11,9 +11,9 @@ from api.lfs.call import Call
 from api.lfs.download import content_of, part_to_send
 from api.lfs.problems import lfs_problem
 from api.ranges import UNTRUSTED
-from node.access.rules import Right
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
+from node.records.access.rules import Right
 from node.service.lfs.small_uploads import is_small
 
 

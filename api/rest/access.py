@@ -38,16 +38,7 @@ from api.rest.parameters import (
     write_cursor,
 )
 from api.rest.router import RestRouter
-from node.access import changes
-from node.access.credentials.tokens import MINUTES_MAX
-from node.access.log import RecordChange, concerns
-from node.access.offboarding import effects
-from node.access.protection.ref_patterns import LIMIT_PATTERNS_MAX
-from node.access.reach import editable
-from node.access.records import ACCESS_REPOSITORY, check_name, for_logs
-from node.access.roles import role_of_account, roles_of, visible_to
-from node.access.rules import CLUSTER, Right, client_of, right_of, right_to_record
-from node.answers.access import (
+from node.common.answers.access import (
     AccessChange,
     AccessChanged,
     AccessLog,
@@ -58,15 +49,24 @@ from node.answers.access import (
     TokenMade,
     WhoAmI,
 )
-from node.answers.effects import Effect
-from node.answers.outcomes import Unsettled
+from node.common.answers.effects import Effect
+from node.common.answers.outcomes import Unsettled
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.common.period import Period
 from node.common.text.access_records import shown_change
 from node.config import Config
-from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import FULL_NAME_LENGTH_MAX, RESTORE_KEY_PREFIX, check_owner
+from node.records.access import changes
+from node.records.access.credentials.tokens import MINUTES_MAX
+from node.records.access.log import RecordChange, concerns
+from node.records.access.offboarding import effects
+from node.records.access.protection.ref_patterns import LIMIT_PATTERNS_MAX
+from node.records.access.reach import editable
+from node.records.access.records import ACCESS_REPOSITORY, check_name, for_logs
+from node.records.access.roles import role_of_account, roles_of, visible_to
+from node.records.access.rules import CLUSTER, Right, client_of, right_of, right_to_record
+from node.service.facade import Service
 from node.service.read.reads import Consistency
 from node.service.records.access_edits import TokenRequest
 from node.service.records.settlement import Choice

@@ -5,10 +5,17 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Any
 
-from node.access import parts
-from node.access.offboarding.removed import without_removed
-from node.access.records import Record, as_json, collections_of, encode, parts_of, with_fields
-from node.access.state import AccessState
+from node.records.access import parts
+from node.records.access.offboarding.removed import without_removed
+from node.records.access.records import (
+    Record,
+    as_json,
+    collections_of,
+    encode,
+    parts_of,
+    with_fields,
+)
+from node.records.access.state import AccessState
 
 PAGE_BYTES_MAX = 1024**2
 ENTRY_BYTES = 200

@@ -14,7 +14,7 @@ from pydantic_core import to_json
 from api.etags import REVALIDATE, etag_of, is_cached
 from api.freshness import consistency_headers, position_headers
 from api.rest.openapi import IF_NONE_MATCH, with_etag
-from node.answers.common import Time
+from node.common.answers.common import Time
 from node.protocol.model.register import Register
 from node.service.read.reads import ReadConsistency
 
@@ -22,7 +22,7 @@ from node.service.read.reads import ReadConsistency
 def answer(
     body: Mapping[str, object], status: int = 200, headers: Mapping[str, str] | None = None
 ) -> Response:
-    """Builds a JSON response from one of the types in ``node.answers``.
+    """Builds a JSON response from one of the types in ``node.common.answers``.
     The fields keep their order, and none is added."""
     return Response(
         to_json(body, inf_nan_mode="null"),

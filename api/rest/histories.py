@@ -4,7 +4,7 @@ from base64 import b64encode
 from collections.abc import Sequence
 
 from api.rest.answers import at
-from node.answers.history import (
+from node.common.answers.history import (
     CertificateState,
     Entry,
     HandoverState,

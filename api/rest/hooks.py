@@ -12,15 +12,15 @@ from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.access.hooks.hook_events import EVENTS, PUSH, SentEventName
-from node.access.hooks.hooks import PATTERNS_MAX, URL_LENGTH_MAX
-from node.access.protection.ref_patterns import LIMIT_PATTERNS_MAX
-from node.answers.access import AccessChanged
-from node.answers.hooks import HookList, HookMade, HookShown, HookTested
-from node.answers.outcomes import Unsettled
+from node.common.answers.access import AccessChanged
+from node.common.answers.hooks import HookList, HookMade, HookShown, HookTested
+from node.common.answers.outcomes import Unsettled
 from node.config import Config
-from node.facade import Service
 from node.protocol.model.reasons import code_of
+from node.records.access.hooks.hook_events import EVENTS, PUSH, SentEventName
+from node.records.access.hooks.hooks import PATTERNS_MAX, URL_LENGTH_MAX
+from node.records.access.protection.ref_patterns import LIMIT_PATTERNS_MAX
+from node.service.facade import Service
 from node.service.hooks.webhook_states import HookState
 from node.service.hooks.webhooks import PAGE
 

@@ -10,14 +10,14 @@ from api.rest.answers import TaggedRoute, answer, link_next, time_text
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.access import parts
-from node.access.credentials.ssh_keys import Key
-from node.access.credentials.tokens import Token
-from node.access.records import keys_of, tokens_of
-from node.access.rules import Credential, Right, client_of
-from node.answers.access import CredentialUse, LastUsePage
-from node.facade import Service
+from node.common.answers.access import CredentialUse, LastUsePage
 from node.protocol.model.names import FULL_NAME_LENGTH_MAX, RepositoryName, check_owner
+from node.records.access import parts
+from node.records.access.credentials.ssh_keys import Key
+from node.records.access.credentials.tokens import Token
+from node.records.access.records import keys_of, tokens_of
+from node.records.access.rules import Credential, Right, client_of
+from node.service.facade import Service
 
 Holder = Annotated[
     str,

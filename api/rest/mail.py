@@ -8,9 +8,9 @@ from api.rest.answers import TaggedRoute, answer
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, documented
 from api.rest.router import RestRouter
-from node.answers.mail import MailTested
+from node.common.answers.mail import MailTested
 from node.config import Config
-from node.facade import Service
+from node.service.facade import Service
 
 
 class _TestBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):

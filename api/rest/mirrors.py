@@ -13,21 +13,21 @@ from api.rest.hooks import HOOK_PROPERTIES
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.access.hooks.hooks import OVERWRITES_MAX, PATTERNS_MAX, URL_LENGTH_MAX, ConflictId
-from node.access.hooks.mirrors import TOKEN_BYTES_MAX
-from node.access.protection.ref_patterns import LIMIT_PATTERNS_MAX
-from node.answers.access import AccessChanged
-from node.answers.mirrors import (
+from node.common.answers.access import AccessChanged
+from node.common.answers.mirrors import (
     MirrorConflictShown,
     MirrorList,
     MirrorMade,
     MirrorProblemShown,
     MirrorShown,
 )
-from node.answers.outcomes import Unsettled
+from node.common.answers.outcomes import Unsettled
 from node.config import Config
-from node.facade import Service
 from node.protocol.model.ids import ZERO_OID
+from node.records.access.hooks.hooks import OVERWRITES_MAX, PATTERNS_MAX, URL_LENGTH_MAX, ConflictId
+from node.records.access.hooks.mirrors import TOKEN_BYTES_MAX
+from node.records.access.protection.ref_patterns import LIMIT_PATTERNS_MAX
+from node.service.facade import Service
 from node.service.hooks.mirror_states import MirrorProblem, MirrorState
 from node.service.hooks.mirrors import PAGE
 

@@ -11,8 +11,8 @@ from api.rest.answers import TaggedRoute, answer, link_next
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Cursor, Fresh, Limit, Name, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.answers.repositories import MissingFilePage
-from node.facade import Service
+from node.common.answers.repositories import MissingFilePage
+from node.service.facade import Service
 from node.service.read.reads import Consistency
 
 SEARCH_WAIT_S = 1.5

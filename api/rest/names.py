@@ -24,12 +24,12 @@ from api.rest.parameters import (
     write_cursor,
 )
 from api.rest.router import RestRouter
-from node.answers.names import Named, Trashed, TrashPage, TrashSettings
-from node.answers.outcomes import Unsettled
+from node.common.answers.names import Named, Trashed, TrashPage, TrashSettings
+from node.common.answers.outcomes import Unsettled
 from node.config import Config
-from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import FULL_NAME_LENGTH_MAX, RepositoryName
+from node.service.facade import Service
 from node.service.records.notes import changes_in
 from node.service.repositories.names import TRASH_DAYS_MAX
 

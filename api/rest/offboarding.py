@@ -15,8 +15,7 @@ from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import CURSOR_LENGTH_MAX, Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.access.rules import has_left
-from node.answers.offboarding import (
+from node.common.answers.offboarding import (
     LEFTOVERS_SHOWN,
     DeparturePage,
     Leftover,
@@ -24,8 +23,9 @@ from node.answers.offboarding import (
     TrashRevocations,
 )
 from node.config import Config
-from node.facade import Service
 from node.protocol.model.names import check_owner
+from node.records.access.rules import has_left
+from node.service.facade import Service
 from node.service.offboarding.offboarding import EffectPage, OffboardingRequest, remedy_of
 
 Owner = Annotated[

@@ -19,9 +19,9 @@ from pydantic import BaseModel, ConfigDict, Field, create_model
 
 from api.etags import REVALIDATE
 from api.problems import CONTENT_TYPE, KINDS
-from node.answers.common import DIGEST, EXAMPLES, TXN, Default
-from node.answers.outcomes import Unsettled
-from node.answers.problems import Problem
+from node.common.answers.common import DIGEST, EXAMPLES, TXN, Default
+from node.common.answers.outcomes import Unsettled
+from node.common.answers.problems import Problem
 
 COMMON_PROBLEMS: tuple[str, ...] = (
     "bad-framing",

@@ -8,8 +8,8 @@ from api.addresses import transaction_path
 from api.problems import code_field, problem
 from api.request_log import log_entry_of
 from api.rest.answers import answer
-from node.answers.common import Noted
-from node.answers.outcomes import CommittedChange, NodeVote, Unsettled
+from node.common.answers.common import Noted
+from node.common.answers.outcomes import CommittedChange, NodeVote, Unsettled
 from node.protocol.consensus.outcome import Outcome, OutcomeKind, VoterReport
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName

@@ -16,16 +16,16 @@ from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Fresh, Limit, Name, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.answers.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
-from node.catalog.node_edits import REGION_PATTERN
-from node.catalog.repositories import Writes, requested_name
+from node.common.answers.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
+from node.common.ports.errors import RepositoryAbsent
 from node.config import Config
-from node.facade import Service
-from node.outposts.service import OutpostState
-from node.ports.errors import RepositoryAbsent
 from node.protocol.model.names import CONFLICTS_PREFIX, RepositoryName
 from node.protocol.model.outpost_refs import Policy, conflict_of
 from node.protocol.reports import OutpostReport
+from node.records.catalog.node_edits import REGION_PATTERN
+from node.records.catalog.repositories import Writes, requested_name
+from node.service.facade import Service
+from node.service.outposts.service import OutpostState
 
 _ONE = "/repos/{owner}/{repo}"
 

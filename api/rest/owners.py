@@ -11,10 +11,10 @@ from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, ReuseName, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.answers.names import OwnerRenamed, RenamePage, UnfinishedRename
+from node.common.answers.names import OwnerRenamed, RenamePage, UnfinishedRename
 from node.config import Config
-from node.facade import Service
 from node.protocol.model.names import check_owner
+from node.service.facade import Service
 
 Owner = Annotated[str, Path(description="An account or a group.", examples=["alice"])]
 

@@ -12,12 +12,17 @@ from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Name
 from api.rest.repository_writes import COMMIT_ID, COMMITS_MAX, Permanent
 from api.rest.router import RestRouter
-from node.access.records import SYSTEM
-from node.answers.previews import FILES_LISTED_MAX, DeletionPreview, LargeFileSet, SweepPreview
-from node.catalog import wiki_edits
-from node.facade import Service
+from node.common.answers.previews import (
+    FILES_LISTED_MAX,
+    DeletionPreview,
+    LargeFileSet,
+    SweepPreview,
+)
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
+from node.records.access.records import SYSTEM
+from node.records.catalog import wiki_edits
+from node.service.facade import Service
 from node.service.read.reads import Consistency
 
 Now = Annotated[Literal["true", "false"], Query(description="Keep only what refs reach now.")]

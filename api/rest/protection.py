@@ -6,9 +6,9 @@ from api.rest.answers import TaggedRoute, answer
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name
 from api.rest.router import RestRouter
-from node.access.protection.protect import Rule, rules_of
-from node.answers.access import ProtectionRule, ProtectionRules
-from node.facade import Service
+from node.common.answers.access import ProtectionRule, ProtectionRules
+from node.records.access.protection.protect import Rule, rules_of
+from node.service.facade import Service
 from node.service.read.reads import Consistency
 
 

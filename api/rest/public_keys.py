@@ -16,14 +16,14 @@ from fastapi import Request, Response
 from api.rest.answers import answer
 from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
-from node.access.credentials.ssh_keys import fingerprint_of_line
-from node.answers.nodes import Authorities, Ssh
+from node.common.answers.nodes import Authorities, Ssh
+from node.common.crypto.authority import CA, read_certificates
+from node.common.crypto.certificates import issued_by_cluster
+from node.common.crypto.keys import KeyRefused
 from node.common.text.hosts import canonical_host
 from node.config import Config
-from node.crypto.authority import CA, read_certificates
-from node.crypto.certificates import issued_by_cluster
-from node.crypto.keys import KeyRefused
-from node.facade import Service
+from node.records.access.credentials.ssh_keys import fingerprint_of_line
+from node.service.facade import Service
 
 SSH_PATH = "/-/ssh"
 

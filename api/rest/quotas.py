@@ -9,10 +9,10 @@ from api.rest.answers import TaggedRoute, answer
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name
 from api.rest.router import RestRouter
-from node.access.rules import Right
-from node.answers.access import Quota
-from node.facade import Service
+from node.common.answers.access import Quota
 from node.protocol.model.names import check_owner
+from node.records.access.rules import Right
+from node.service.facade import Service
 from node.service.read.reads import Consistency
 
 Owner = Annotated[str, Path(description="An account or a group.", examples=["alice"])]

@@ -29,11 +29,8 @@ from api.rest.parameters import (
 )
 from api.rest.ref_pages import RefPages
 from api.rest.router import RestRouter
-from node.access.protection.shown_refs import ShownRefs
-from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import Right, Who, right_of
-from node.answers.history import HistoryAnswer
-from node.answers.repositories import (
+from node.common.answers.history import HistoryAnswer
+from node.common.answers.repositories import (
     Listed,
     PushLimits,
     RefPage,
@@ -46,11 +43,14 @@ from node.answers.repositories import (
 )
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.config import Config
-from node.facade import Service
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName, check_repo_id
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
+from node.records.access.protection.shown_refs import ShownRefs
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import Right, Who, right_of
+from node.service.facade import Service
 from node.service.read.incomplete import unfinished_command
 from node.service.read.reads import Consistency
 

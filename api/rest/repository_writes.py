@@ -19,12 +19,8 @@ from api.rest.openapi import BODY_PROBLEMS, WRITE_PROBLEMS, Responses, documente
 from api.rest.outcomes import committed, note, noted, unconfirmed
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, KeyHeader, Name, ReuseName, key_of
 from api.rest.router import RestRouter
-from node.access.records import RecordRefused
-from node.answers.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
-from node.catalog.repositories import requested_name
-from node.catalog.used_names import NameUsed
+from node.common.answers.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
 from node.config import Config
-from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName
@@ -35,6 +31,10 @@ from node.protocol.model.names import (
     check_writable_ref,
 )
 from node.protocol.model.object_format import ObjectFormat
+from node.records.access.records import RecordRefused
+from node.records.catalog.repositories import requested_name
+from node.records.catalog.used_names import NameUsed
+from node.service.facade import Service
 from node.service.repositories.fork import Forked
 
 Permanent = Annotated[Literal["true", "false"], Query(description="Bypass the trash.")]

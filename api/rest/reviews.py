@@ -13,12 +13,12 @@ from api.rest.answers import TaggedRoute, answer, at, link_next, time_text
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Cursor, Name, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.answers.reviews import MergedPaths, MergedStatus, ReviewRow, ReviewRows
+from node.common.answers.reviews import MergedPaths, MergedStatus, ReviewRow, ReviewRows
 from node.common.period import Period
-from node.facade import Service
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.times import END_MS
-from node.pulls.records import Pull
+from node.records.pulls.records import Pull
+from node.service.facade import Service
 from node.service.pulls import report
 from node.service.pulls.reads import tip_of
 from node.service.read.reads import Consistency

@@ -22,15 +22,15 @@ from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, WRITE_PROBLEMS, 
 from api.rest.outcomes import committed, note, unconfirmed
 from api.rest.parameters import Fresh, Limit, Name
 from api.rest.router import RestRouter
-from node.answers.common import SHA1
-from node.answers.outcomes import Unsettled
-from node.answers.undo import RefChange, Reflog, RefRestored
+from node.common.answers.common import SHA1
+from node.common.answers.outcomes import Unsettled
+from node.common.answers.undo import RefChange, Reflog, RefRestored
 from node.config import Config
-from node.facade import Service
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.object_format import OID_PATTERN, from_spelling
+from node.service.facade import Service
 from node.service.read.reads import Consistency
 from node.service.write.undo import NotRestored, ReflogEntry, reflog, restore_ref
 

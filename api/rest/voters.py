@@ -7,8 +7,8 @@ from api.rest.answers import TaggedRoute, answer
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name
 from api.rest.router import RestRouter
-from node.answers.repositories import Voters
-from node.facade import Service
+from node.common.answers.repositories import Voters
+from node.service.facade import Service
 
 
 class VoterRoutes:

@@ -17,8 +17,8 @@ import asyncio
 from typing import Any
 
 from api.server.limits import Limits
-from node.net import tcp
-from node.net.pace import FORWARDED_S, Pace
+from node.common.net import tcp
+from node.common.net.pace import FORWARDED_S, Pace
 
 
 class ClientTransport(asyncio.Transport):

@@ -16,8 +16,8 @@ before the previous one is answered is dropped, and the connection closes after 
 Timeouts are enforced by one pass over all connections (``Connections.expire``, driven by
 ``server``), not by request timers.
 
-A large body moves in a transfer thread (``node.net.bulk``). Its framing and its deadlines stay
-here.
+A large body moves in a transfer thread (``node.common.net.bulk``). Its framing and its deadlines
+stay here.
 """
 
 import asyncio
@@ -40,11 +40,11 @@ from api.server.limits import Limits
 from api.server.trusted_proxies import TrustedProxies
 from api.streams import PASSED_ON, piece_in
 from node.common.counts import Load
+from node.common.net.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES, BulkLayer
+from node.common.net.bulk.piece_size import show_unsent_bytes
 from node.common.platform.system import TCP_NOTSENT_LOWAT
+from node.common.ports.stored import Stored
 from node.common.text.hosts import parse_address
-from node.net.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES, BulkLayer
-from node.net.bulk.piece_size import show_unsent_bytes
-from node.ports.stored import Stored
 
 UNSENT_BYTES = 64 * 1024
 """Limits the unsent data in a socket's kernel buffer. By default, the kernel buffers up to 4 MB,

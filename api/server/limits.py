@@ -1,14 +1,14 @@
 """Defines the timeouts, sizes and counts that limit each client connection.
 
-The application's own limits (JSON, packs, fetches) are settings in ``node.config``. The ones here
-belong to HTTP itself, and cite the defaults of other servers as precedents. ``Limits.of`` combines
-both sets of limits.
+The application's own limits (JSON, packs, fetches) are settings in ``node.config``. The ones
+here belong to HTTP itself, and cite the defaults of other servers as precedents. ``Limits.of``
+combines both sets of limits.
 """
 
 from dataclasses import dataclass, replace
 
+from node.common.net import pace
 from node.config import Config
-from node.net import pace
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,16 +24,9 @@ from api.freshness import position_headers
 from api.hosts import check_host
 from api.problems import KINDS, Problem, code_field, problem, request_id_of
 from api.request_log import RequestLog, RequestLogEntry, log_entry_of
-from node.access import exemptions
-from node.access.basis import BasisChanged
-from node.access.edit import HookAbsent, HookExists, LabelTaken, TokenExists
-from node.access.records import RecordRefused
-from node.answers.expiries import WARNING_HEADER
-from node.catalog.repository_edits import NameTaken
-from node.catalog.used_names import NameUsed
-from node.config import Config
-from node.membership.upgrade import UpgradeRefused
-from node.ports.errors import (
+from node.cluster.membership.upgrade import UpgradeRefused
+from node.common.answers.expiries import WARNING_HEADER
+from node.common.ports.errors import (
     AccessRefused,
     ArchiveRefused,
     Busy,
@@ -46,9 +39,16 @@ from node.ports.errors import (
     StorageError,
     VersionNotReached,
 )
+from node.config import Config
 from node.protocol.model.names import NameRefused
 from node.protocol.model.reasons import code_of
-from node.pulls.errors import HeadMoved, NotMergeable, PullAbsent
+from node.records.access import exemptions
+from node.records.access.basis import BasisChanged
+from node.records.access.edit import HookAbsent, HookExists, LabelTaken, TokenExists
+from node.records.access.records import RecordRefused
+from node.records.catalog.repository_edits import NameTaken
+from node.records.catalog.used_names import NameUsed
+from node.records.pulls.errors import HeadMoved, NotMergeable, PullAbsent
 from node.service.access.authorizer import shown_exemption
 from node.service.offboarding.offboarding import OwnerAbsent
 

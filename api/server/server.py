@@ -33,12 +33,12 @@ from api.server.limits import Limits
 from api.server.proxy_protocol import HeaderLayer
 from api.server.tls import TlsLayer
 from api.server.trusted_proxies import TrustedProxies
+from node.common.crypto.peer_tls import PeerTls
+from node.common.crypto.tls import ServerCertificate
+from node.common.net.bulk.layer import BulkLayer
+from node.common.net.listeners import open_listener
 from node.common.tasks import cancel_all
 from node.config import Config
-from node.crypto.peer_tls import PeerTls
-from node.crypto.tls import ServerCertificate
-from node.net.bulk.layer import BulkLayer
-from node.net.listeners import open_listener
 
 BACKLOG = 1024
 TICK_S = 1.0

@@ -14,8 +14,8 @@ from typing import Any
 import structlog
 
 from api.problems import raw_answer
-from node.crypto.peer_tls import ALPN, PeerTls
-from node.net.bulk.tls import TlsState, TlsTransport
+from node.common.crypto.peer_tls import ALPN, PeerTls
+from node.common.net.bulk.tls import TlsState, TlsTransport
 
 HANDSHAKE_RECORD = 22
 

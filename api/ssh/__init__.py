@@ -1,2 +1,2 @@
 """Git over SSH: the listening port, authentication, and commands.
-`node/ssh` implements the SSH protocol itself."""
+`node/service/ssh` implements the SSH protocol itself."""

@@ -13,16 +13,16 @@ from api.git.exchange import GitExchange
 from api.git.fetch_request import BadFetchRequest
 from api.git.pkt import FLUSH_PKT, PACKET_BYTES_MAX, packet_size, packets, pkt
 from api.ssh.call import Call
-from node.access.protection.shown_refs import ShownRefs
-from node.ports.errors import FetchFailed
-from node.ports.object_reader import RemoteArchive
-from node.ports.stored import Stored
+from node.common.ports.errors import FetchFailed
+from node.common.ports.object_reader import RemoteArchive
+from node.common.ports.stored import Stored
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.register import Register
+from node.records.access.protection.shown_refs import ShownRefs
 from node.service.lfs.archive_formats import Form
 from node.service.lfs.archives import LEVEL, Reader
-from node.workers.revisions import resolve
+from node.service.workers.revisions import resolve
 
 _ARGUMENT = re.compile(
     rb"argument (?:--(?:format|prefix)(?:=[^\0]*)?|-[0-9vl]|--verbose|--list|--|[^-\0][^\0]*)"

@@ -19,14 +19,14 @@ from api.problems import new_request_id
 from api.rate_limiter import RateLimiter
 from api.request_log import ReadKind, RequestLog, RequestLogEntry
 from api.ssh.channel import Channel
-from node.access.credentials.expiry import warning
-from node.access.rules import Credential, Right
+from node.common.ports.errors import FetchRefused
 from node.config import Config
-from node.facade import Service
-from node.ports.errors import FetchRefused
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
+from node.records.access.credentials.expiry import warning
+from node.records.access.rules import Credential, Right
+from node.service.facade import Service
 from node.service.list_gate import ListGate
 from node.service.routing import Elsewhere
 

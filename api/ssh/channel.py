@@ -17,17 +17,17 @@ from api.git.exchange import ClientStalled, GitExchange
 from api.git.pkt import FLUSH_PKT, PktParser, Special, framed
 from api.request_log import RequestLogEntry, log_entry_of
 from api.streams import piece_in
+from node.cluster.peers.peers import repeating
+from node.common.net import tcp
+from node.common.net.bulk.piece_size import show_unsent_bytes
+from node.common.net.bulk.pipes import BulkPipe
+from node.common.net.pace import FORWARDED_S, Pace
+from node.common.ports.stored import COPIED_BYTES, Stored
 from node.common.text.printable import printable_lines
 from node.config import Config
-from node.net import tcp
-from node.net.bulk.piece_size import show_unsent_bytes
-from node.net.bulk.pipes import BulkPipe
-from node.net.pace import FORWARDED_S, Pace
-from node.peers.peers import repeating
-from node.ports.stored import COPIED_BYTES, Stored
 from node.protocol.model.ids import TxnId
 from node.protocol.model.object_format import ObjectFormat
-from node.ssh import ipc
+from node.service.ssh import ipc
 
 READ_BYTES = 64 * 1024
 DELIVERY_S = 3600.0

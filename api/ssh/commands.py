@@ -14,14 +14,14 @@ from api.ssh.channel import Channel
 from api.ssh.fetch import fetch_v0, fetch_v2
 from api.ssh.forwarding import forward
 from api.ssh.push import push
-from node.access.credentials.expiry import warning
-from node.access.rules import SELF, Credential, Right
-from node.peers.outages import Patience
-from node.ports.errors import AccessRefused, ReadUnavailable
+from node.cluster.peers.outages import Patience
+from node.common.ports.errors import AccessRefused, ReadUnavailable
 from node.protocol.model.names import BadRepositoryName, RepositoryName
+from node.records.access.credentials.expiry import warning
+from node.records.access.rules import SELF, Credential, Right
 from node.service.list_gate import REFUSAL
 from node.service.routing import Elsewhere, RoutedRequest
-from node.ssh.ipc import Command
+from node.service.ssh.ipc import Command
 
 NOT_AVAILABLE = 127
 """The exit code that a shell uses for an unknown command."""

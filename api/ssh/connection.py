@@ -9,12 +9,12 @@ import structlog
 from api.ssh import commands
 from api.ssh.call import SshContext
 from api.ssh.channel import Channel
-from node.access.rules import Credential, identify
+from node.cluster.peers.outages import Patience
 from node.common.logs import Throttle
 from node.common.tasks import Tasks
-from node.peers.outages import Patience
-from node.ssh import ipc
-from node.ssh.ipc import Broke, Command, Goodbye, Known, Offered, Packet, Proved
+from node.records.access.rules import Credential, identify
+from node.service.ssh import ipc
+from node.service.ssh.ipc import Broke, Command, Goodbye, Known, Offered, Packet, Proved
 
 IDLE_S = 60.0
 """How long a connection may stay open without a command."""

@@ -24,11 +24,11 @@ from api.problems import new_request_id, problem
 from api.request_log import RequestLogEntry
 from api.ssh.call import Failed, SshContext
 from api.ssh.channel import DELIVERY_S, Channel
-from node.access.rules import Credential
-from node.peers.outages import Patience
+from node.cluster.peers.outages import Patience
 from node.protocol.model.ids import RepoId, TxnId
+from node.records.access.rules import Credential
 from node.service.routing import Elsewhere, require_local
-from node.ssh import ipc
+from node.service.ssh import ipc
 
 DATA = b"\x01"
 END = b"\x02"

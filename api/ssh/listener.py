@@ -1,5 +1,5 @@
 """Listens on the SSH port. The node accepts each connection itself, and hands it to a process
-(``node/ssh``).
+(``node/service/ssh``).
 
 The port is open only while the node can serve reads (see ``/readyz``). A closed port makes ``ssh``
 try the host's next address (S9). The port is also closed while the peers report host keys and none
@@ -22,12 +22,12 @@ from api.ssh.call import SshContext
 from api.ssh.connection import SIGNED_IN_MAX, SshConnection
 from api.ssh.connection_limiter import ConnectionLimiter
 from node.common.counts import Load
+from node.common.crypto.host_keys import HostKeys
 from node.common.logs import Throttle
 from node.common.tasks import Tasks
 from node.common.text.hosts import network_of, parse_address
-from node.crypto.host_keys import HostKeys
 from node.service.cluster.readiness import SshState
-from node.ssh.fork_server import ForkServer
+from node.service.ssh.fork_server import ForkServer
 
 SIGNING_IN_MAX = 100
 """The limit on concurrent sign-ins.

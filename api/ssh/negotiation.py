@@ -17,8 +17,8 @@ from api.git.guest_fetch import restricted
 from api.git.pkt import FLUSH_PKT, PktParser, Special, pkt
 from api.git.upload_pack import parse_request
 from api.ssh.call import Call
-from node.ports.errors import TooSlow
-from node.ports.stored import Stored
+from node.common.ports.errors import TooSlow
+from node.common.ports.stored import Stored
 from node.protocol.model.object_format import OID_PATTERN
 from node.protocol.model.register import Register
 from node.service.read.shared_answer import Waiting

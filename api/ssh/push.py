@@ -6,7 +6,7 @@ from api.git import advertise, reads
 from api.git.budget import Share
 from api.git.receive_pack import USE_IMPORT, answer_push, read_commands
 from api.ssh.call import Call
-from node.access.protection.shown_refs import ShownRefs
+from node.records.access.protection.shown_refs import ShownRefs
 
 SILENT_S = 6 * 3600.0
 """How long to wait for the ref updates.

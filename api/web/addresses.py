@@ -41,8 +41,8 @@ from api.web.pulls import new as new_pull
 from api.web.pulls import queue as merge_queue
 from api.web.pushes import pushes, undo
 from api.web.settings import report, settings
-from node.access.mail import UNSUBSCRIBE_PATH
-from node.access.rules import Right
+from node.records.access.mail import UNSUBSCRIBE_PATH
+from node.records.access.rules import Right
 from node.service.mail_choices import CONFIRM_PATH
 
 Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]

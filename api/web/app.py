@@ -27,11 +27,11 @@ from api.web.statuses import with_statuses
 from api.web.streaming import PageStream
 from node.common import manual
 from node.common.platform.machine import Sampler
+from node.common.ports.errors import Busy
 from node.config import Config
-from node.facade import Service
-from node.ports.errors import Busy
+from node.service.facade import Service
 from node.service.routing import Elsewhere
-from node.workers.pool import Workers
+from node.service.workers.pool import Workers
 
 _CLONE_URL = re.compile(r"(/\w[\w.-]*/[\w.-]+?)\.git/?", re.ASCII)
 

@@ -1,7 +1,7 @@
 """The web UI's authorizer: identifies the viewer, checks permissions, and reads the repository.
 
-As for git and REST, ``node/access/rules.py`` decides on every request, before any cache is used.
-Only this authorizer accepts the session cookie.
+As for git and REST, ``node/records/access/rules.py`` decides on every request, before any cache is
+used. Only this authorizer accepts the session cookie.
 """
 
 import asyncio
@@ -21,9 +21,9 @@ from api.web.account.sign_in import COOKIE
 from api.web.addresses import Address
 from api.web.page_request import NotFound, PageRequest
 from api.web.pushes import pushes
-from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Right, Ruling
-from node.ports.errors import AccessRefused, ReadUnavailable
+from node.common.ports.errors import AccessRefused, ReadUnavailable
 from node.protocol.model.names import BadRepositoryName, RepositoryName
+from node.records.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Right, Ruling
 from node.service.read.reads import Consistency
 from node.service.routing import allow_stand_in, require_local
 

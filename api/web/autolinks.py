@@ -4,9 +4,9 @@ an owner."""
 from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.access.autolinks import check_prefix, check_url
-from node.access.records import Record, RecordRefused, autolinks_of
-from node.workers.html.references import Autolinks
+from node.records.access.autolinks import check_prefix, check_url
+from node.records.access.records import Record, RecordRefused, autolinks_of
+from node.service.workers.html.references import Autolinks
 
 
 def for_reader(req: PageRequest) -> Autolinks:

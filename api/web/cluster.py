@@ -13,19 +13,19 @@ from typing import Any
 from api.rest.operations.nodes import shown_nodes
 from api.web.findings import findings
 from api.web.page_request import Page, PageRequest
-from node.access.rules import CLUSTER, Right
-from node.checks.check import Check
-from node.checks.copies import copies_in_words
+from node.cluster.peers.heartbeats import PeerState
 from node.common.platform.installation import installation_of
+from node.common.ports.errors import NodeError
 from node.common.text.wording import counted, duration
-from node.outposts.service import OutpostState
-from node.peers.heartbeats import PeerState
-from node.ports.errors import NodeError
 from node.protocol.model.ids import NodeId
+from node.records.access.rules import CLUSTER, Right
+from node.service.checks.check import Check
+from node.service.checks.copies import copies_in_words
 from node.service.cluster.nodes import ClusterReport
 from node.service.cluster.overview import Activity
 from node.service.cluster.status import NodeState
 from node.service.hooks.webhook_states import HookState
+from node.service.outposts.service import OutpostState
 
 SHOWN = 20
 OUTPOSTS_SHOWN = 50

@@ -8,13 +8,13 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from api.web.page_request import PageRequest
-from node.ports.errors import EditRefused
+from node.common.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
-from node.pulls.owners.file import PLACES
-from node.pulls.owners.names import OwnerNames
-from node.pulls.owners.ownership import PROBLEMS_MAX, Outline
-from node.workers.pulls.commits import WorkerCommits
-from node.workers.repository_jobs import RepositoryJobs
+from node.records.pulls.owners.file import PLACES
+from node.records.pulls.owners.names import OwnerNames
+from node.records.pulls.owners.ownership import PROBLEMS_MAX, Outline
+from node.service.workers.pulls.commits import WorkerCommits
+from node.service.workers.repository_jobs import RepositoryJobs
 
 
 async def notice(req: PageRequest, jobs: RepositoryJobs, commit: str, path: str) -> bytes:

@@ -1,5 +1,5 @@
 """Pages that show a repository's content.
-Each handler defines a job, and a worker renders the body (``node/workers/html``)."""
+Each handler defines a job, and a worker renders the body (``node/service/workers/html``)."""
 
 import re
 from collections.abc import Callable
@@ -23,12 +23,12 @@ from api.web.revisions import (
     rev_of,
     tag_object,
 )
-from node.access.rules import Right
-from node.workers.charsets import visible
-from node.workers.html.job import PageJob, PageResult
-from node.workers.jobs import Job, Result
-from node.workers.links import fits
-from node.workers.repository_jobs import RepositoryJobs
+from node.records.access.rules import Right
+from node.service.workers.charsets import visible
+from node.service.workers.html.job import PageJob, PageResult
+from node.service.workers.jobs import Job, Result
+from node.service.workers.links import fits
+from node.service.workers.repository_jobs import RepositoryJobs
 
 PAGES_MAX = 100_000
 QUERY_LENGTH_MAX = 200

@@ -26,15 +26,15 @@ from api.web.contents import run_page
 from api.web.frame import GUARDS, caching
 from api.web.page_request import Page, PageRequest
 from api.web.revisions import Rev, rev_and_path, rev_of
-from node.ports.errors import Busy, FetchFailed, NodeError, TooSlow
-from node.ports.object_reader import Export
+from node.common.ports.errors import Busy, FetchFailed, NodeError, TooSlow
+from node.common.ports.object_reader import Export
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.object_format import ObjectFormat
 from node.service.lfs.archive_formats import Form
-from node.workers.html.job import PageResult
-from node.workers.jobs import BEYOND_GIT, IMAGES
-from node.workers.revisions import FULL_ID, short_name
+from node.service.workers.html.job import PageResult
+from node.service.workers.jobs import BEYOND_GIT, IMAGES
+from node.service.workers.revisions import FULL_ID, short_name
 
 TEXT = "text/plain; charset=utf-8"
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; sandbox; frame-ancestors 'none'"

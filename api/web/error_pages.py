@@ -7,10 +7,10 @@ from api.ranges import BAD_RANGE
 from api.request_log import log_entry_of
 from api.server.middleware import noted
 from api.web.page_request import NotFound, Page, PageRequest
-from node.access.rules import Ruling
-from node.membership.upgrade import UpgradeRefused
-from node.ports.errors import AccessRefused, BeingRepaired, Busy, RepositoryAbsent
-from node.workers.html.formatting import number
+from node.cluster.membership.upgrade import UpgradeRefused
+from node.common.ports.errors import AccessRefused, BeingRepaired, Busy, RepositoryAbsent
+from node.records.access.rules import Ruling
+from node.service.workers.html.formatting import number
 
 NOTHING = "This page does not exist, or you do not have access to it."
 

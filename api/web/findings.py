@@ -10,22 +10,22 @@ from api.rest.operations.health import ACCESS_UNKNOWN, health_of, why_not_ready
 from api.rest.operations.nodes import shown_nodes
 from api.rest.operations.restoration import shown_restoration
 from api.rest.outposts import shown_outposts
-from node.answers.nodes import Health
-from node.catalog.restoration import restoration_of
-from node.checks import nodes
-from node.checks.backups import scheduled_backups
-from node.checks.check import Check, NodeStatus
-from node.checks.expiries import of_expiring
-from node.checks.health import of_health
-from node.checks.mirrors import of_mirrors
-from node.checks.outposts import of_outpost
-from node.checks.restoration import of_restoration
-from node.checks.webhooks import of_webhooks
+from node.cluster.peers.heartbeats import PeerState
+from node.common.answers.nodes import Health
 from node.common.platform.installation import Installation, installation_of
 from node.common.platform.machine import Sample
 from node.config import Config
-from node.facade import Service
-from node.peers.heartbeats import PeerState
+from node.records.catalog.restoration import restoration_of
+from node.service.checks import nodes
+from node.service.checks.backups import scheduled_backups
+from node.service.checks.check import Check, NodeStatus
+from node.service.checks.expiries import of_expiring
+from node.service.checks.health import of_health
+from node.service.checks.mirrors import of_mirrors
+from node.service.checks.outposts import of_outpost
+from node.service.checks.restoration import of_restoration
+from node.service.checks.webhooks import of_webhooks
+from node.service.facade import Service
 
 CHECKED_MAX = 50
 """How many webhooks, mirrors and outposts are checked."""

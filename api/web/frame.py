@@ -22,14 +22,14 @@ from starlette.responses import Response
 from api.etags import REVALIDATE, etag_of, is_cached
 from api.web import static
 from api.web.page_request import Page, PageRequest
-from node.access.credentials import expiry
-from node.access.rules import Right
-from node.ports.errors import NodeError
+from node.common.ports.errors import NodeError
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.queries import PULLS_MAX
-from node.pulls.people import is_account
-from node.workers.html.formatting import with_times
+from node.records.access.credentials import expiry
+from node.records.access.rules import Right
+from node.records.pulls.people import is_account
+from node.service.workers.html.formatting import with_times
 
 THREAD_ABOVE_BYTES = 48 * 1024
 """A body above this size is hashed and compressed in a thread.

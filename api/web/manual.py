@@ -8,7 +8,7 @@ from api.disconnects import while_connected
 from api.web.frame import PAGE_HEADERS
 from api.web.page_request import NotFound, Page, PageRequest
 from node.common import manual
-from node.workers.html.job import PageJob
+from node.service.workers.html.job import PageJob
 
 QUERY_LENGTH_MAX = 100
 

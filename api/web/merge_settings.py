@@ -3,14 +3,14 @@
 from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.access.merge_methods import METHODS
-from node.access.merge_settings import (
+from node.records.access.merge_methods import METHODS
+from node.records.access.merge_settings import (
     MergeSettings,
     check_compatible,
     inherited_settings,
     settings_in,
 )
-from node.access.records import Record
+from node.records.access.records import Record
 
 
 async def _save(req: PageRequest, fields: Fields) -> None:

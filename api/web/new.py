@@ -11,13 +11,13 @@ from starlette.responses import Response
 from api.web import forms
 from api.web.forms import NotDone, SubmittedForm, Unconfirmed
 from api.web.page_request import Page, PageRequest
-from node.access.rules import CLUSTER, Creation, Right, Ruling
-from node.access.terms import Term
-from node.ports.errors import RepositoryAbsent
+from node.common.ports.errors import RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
+from node.records.access.rules import CLUSTER, Creation, Right, Ruling
+from node.records.access.terms import Term
 from node.service.read.reads import Consistency
 
 _KEY = re.compile(r"[0-9a-f]{32}")

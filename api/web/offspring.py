@@ -6,9 +6,9 @@ from collections.abc import Callable
 from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.access.offboarding.effects import HEADINGS, Effect, revocation_costs
-from node.access.records import Record
 from node.protocol.model.names import check_owner
+from node.records.access.offboarding.effects import HEADINGS, Effect, revocation_costs
+from node.records.access.records import Record
 from node.service.records.settlement import Choice
 
 _PREVIEW = Choice(revoke=True)

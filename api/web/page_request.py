@@ -17,20 +17,20 @@ from api.problems import Problem, problem
 from api.rest.bodies import read_body
 from api.site import base_url
 from api.sub_path import root_of
-from node.access.credentials import sessions
-from node.access.protection.shown_refs import ShownRefs
-from node.access.records import Name
-from node.access.rules import ANONYMOUS, CLUSTER, Credential, Right, Who, right_of
 from node.common.platform.machine import Sampler
 from node.config import Config
-from node.facade import Service
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.workers.html.formatting import environment
-from node.workers.lanes import Spent
-from node.workers.links import Links
-from node.workers.pool import Workers
+from node.records.access.credentials import sessions
+from node.records.access.protection.shown_refs import ShownRefs
+from node.records.access.records import Name
+from node.records.access.rules import ANONYMOUS, CLUSTER, Credential, Right, Who, right_of
+from node.service.facade import Service
+from node.service.workers.html.formatting import environment
+from node.service.workers.lanes import Spent
+from node.service.workers.links import Links
+from node.service.workers.pool import Workers
 
 SPENT = "gitquorum.spent"
 """The key of ``PageRequest.spent`` in the ASGI scope."""

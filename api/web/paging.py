@@ -12,8 +12,8 @@ from urllib.parse import urlencode
 
 from api.web import page_request
 from api.web.page_request import PageRequest
-from node.access import parts
 from node.protocol.model.names import FULL_NAME_LENGTH_MAX
+from node.records.access import parts
 
 SUFFIX = "_from"
 

@@ -1,5 +1,5 @@
 """Turns the references that workers have marked into links, separately for each reader
-(``node/workers/html/references.py``).
+(``node/service/workers/html/references.py``).
 
 <!--ref-->@ada<!--/ref-->          the pull requests of an account, or those that wait for a group
 <!--ref-->#12<!--/ref-->           a pull request
@@ -19,15 +19,15 @@ from functools import partial
 from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.revisions import Rev
-from node.access.rules import Right
 from node.common.lru_cache import LruCache
-from node.ports.errors import NodeError
+from node.common.ports.errors import NodeError
 from node.protocol.model.ids import Position, RepoId
-from node.pulls.owners.names import OwnerNames
-from node.pulls.review_requests import may_be_asked
+from node.records.access.rules import Right
+from node.records.pulls.owners.names import OwnerNames
+from node.records.pulls.review_requests import may_be_asked
 from node.service.pulls.store import closed_ref, open_ref
-from node.workers.html.commit_ids import CommitIdsJob
-from node.workers.links import Links
+from node.service.workers.html.commit_ids import CommitIdsJob
+from node.service.workers.links import Links
 
 LINKS_MAX = 5000
 """How many references of one page are examined."""

@@ -14,10 +14,10 @@ from api.web.downloads import download, is_lost
 from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
 from api.web.revisions import rev_of
-from node.access.rules import Right
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
+from node.records.access.rules import Right
 from node.service.metadata.releases import Asset, Release, latest_of, read_releases
-from node.workers.jobs import RESULT_BYTES_MAX
+from node.service.workers.jobs import RESULT_BYTES_MAX
 
 SHOWN = 10
 

@@ -16,13 +16,13 @@ from api.problems import problem
 from api.web.frame import labels_of
 from api.web.new import may_create
 from api.web.page_request import NotFound, Page, PageRequest
-from node.access.reach import Reach
-from node.access.records import SYSTEM
-from node.access.rules import Right, right_to_record
-from node.access.search import FIELDS, LENGTH_MAX, Search
-from node.ports.journal import Changed
+from node.common.ports.journal import Changed
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import RepositoryName, looks_like_txn
+from node.records.access.reach import Reach
+from node.records.access.records import SYSTEM
+from node.records.access.rules import Right, right_to_record
+from node.records.access.search import FIELDS, LENGTH_MAX, Search
 
 SHOWN = 50
 PAGES_MAX = 1000

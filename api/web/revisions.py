@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 from cachetools import FIFOCache
 
-from node.access.protection.shown_refs import ShownRefs
 from node.protocol.model.ids import Position, RefName, RepoId
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.register import Register
 from node.protocol.model.reserved_refs import without_candidates
-from node.workers.revisions import FULL_ID, link_name, resolve
+from node.records.access.protection.shown_refs import ShownRefs
+from node.service.workers.revisions import FULL_ID, link_name, resolve
 
 MENU_MAX = 30
 """How many branches the menu shows. The refs page lists all of them."""

@@ -8,7 +8,7 @@ placeholders that this module fills in.
 import re
 
 from api.web.page_request import PageRequest, templates
-from node.ports.errors import NodeError
+from node.common.ports.errors import NodeError
 from node.service.metadata.statuses import of_commits
 from node.service.metadata.summary import Summarizer
 

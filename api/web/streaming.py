@@ -18,9 +18,9 @@ from starlette.types import Send
 from api.web.authorization import require_visible
 from api.web.frame import GZIP_EFFORT, PAGE_HEADERS, THREAD_ABOVE_BYTES, accepts_gzip, frame_of
 from api.web.page_request import NotFound, Page, PageRequest
+from node.common.ports.errors import NodeError
 from node.common.tasks import cancel_all
-from node.ports.errors import NodeError
-from node.workers.html.formatting import with_times
+from node.service.workers.html.formatting import with_times
 
 DELAY_S = 0.25
 """How long the first preview is held back, in case the page is nearly finished."""

@@ -8,7 +8,7 @@ from starlette.responses import Response
 from api.web import forms
 from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
-from node.ports.errors import RepositoryAbsent
+from node.common.ports.errors import RepositoryAbsent
 from node.protocol.model.names import RepositoryName, check_repo_id
 
 

@@ -10,8 +10,8 @@ from pathlib import Path
 from bench.large.servers import INDEXES_S
 from bench.real.meter import SETTLE_S_MAX, SETTLED_CORES, tree_s
 from bench.real.servers import with_password
+from node.cli.deploy.local.home import SSH_ABOVE, ClusterNode
 from node.common.commit_graph import is_sound
-from node.deploy.local.home import SSH_ABOVE, ClusterNode
 from tests.support.cluster.gitea import Gitea, gitea
 from tests.support.cluster.tls_cluster import TlsCluster, create_authority, tls_cluster
 from tests.support.values.ssh import new_key

@@ -21,8 +21,8 @@ from pathlib import Path
 
 from bench.ceiling.servers import Endpoint
 from bench.large.servers import Plain
-from node.deploy.authority import CA
-from node.diagnose.selfcheck import git_environment
+from node.cli.deploy.authority import CA
+from node.cli.diagnose.selfcheck import git_environment
 from tests.support.cluster.tls_cluster import HOST
 from tests.support.values.fetches import fetch_request
 from tests.support.values.ssh import ssh_command

@@ -15,10 +15,10 @@ from bench.pulls.seeds import AUTHOR, REVIEWER
 from bench.pulls.servers import GITEA_QUIET_S, GiteaRepository, Repository
 from bench.pulls.servers import on_nodes as repository_on_nodes
 from bench.rounds import Work
-from node.client.rest import request
+from node.cli.client.rest import request
+from node.cluster.housekeeping.indexes import GRAPH_LAG
 from node.common.commit_graph import is_sound
 from node.config import Config
-from node.maintenance.housekeeping.indexes import GRAPH_LAG
 from tests.support.cluster.gitea import Gitea
 from tests.support.cluster.lab import Lab
 from tests.support.values.access import user

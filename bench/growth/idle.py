@@ -14,9 +14,9 @@ from collections.abc import Iterator, Sequence
 import psutil
 
 from bench.growth.curve import Curve, Point, say
+from node.cli.deploy.local import processes
+from node.cli.deploy.running.waiting import why_not_ready
 from node.config import Config
-from node.deploy.local import processes
-from node.deploy.running.waiting import why_not_ready
 from tests.support.cluster.idle_repositories import Idlers, list_idlers, name_of, seed
 from tests.support.cluster.lab import Lab
 from tests.support.waiting import wait

@@ -9,9 +9,9 @@ from statistics import median
 
 from api.git.pkt import FLUSH_PKT, pkt
 from bench.growth.curve import Curve, Point, say
-from node.diagnose.drill.load import Lane
-from node.diagnose.drill.push import CAPABILITIES, ZERO, Fate, meaning
-from node.ports.objects import EMPTY_PACK
+from node.cli.diagnose.drill.load import Lane
+from node.cli.diagnose.drill.push import CAPABILITIES, ZERO, Fate, meaning
+from node.common.ports.objects import EMPTY_PACK
 from tests.support.cluster.lab import Lab
 
 TAGS_AT_ONCE = 1000

@@ -24,7 +24,7 @@ import psutil
 from bench.large import synthetic
 from bench.large.cases import Cases, Row
 from bench.large.servers import Plain, gitea_with, import_into, signed_in
-from node.deploy.local import processes
+from node.cli.deploy.local import processes
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, peak_mib
 
 GROUPS = ("clones", "serve", "pages", "team", "developer")

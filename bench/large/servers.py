@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 import urllib3
 
-from node.client.rest import request
+from node.cli.client.rest import request
 from node.common.commit_graph import is_sound
 from tests.support.cluster.gitea import gitea
 from tests.support.cluster.lab import Lab

@@ -32,7 +32,7 @@ from bench.pulls.pages import pages_against_gitea
 from bench.pulls.seeds import AUTHOR, REVIEWER
 from bench.pulls.servers import AT_ONCE, WARM_UP, Source
 from bench.pulls.size import FEW, against_few
-from node.client.rest import request
+from node.cli.client.rest import request
 from tests.support.cluster.lab import keeping_logs, lab, machine, tell
 from tests.support.values.access import user
 

@@ -16,7 +16,7 @@ from bench.pulls.figures import Figure, ratio
 from bench.pulls.nodes import await_idle, memory_mb
 from bench.pulls.seeds import AUTHOR, REVIEWER
 from bench.pulls.servers import WARM_UP, Repository, Source
-from node.client.rest import request
+from node.cli.client.rest import request
 from node.service.pulls.store import OPEN_INDEXES
 from tests.support.cluster.lab import Lab
 from tests.support.cluster.remote import Branch

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import psutil
 
-from node.deploy.local import processes
+from node.cli.deploy.local import processes
 from tests.support.cluster.lab import Lab
 from tests.support.waiting import wait
 

@@ -10,9 +10,9 @@ import msgspec
 
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.object_format import ObjectFormat
-from node.pulls.edits import Edited
-from node.pulls.kept import named_commits
-from node.pulls.records import Comment, Counter, Evidence, Pull, Review, Size, Summary
+from node.records.pulls.edits import Edited
+from node.records.pulls.kept import named_commits
+from node.records.pulls.records import Comment, Counter, Evidence, Pull, Review, Size, Summary
 from node.service.metadata.commits import MetadataCommit, PackBuilder
 from node.service.pulls.store import COUNTER_REF, closed_ref, open_ref
 

@@ -8,7 +8,7 @@ from itertools import cycle
 from pathlib import Path
 from random import Random
 
-from node.diagnose.selfcheck import git_environment
+from node.cli.diagnose.selfcheck import git_environment
 from tests.support.cluster.stock_git import run
 from tests.support.values.ssh import ssh_command
 

@@ -15,8 +15,8 @@ from bench.real.history import TIMEOUT_S, History
 from bench.real.meter import Meter
 from bench.real.servers import Server
 from bench.real.sites import LargeFile, Site
-from node.deploy.authority import CA
-from node.diagnose.selfcheck import git_environment
+from node.cli.deploy.authority import CA
+from node.cli.diagnose.selfcheck import git_environment
 from tests.support.cluster.stock_git import run
 
 TLS = "TLS"

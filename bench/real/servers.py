@@ -11,9 +11,9 @@ from unittest.mock import patch
 
 import urllib3
 
-from node.client.rest import request
-from node.deploy.local import processes
-from node.deploy.local.home import SSH_ABOVE
+from node.cli.client.rest import request
+from node.cli.deploy.local import processes
+from node.cli.deploy.local.home import SSH_ABOVE
 from tests.support.cluster.backend import PASSWORD, Backend
 from tests.support.cluster.distance import apart
 from tests.support.cluster.gitea import Gitea

@@ -15,7 +15,7 @@ from typing import Protocol
 import urllib3
 
 from bench.real.servers import with_password
-from node.deploy.local.home import SSH_ABOVE
+from node.cli.deploy.local.home import SSH_ABOVE
 from tests.support.cluster.backend import Backend, http_backend, sshd
 from tests.support.cluster.tls_cluster import HOST, TlsCluster, tls_cluster
 

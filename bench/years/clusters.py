@@ -9,15 +9,15 @@ from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from node.access.records import ACCESS_REPOSITORY
-from node.client.rest import acting_with
-from node.command.local.up import UpOptions, up
-from node.command.output import Output
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local.down import down
-from node.deploy.local.home import Home
-from node.deploy.local.init import init
-from node.diagnose.journals import reading
+from node.cli.client.rest import acting_with
+from node.cli.command.local.up import UpOptions, up
+from node.cli.command.output import Output
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local.down import down
+from node.cli.deploy.local.home import Home
+from node.cli.deploy.local.init import init
+from node.cli.diagnose.journals import reading
+from node.records.access.records import ACCESS_REPOSITORY
 from node.storage.journal.inspection import newest_version
 from tests.support.cluster.harness import free_port_range
 from tests.support.cluster.lab import Lab, keeping_logs

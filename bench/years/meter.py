@@ -9,7 +9,7 @@ from pathlib import Path
 
 import psutil
 
-from node.deploy.local import processes
+from node.cli.deploy.local import processes
 from tests.support.cluster.harness import git_environment, run
 from tests.support.cluster.lab import Lab, peak_mib
 

@@ -12,9 +12,9 @@ import urllib3
 
 from bench.years.clusters import OUTPUT, PATIENCE_S, AgedCluster
 from bench.years.meter import Figures, command, measuring
-from node.client.rest import request
-from node.deploy.local import docker, git_credentials, grow, processes
-from node.deploy.running.waiting import why_not_ready
+from node.cli.client.rest import request
+from node.cli.deploy.local import docker, git_credentials, grow, processes
+from node.cli.deploy.running.waiting import why_not_ready
 from tests.support.cluster.lab import Lab
 from tests.support.cluster.long_history import REPOSITORIES
 from tests.support.waiting import wait

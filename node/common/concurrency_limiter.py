@@ -27,7 +27,7 @@ from typing import Self
 
 from node.common.counts import Load
 from node.common.fair_shares import FairShares
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
 from node.protocol.model.ids import RepoId
 from node.protocol.model.reasons import Reason
 from node.protocol.timing import Timing

@@ -1,4 +1,5 @@
-"""Plain counters that a node's components update, and that ``node/telemetry`` reads on demand.
+"""Plain counters that a node's components update, and that ``node/runtime/telemetry`` reads on
+demand.
 
 Counting costs at most one function call. It needs no lock, because CPython switches threads only at
 calls and jumps.

@@ -14,7 +14,7 @@ from typing import Any
 
 import structlog
 
-from node.ports.system import Clock
+from node.common.ports.system import Clock
 
 PAUSE_S = 1.0
 """Pause before a failed task is started again."""

@@ -7,8 +7,8 @@ of what made it slow.
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from node.answers.history import TransactionState
-from node.answers.outcomes import TimedVote
+from node.common.answers.history import TransactionState
+from node.common.answers.outcomes import TimedVote
 
 SLOW_MS = 20.0
 """The shortest wait that is reported. A small push takes less than this in total."""

@@ -1,13 +1,13 @@
 """Makes a repository of release c5eb477 provable before its first backup."""
 
-from node.access.records import SYSTEM
-from node.ports.errors import ReadUnavailable
-from node.ports.journal import Journal
+from node.cluster.replica.parts import Environment
+from node.common.ports.errors import ReadUnavailable
+from node.common.ports.journal import Journal
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.parts import Environment
+from node.records.access.records import SYSTEM
 from node.service.write.request import WriteRequest, always
 from node.service.write.writes import Writes
 

@@ -15,9 +15,9 @@ from pathlib import Path
 
 import structlog
 
-from node.access.records import ACCESS_REPOSITORY
-from node.ports.errors import DamagedPart, JournalDamaged, JournalRefused, StorageError
+from node.common.ports.errors import DamagedPart, JournalDamaged, JournalRefused, StorageError
 from node.protocol.model.ids import RepoId
+from node.records.access.records import ACCESS_REPOSITORY
 from node.storage.files import fsync
 from node.storage.journal.codec import read_change
 from node.storage.journal.errors import check_pages, is_full

@@ -3,16 +3,16 @@ This must run before any node starts."""
 
 from pydantic import ValidationError
 
-from node.access.records import ACCESS_REPOSITORY
-from node.client.errors import CommandError
-from node.client.progress import Reporter
+from node.cli.client.errors import CommandError
+from node.cli.client.progress import Reporter
+from node.cli.deploy.local import processes
+from node.cli.deploy.local.home import Cluster
+from node.common.ports.errors import JournalRefused
 from node.common.text.files import read_toml
 from node.config import plain
-from node.deploy.local import processes
-from node.deploy.local.home import Cluster
 from node.migrations.first_journal import ACCESS_REPOSITORY_EXISTS, OLD_FORMAT
 from node.migrations.first_settings import STAYS_OPEN, journal_format, keep_open
-from node.ports.errors import JournalRefused
+from node.records.access.records import ACCESS_REPOSITORY
 
 
 def prepare_migration(cluster: Cluster, reporter: Reporter) -> None:

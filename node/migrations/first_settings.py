@@ -11,10 +11,10 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
+from node.common.ports.errors import JournalRefused
 from node.common.text.files import read_text, read_toml
 from node.config import Config, TlsMissing
 from node.migrations.first_journal import OLD_FORMAT, stored_format
-from node.ports.errors import JournalRefused
 from node.storage.files import fsync
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 

@@ -9,11 +9,11 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
-from node.access.hooks.hook_rights import creator_administers
-from node.access.hooks.hooks import Deleted, Hook
-from node.access.state import AccessState
-from node.answers.records import ShownRecord
-from node.catalog.hook_edits import with_deleted, without
+from node.common.answers.records import ShownRecord
+from node.records.access.hooks.hook_rights import creator_administers
+from node.records.access.hooks.hooks import Deleted, Hook
+from node.records.access.state import AccessState
+from node.records.catalog.hook_edits import with_deleted, without
 
 ANY_TIME = datetime.fromtimestamp(0, UTC)
 """A creator's rights do not expire."""

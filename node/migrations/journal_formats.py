@@ -12,8 +12,8 @@ import sqlite3
 
 import structlog
 
+from node.common.ports.errors import StorageError
 from node.migrations.first_journal import Schema
-from node.ports.errors import StorageError
 from node.protocol.levels import UNKNOWN
 from node.storage.journal.levels import BASE_FORMAT, format_of, set_format, store_level
 

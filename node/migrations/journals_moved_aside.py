@@ -4,11 +4,11 @@
 import sqlite3
 from pathlib import Path
 
-from node.checks.check import Check
-from node.deploy.local.home import Cluster
-from node.diagnose.journals import copied, reading
-from node.ports.errors import StorageError
+from node.cli.deploy.local.home import Cluster
+from node.cli.diagnose.journals import copied, reading
+from node.common.ports.errors import StorageError
 from node.protocol.recovery.epochs import MemberState
+from node.service.checks.check import Check
 from node.storage.journal import inspection
 from node.storage.journal.errors import check_pages
 from node.storage.journal.schema import FOLDER_NAME

@@ -22,10 +22,15 @@ from functools import partial
 import msgspec
 import structlog
 
-from node.access.records import ACCESS_REPOSITORY, SYSTEM
-from node.access.state import AccessState
-from node.catalog.nodes import NODES_KEY, encode_nodes
-from node.catalog.repositories import (
+from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import NodeError, RepositoryAbsent
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.names import RepositoryName
+from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.records.access.state import AccessState
+from node.records.catalog.nodes import NODES_KEY, encode_nodes
+from node.records.catalog.repositories import (
     COMPLETE,
     COMPLETE_TAG,
     ENABLED,
@@ -36,12 +41,7 @@ from node.catalog.repositories import (
     cluster_tag,
     trash_record,
 )
-from node.catalog.repository_edits import Tags, listed
-from node.ports.errors import NodeError, RepositoryAbsent
-from node.protocol.model.ids import NodeId, RepoId
-from node.protocol.model.names import RepositoryName
-from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.replicas import Replicas
+from node.records.catalog.repository_edits import Tags, listed
 from node.service.list_gate import ListGate
 from node.service.read.reads import Consistency, Reads
 from node.service.records.writer import RecordWriter

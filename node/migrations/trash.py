@@ -9,11 +9,11 @@ from collections.abc import Mapping
 
 import structlog
 
-from node.access.records import SYSTEM
-from node.catalog.repositories import TRASH_DAYS, Lists, trash_record
+from node.cluster.peers.catalog import Catalog
+from node.common.ports.errors import NodeError
 from node.config import Config
-from node.peers.catalog import Catalog
-from node.ports.errors import NodeError
+from node.records.access.records import SYSTEM
+from node.records.catalog.repositories import TRASH_DAYS, Lists, trash_record
 from node.service.records.writer import RecordWriter
 
 PAUSE_S = 2.0

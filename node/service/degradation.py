@@ -10,12 +10,12 @@ from collections.abc import Iterable
 from enum import Enum
 from typing import Protocol
 
-from node.maintenance.repair.lag_detector import LagDetector
-from node.peers.peers import Peers
+from node.cluster.peers.peers import Peers
+from node.cluster.repair.lag_detector import LagDetector
+from node.cluster.replica.host import ReplicaHost
 from node.protocol.messages import Condition
 from node.protocol.model.ids import NodeId
 from node.protocol.model.reasons import Reason
-from node.replica.host import ReplicaHost
 from node.service.disk import Disk
 from node.service.sick_network import SickNetwork
 from node.service.slow_disk import SlowDisk

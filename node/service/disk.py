@@ -15,13 +15,13 @@ import asyncio
 
 import structlog
 
-from node.access.records import ACCESS_REPOSITORY
+from node.common.ports.journal import Journal
+from node.common.ports.objects import ObjectStore
 from node.config import Config
-from node.ports.journal import Journal
-from node.ports.objects import ObjectStore
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RepoId
 from node.protocol.model.reasons import Reason
+from node.records.access.records import ACCESS_REPOSITORY
 
 MIB = 1024**2
 WATCH_S = 5.0

@@ -6,7 +6,7 @@ The gate starts closed. ``migrations/lists.py`` opens it, at once if the journal
 import asyncio
 from contextlib import suppress
 
-from node.peers.fencing import Fence
+from node.cluster.peers.fencing import Fence
 
 WAIT_S = 2.0
 """How long a request waits for the gate to open. A new cluster needs less than that."""

@@ -12,24 +12,24 @@ from typing import NamedTuple
 
 import structlog
 
-from node.access import mail_edits
-from node.access.addresses import Confirmation, check_address
-from node.access.edit import edited
-from node.access.mail import UNSUBSCRIBE, address_for, digest_of
-from node.access.mail_edits import Patch
-from node.access.records import RecordRefused, User
-from node.access.rules import SELF, Credential, Right, Who
-from node.access.state import AccessState
+from node.common.ports.errors import NodeError
+from node.common.ports.mail import UNCONFIRMED
 from node.config import Config
-from node.hooks.mail.mailer import Mailer
-from node.hooks.mail.message import Mail
-from node.ports.errors import NodeError
-from node.ports.mail import UNCONFIRMED
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import OwnerId
-from node.pulls import muting
-from node.pulls.records import Pull
+from node.records.access import mail_edits
+from node.records.access.addresses import Confirmation, check_address
+from node.records.access.edit import edited
+from node.records.access.mail import UNSUBSCRIBE, address_for, digest_of
+from node.records.access.mail_edits import Patch
+from node.records.access.records import RecordRefused, User
+from node.records.access.rules import SELF, Credential, Right, Who
+from node.records.access.state import AccessState
+from node.records.pulls import muting
+from node.records.pulls.records import Pull
 from node.service.access.authorizer import Access, undecided
+from node.service.delivery.mail.mailer import Mailer
+from node.service.delivery.mail.message import Mail
 from node.service.records.access_edits import AccessEdits
 
 CONFIRM_PATH = "/-/confirm-email"

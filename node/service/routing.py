@@ -16,19 +16,19 @@ from typing import Self
 
 from cachetools import FIFOCache
 
-from node.access.credentials.signed import Form
-from node.access.records import ACCESS_REPOSITORY
+from node.cluster.peers.fencing import Fence
+from node.cluster.peers.heartbeats import STALLED_S
+from node.cluster.peers.majority import VotersChanged
+from node.cluster.peers.outages import Retry
+from node.cluster.replica.host import ReplicaHost
+from node.cluster.replica.parts import ClusterView, Environment
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.transfer.moves import Transfers
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.peers.fencing import Fence
-from node.peers.heartbeats import STALLED_S
-from node.peers.majority import VotersChanged
-from node.peers.outages import Retry
-from node.ports.errors import Busy, NodeError
+from node.common.ports.errors import Busy, NodeError
 from node.protocol.model.ids import NodeId, RepoId, TxnId, as_forwarded
-from node.replica.host import ReplicaHost
-from node.replica.parts import ClusterView, Environment
-from node.replica.replicas import Replicas
-from node.replica.transfer.moves import Transfers
+from node.records.access.credentials.signed import Form
+from node.records.access.records import ACCESS_REPOSITORY
 from node.service.degradation import Cause, Degradation
 from node.service.disk import Disk
 

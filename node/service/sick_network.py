@@ -24,12 +24,12 @@ from collections.abc import Mapping
 
 import structlog
 
+from node.cluster.peers.heartbeats import STALLED_S
+from node.cluster.peers.peers import Peers
+from node.common.ports.errors import PeerRefused, TransportError
+from node.common.ports.transport import Direct
 from node.common.tasks import Tasks
 from node.common.timeouts import OVERDUE_S
-from node.peers.heartbeats import STALLED_S
-from node.peers.peers import Peers
-from node.ports.errors import PeerRefused, TransportError
-from node.ports.transport import Direct
 from node.protocol.messages import LARGE_PROBE_BYTES, LinkProbe, LinkReport, LinkState, Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.protocol.unset import UNSET, Unset

@@ -16,11 +16,11 @@ from contextlib import suppress
 
 import structlog
 
+from node.cluster.peers.peers import Peers
+from node.common.ports.errors import StorageError
+from node.common.ports.journal import Journal
+from node.common.ports.system import Clock
 from node.common.tasks import Tasks
-from node.peers.peers import Peers
-from node.ports.errors import StorageError
-from node.ports.journal import Journal
-from node.ports.system import Clock
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId
 

@@ -5,22 +5,22 @@ import asyncio
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from node.access.rules import Credential, Right
+from node.cluster.housekeeping.garbage_collection import obstacle_to_collection
+from node.cluster.housekeeping.gc_roots import oldest_kept, roots_of
+from node.cluster.housekeeping.lfs_gc import Borrowed, count_dropped, drop_files, old_files
+from node.cluster.housekeeping.pack_replacement import PackReplacement
+from node.cluster.peers.peers import Peers
+from node.cluster.replica.parts import Environment, Storage
 from node.common.concurrency_limiter import ConcurrencyLimiter, owner_in
-from node.maintenance.housekeeping.garbage_collection import obstacle_to_collection
-from node.maintenance.housekeeping.gc_roots import oldest_kept, roots_of
-from node.maintenance.housekeeping.lfs_gc import Borrowed, count_dropped, drop_files, old_files
-from node.maintenance.housekeeping.pack_replacement import PackReplacement
-from node.peers.peers import Peers
-from node.ports.errors import NodeError, ReadUnavailable
-from node.ports.packing import Reach
+from node.common.ports.errors import NodeError, ReadUnavailable
+from node.common.ports.packing import Reach
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.parts import Environment, Storage
+from node.records.access.rules import Credential, Right
 from node.service.access.authorizer import Access
 from node.service.pulls.keeper import CommitKeeper, Plan
 from node.service.read.contents import RepositoryContents

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from node.ports.system import Stamp
+from node.common.ports.system import Stamp
 from node.storage.files import rewrite_all
 
 FILE = "access-confirmed.json"

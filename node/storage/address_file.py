@@ -11,10 +11,10 @@ from pathlib import Path
 
 import msgspec
 
+from node.common.net.address_cache import AddressCache
+from node.common.net.lookups import Addresses
 from node.common.tasks import cancel_all
 from node.common.text.files import InvalidFile, read_text
-from node.net.address_cache import AddressCache
-from node.net.lookups import Addresses
 from node.storage.files import rewrite_all
 
 FILE = "addresses.json"

@@ -3,9 +3,9 @@
 from itertools import chain
 from pathlib import Path
 
-from node.access.archive import PREFIX, Archives, Wanted, blobs_in
-from node.access.records import ACCESS_REPOSITORY
 from node.protocol.model.ids import Oid
+from node.records.access.archive import PREFIX, Archives, Wanted, blobs_in
+from node.records.access.records import ACCESS_REPOSITORY
 from node.storage.git.process import Git
 from node.storage.lfs.disk import FOLDER
 from node.storage.lfs.remains import copies_of

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import msgspec
 
-from node.ports.errors import StorageError
-from node.ports.mirrors import DataStamp
+from node.common.ports.errors import StorageError
+from node.common.ports.mirrors import DataStamp
 from node.storage.files import fsync
 
 FILE = ".data-stamp.json"

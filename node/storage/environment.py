@@ -11,7 +11,7 @@ import sqlite3
 import sys
 from typing import NamedTuple
 
-from node.ports.errors import UnsupportedEnvironment
+from node.common.ports.errors import UnsupportedEnvironment
 from node.storage.git.process import find_git
 from node.storage.journal.schema import check_sqlite
 

@@ -6,7 +6,7 @@ import shlex
 from pathlib import Path
 
 from node.common.platform.users import name_of
-from node.ports.errors import (
+from node.common.ports.errors import (
     DiskFailed,
     DiskFull,
     DiskRefused,

@@ -15,9 +15,9 @@ from typing import Any, Self
 
 from msgspec import json
 
-from node.ports.errors import StorageError
-from node.ports.hooks import Checkpoint, CursorKey
-from node.ports.journal import Journal
+from node.common.ports.errors import StorageError
+from node.common.ports.hooks import Checkpoint, CursorKey
+from node.common.ports.journal import Journal
 from node.protocol.messages import HookCursor, MirrorProgress
 from node.protocol.model.ids import RepoId
 from node.protocol.unset import UNSET

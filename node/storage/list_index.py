@@ -19,9 +19,9 @@ from pathlib import Path
 from secrets import token_hex
 from threading import Lock
 
-from node.catalog.index import Changes
-from node.ports.errors import ListUnreadable
+from node.common.ports.errors import ListUnreadable
 from node.protocol.model.ids import Digest, Oid, Position
+from node.records.catalog.index import Changes
 from node.storage.journal.errors import is_full, primary_code
 
 FOLDER = ".list"

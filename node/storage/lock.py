@@ -11,7 +11,7 @@ import shlex
 from pathlib import Path
 
 from node.common.platform.locks import try_lock
-from node.ports.errors import DataDirectoryInUse, StorageError
+from node.common.ports.errors import DataDirectoryInUse, StorageError
 
 LOCK_NAME = ".lock"
 

@@ -23,9 +23,9 @@ from pathlib import Path
 
 import msgspec
 
-from node.catalog.nodes import NodeList, decode_nodes, encode_nodes
-from node.ports.identity import FoundingRecord
+from node.common.ports.identity import FoundingRecord
 from node.protocol.recovery.founding import foreign
+from node.records.catalog.nodes import NodeList, decode_nodes, encode_nodes
 from node.storage.files import fsync, write_all
 
 PERMIT = ".may-found"

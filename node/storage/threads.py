@@ -14,7 +14,7 @@ from functools import partial
 
 import structlog
 
-from node.ports.errors import DiskRefused
+from node.common.ports.errors import DiskRefused
 from node.storage.errors import refusal
 
 log = structlog.get_logger()

@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 
-from node.ports.errors import StorageError
-from node.ports.uses import Coverage
+from node.common.ports.errors import StorageError
+from node.common.ports.uses import Coverage
 
 FILE = ".last-use.sqlite"
 

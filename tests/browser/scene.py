@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from node.client.rest import request
+from node.cli.client.rest import request
 from node.protocol.model.ids import ZERO_OID
 from tests.browser.other_host import MAIN, OtherHost
 from tests.support.cluster.lab import Lab

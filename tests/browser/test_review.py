@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from node.client.rest import request
+from node.cli.client.rest import request
 from tests.browser.chromium import tab
 from tests.browser.examination import examine
 from tests.browser.scene import BIDI, CODE, LONG, SCRIPT

@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from node.client.rest import request
+from node.cli.client.rest import request
 from node.protocol.model.ids import ZERO_OID
 from tests.browser.chromium import press, tab
 from tests.browser.examination import examine

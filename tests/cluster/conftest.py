@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from node.client.rest import acting_with
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local.home import Home
+from node.cli.client.rest import acting_with
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local.home import Home
 from tests.support.cluster.brokers import Broker, DockerBroker, LocalBroker
 from tests.support.cluster.given_broker import GivenBroker
 from tests.support.cluster.harness import Cluster, Work

@@ -5,7 +5,7 @@ renamed afterwards."""
 import os
 import random
 
-from node.client.git import settings_environment
+from node.cli.client.git import settings_environment
 from tests.compatibility import receiver
 from tests.support.cluster.harness import Work, git
 from tests.support.fakes.canned_server import Server, answering

@@ -9,8 +9,8 @@ node writes, and not what.
 
 import shutil
 
-from node.access.archive import PREFIX
-from node.access.records import tag_of
+from node.records.access.archive import PREFIX
+from node.records.access.records import tag_of
 from tests.compatibility import level_6, other_hosts, receiver
 from tests.compatibility.fixtures import NODES, TIMEOUT_S
 from tests.compatibility.level_6 import WEB

@@ -22,7 +22,7 @@ import tarfile
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
-from node.deploy import authority
+from node.cli.deploy import authority
 from tests.compatibility.fixtures import RELEASES, TIMEOUT_S, extract
 from tests.compatibility.interface import fields_of
 from tests.support.cluster.harness import Work, git, run

@@ -14,8 +14,8 @@ from operator import itemgetter
 import pytest
 from standardwebhooks import Webhook
 
-from node.deploy.local import processes
-from node.deploy.local.home import Home
+from node.cli.deploy.local import processes
+from node.cli.deploy.local.home import Home
 from node.protocol.levels import HIGHEST, LOWEST
 from tests.compatibility import (
     deferred,

@@ -7,9 +7,9 @@ from contextlib import closing
 
 import pytest
 
+from node.common.ports.errors import MembersChanged, StorageError
 from node.migrations.first_journal import stored_format
 from node.migrations.rolling_upgrade import obstacle
-from node.ports.errors import MembersChanged, StorageError
 from node.protocol.levels import INITIAL, LOWEST, Recorded
 from node.protocol.model.quorum import VoterSet
 from node.protocol.recovery.epochs import MemberState

@@ -8,7 +8,7 @@ import tomllib
 
 import pytest
 
-from node.backup.folder.backup_set import BackupSet
+from node.cli.backup.folder.backup_set import BackupSet
 from tests.compatibility import machines
 from tests.compatibility.fixtures import having
 from tests.compatibility.machines import LAST_WITH_TIMER, WITH_SCHEDULE, finalize, run_backup_unit

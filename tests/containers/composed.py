@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from types import TracebackType
 
-from node.client.rest import NodeSilent, acting_with, request
+from node.cli.client.rest import NodeSilent, acting_with, request
 from tests.containers.containers import Operator, init_compose, settings
 from tests.containers.engine import Engine, docker, inspect
 from tests.support.cluster.harness import NODES, Ran, free_port_range, git, refs_of, run

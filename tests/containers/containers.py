@@ -16,10 +16,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-from node.access.credentials.operators import PAGE
-from node.client.rest import NodeSilent, acting_with, request
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local.home import Home
+from node.cli.client.rest import NodeSilent, acting_with, request
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local.home import Home
+from node.records.access.credentials.operators import PAGE
 from tests.containers.engine import ROOT, Engine
 from tests.support.cluster.harness import NODES, Ran, git, refs_of, run
 from tests.support.waiting import wait

@@ -11,7 +11,7 @@ import shlex
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
-from node.crypto.invitations import InvitationText
+from node.common.crypto.invitations import InvitationText
 from tests.containers.engine import ROOT
 from tests.containers.hosts import CHECKOUT, Host
 from tests.support.cluster.harness import Ran

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from node.client.rest import NodeSilent, request
+from node.cli.client.rest import NodeSilent, request
 from tests.browser.management_ui import watch
 from tests.containers.composed import UP_TIMEOUT_S, Composed
 from tests.containers.containers import init_compose

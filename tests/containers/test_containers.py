@@ -10,7 +10,7 @@ from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
 import pytest
 
-from node.client.rest import request
+from node.cli.client.rest import request
 from tests.containers.containers import STOP_TIMEOUT_S, Containers
 from tests.support.cluster.harness import NODES, Work, git
 from tests.support.waiting import wait

@@ -123,7 +123,7 @@ def test_every_library_loads_although_the_image_omits_its_debugging_information(
         "import ctypes, pathlib\n"
         "print(len([ctypes.CDLL(str(path)) for path in "
         "pathlib.Path('/opt/gitquorum/lib').rglob('*.so')]))\n"
-        "from node.workers.charsets import charset_of\n"
+        "from node.service.workers.charsets import charset_of\n"
         "print(charset_of('Не удалось открыть файл'.encode('cp1251')))"
     )
     count, charset = docker(

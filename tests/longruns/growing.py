@@ -24,10 +24,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
 
-from node.client.rest import acting_with, authorization, request
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local import processes
-from node.deploy.local.home import SSH_ABOVE, Home
+from node.cli.client.rest import acting_with, authorization, request
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local import processes
+from node.cli.deploy.local.home import SSH_ABOVE, Home
 from tests.longruns.rolling_upgrade import logged_errors
 from tests.support.cluster.harness import free_port_range, git, refs_of, run
 from tests.support.cluster.lab import Lab

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator
 from contextlib import closing
 
-from node.diagnose.drill.push import ZERO, Fate, commit
+from node.cli.diagnose.drill.push import ZERO, Fate, commit
 from tests.longruns.private_pulls import Call, must
 from tests.support.cluster.lab import Lab
 from tests.support.cluster.visitor import Browser

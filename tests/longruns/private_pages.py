@@ -30,8 +30,8 @@ from unittest.mock import patch
 from urllib.parse import unquote
 
 from api.web import addresses
-from node.client.rest import request
-from node.diagnose.drill.push import ZERO, Fate, commit
+from node.cli.client.rest import request
+from node.cli.diagnose.drill.push import ZERO, Fate, commit
 from node.protocol.model.ids import with_checksum
 from tests.longruns import private_links, private_mail, private_pulls
 from tests.longruns.private_pulls import ON_LINE, Call

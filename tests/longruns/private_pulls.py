@@ -13,10 +13,10 @@ from graphql import get_named_type
 
 from api.github.graphql.documents import SCHEMA
 from api.github.pulls.routes import ROUTES
-from node.access.hooks.hook_events import EVENTS
-from node.diagnose.drill.push import ZERO, Fate, commit
+from node.cli.diagnose.drill.push import ZERO, Fate, commit
 from node.protocol.model.ids import number_of
-from node.pulls.records import IDS_PER_REQUEST
+from node.records.access.hooks.hook_events import EVENTS
+from node.records.pulls.records import IDS_PER_REQUEST
 from tests.support.cluster.lab import Lab
 from tests.support.cluster.visitor import Browser
 from tests.support.fakes.hooks import HttpReceiver

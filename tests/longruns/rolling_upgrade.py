@@ -27,12 +27,12 @@ from functools import partial
 from pathlib import Path
 
 from node import __version__
-from node.client.rest import acting_with
+from node.cli.client.rest import acting_with
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local import processes
+from node.cli.deploy.local.home import Home
+from node.cli.diagnose.drill.push import ZERO, Fate, commit
 from node.common import timeline
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local import processes
-from node.deploy.local.home import Home
-from node.diagnose.drill.push import ZERO, Fate, commit
 from node.protocol.levels import HIGHEST, LOWEST
 from node.storage.journal.levels import FORMATS
 from tests.compatibility import checkout

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from node.backup.folder.backup_set import FORMAT_MAX
+from node.cli.backup.folder.backup_set import FORMAT_MAX
 from tests.support.cluster.harness import NODES, Cluster, Work
 from tests.support.cluster.lfs import cloned, track
 from tests.support.cluster.seaweedfs import (

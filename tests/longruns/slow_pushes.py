@@ -13,10 +13,10 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
 
-from node.client.rest import request
+from node.cli.client.rest import request
+from node.cli.deploy.local import processes
+from node.cli.diagnose.drill.push import ZERO, Fate, commit
 from node.common import timeline
-from node.deploy.local import processes
-from node.diagnose.drill.push import ZERO, Fate, commit
 from tests.support.cluster.distance import Distance
 from tests.support.cluster.lab import Lab, lab
 from tests.support.waiting import wait

@@ -19,9 +19,9 @@ from threading import Thread
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
-from node.client.rest import NodeSilent, request
-from node.deploy.local.sockets import connects, free_ports
-from node.telemetry.spans import trace_id
+from node.cli.client.rest import NodeSilent, request
+from node.cli.deploy.local.sockets import connects, free_ports
+from node.runtime.telemetry.spans import trace_id
 from tests.support.cluster.harness import NODES, Cluster, Work, run
 from tests.support.fakes.otlp import attributes
 from tests.support.values.ssh import need

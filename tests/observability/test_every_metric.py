@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.telemetry.metrics import METRICS, PREFIX
+from node.runtime.telemetry.metrics import METRICS, PREFIX
 from tests.observability.programs import installed
 from tests.observability.watched import Watched, watched
 from tests.support.cluster.harness import Cluster, Work
@@ -30,7 +30,8 @@ JUDGED = 'phase_seconds_count{phase="judge"}'
 DECIDED = 'phase_seconds_count{phase="decide"}'
 
 ELSEWHERE = {
-    "tests/integration/telemetry/test_readings.py": """access_age_seconds alarms behind_seconds
+    "tests/integration/runtime/telemetry/test_readings.py": """access_age_seconds alarms
+        behind_seconds
         certificate_end_timestamp_seconds disk_failed doubt_seconds gate_refused_total \
 gate_waiting repository_bytes""",
     "tests/cluster/operations/test_metrics.py": "dropped_total",
@@ -39,27 +40,33 @@ gate_waiting repository_bytes""",
     ),
     "tests/unit/service/test_degradation.py": "degraded",
     "tests/unit/service/test_expiries.py": "token_end_timestamp_seconds",
-    "tests/unit/membership/test_upgrade.py": "level",
+    "tests/unit/cluster/membership/test_upgrade.py": "level",
     "tests/unit/service/test_backup_schedules.py": (
         "backup_age_seconds backup_overdue backup_unverified"
     ),
     "tests/cluster/clients/test_lfs.py": "lfs_missing",
-    "tests/unit/replica/test_delegations.py": "requests_delegated_total",
-    "tests/unit/replica/test_snapshots.py": "history_whole",
-    "tests/unit/maintenance/test_rebalancer.py": (
+    "tests/unit/cluster/replica/test_delegations.py": "requests_delegated_total",
+    "tests/unit/cluster/replica/test_snapshots.py": "history_whole",
+    "tests/unit/cluster/moves/test_rebalancer.py": (
         "under_replicated moves_pending handovers_total moved_bytes_total"
     ),
-    "tests/unit/maintenance/test_read_replicas.py": "read_replicas",
-    "tests/integration/outposts/test_clients.py": (
+    "tests/unit/cluster/moves/test_read_replicas.py": "read_replicas",
+    "tests/integration/service/outposts/test_clients.py": (
         "outpost_unsent_seconds outpost_unsent_refs outpost_conflicts"
     ),
-    "tests/integration/peers/test_clocks.py": "clock_skew_seconds",
-    "tests/unit/node/test_logs.py": "fault_timestamp_seconds",
-    "tests/integration/maintenance/test_pack_scheduler.py": "packs_total packs_saved_bytes_total",
+    "tests/integration/cluster/peers/test_clocks.py": "clock_skew_seconds",
+    "tests/unit/common/test_logs.py": "fault_timestamp_seconds",
+    "tests/integration/cluster/housekeeping/test_pack_scheduler.py": (
+        "packs_total packs_saved_bytes_total"
+    ),
     "tests/cluster/clients/test_hooks.py": "hook_events_total hook_oldest_seconds",
-    "tests/integration/hooks/test_mail.py": "mail_configured mails_total mail_oldest_seconds",
-    "tests/unit/hooks/test_mirrors.py": "mirror_updates_total mirror_lag_seconds mirrors_failing",
-    "tests/unit/maintenance/test_history_compaction.py": "history_saved_bytes_total",
+    "tests/integration/service/delivery/test_mail.py": (
+        "mail_configured mails_total mail_oldest_seconds"
+    ),
+    "tests/unit/service/delivery/test_mirrors.py": (
+        "mirror_updates_total mirror_lag_seconds mirrors_failing"
+    ),
+    "tests/unit/cluster/housekeeping/test_history_compaction.py": "history_saved_bytes_total",
 }
 """Metrics that need other settings or faults, keyed by the test file that covers them."""
 

@@ -15,8 +15,8 @@ from grafana_foundation_sdk.cog.plugins import register_default_plugins
 from grafana_foundation_sdk.models import units
 from grafana_foundation_sdk.models.dashboard import Dashboard
 
-from node.deploy.compose import FOLDER, ComposeOptions, init_compose
-from node.deploy.observability.receiver import receiver_of
+from node.cli.deploy.compose import FOLDER, ComposeOptions, init_compose
+from node.cli.deploy.observability.receiver import receiver_of
 from tests.observability.programs import SHIPPED, installed, tool
 from tests.support.cluster.harness import run
 from tests.support.fakes.command_cluster import Recorder

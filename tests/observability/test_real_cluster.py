@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from node.telemetry.metrics import METRICS, PREFIX
+from node.runtime.telemetry.metrics import METRICS, PREFIX
 from tests.observability.programs import RULES, fetch, installed, tool
 from tests.observability.wake import wake
 from tests.observability.watched import Watched, watched

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from node.deploy.observability.files import Folder
-from node.deploy.observability.receiver import receiver_of
+from node.cli.deploy.observability.files import Folder
+from node.cli.deploy.observability.receiver import receiver_of
 from tests.observability.programs import alertmanager, installed, tool
 from tests.observability.receivers import mail_server, webhook
 from tests.support.waiting import wait

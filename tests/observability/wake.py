@@ -23,7 +23,7 @@ from contextlib import closing, contextmanager
 from itertools import count
 from pathlib import Path
 
-from node.diagnose.drill.push import ZERO, commit
+from node.cli.diagnose.drill.push import ZERO, commit
 from tests.observability.programs import tool
 from tests.observability.watched import Watched, watched
 from tests.support.cluster.harness import NODES, Cluster, free_port_range

@@ -552,7 +552,7 @@ OPERATIONS = [
     Proof(
         "code-owners",
         "An author cannot avoid a code owner",
-        'make test-all TESTS="tests/unit/node/test_code_owners.py '
+        'make test-all TESTS="tests/unit/records/pulls/test_code_owners.py '
         'tests/integration/api/github/test_code_owners.py"',
         1.5,
         "Each path waited for an owner. "

@@ -17,7 +17,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from api.rest.idempotency import KeyMemory
-from node.deploy.local.home import Home
+from node.cli.deploy.local.home import Home
 from tests.longruns.accidents.deployment import Deployment, Violation
 from tests.longruns.accidents.seed import IN_MEMORY
 from tests.longruns.accidents.shortcuts import shortcuts

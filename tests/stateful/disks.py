@@ -18,10 +18,14 @@ from unittest.mock import patch
 from api.app import create_app
 from api.github.request import rest_workers
 from api.web.app import Web
-from node import serve
-from node.command.schedule.job import perform
-from node.deploy.local.home import Home
-from node.ports.errors import StorageError
+from node.cli.command.schedule.job import perform
+from node.cli.deploy.local.home import Home
+from node.common.ports.errors import StorageError
+from node.runtime import serve
+from node.service.workers import git, pool, worker
+from node.service.workers.backups import BackupProcesses
+from node.service.workers.budget import Budget
+from node.service.workers.jobs import Limits
 from node.storage import threads
 from node.storage.access_stamp import AccessStampFile
 from node.storage.git import memory
@@ -31,10 +35,6 @@ from node.storage.journal import group_commit
 from node.storage.journal.journal import SqliteJournal
 from node.storage.list_index import SqliteIndexFolder
 from node.storage.uses import SqliteUses
-from node.workers import git, pool, worker
-from node.workers.backups import BackupProcesses
-from node.workers.budget import Budget
-from node.workers.jobs import Limits
 from tests.longruns.accidents import machine as machines
 from tests.longruns.accidents import simulation as simulations
 from tests.longruns.accidents.machine import Machine, serving

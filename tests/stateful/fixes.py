@@ -1,18 +1,18 @@
 """The bug fixes that ``--without`` can remove: those of stored data, and those in
 ``rights/fixes.py``."""
 
-from node.backup.folder.damage import DamageNotes
-from node.backup.restore import progress, schedule
-from node.backup.restore.rebuild import Rebuild
-from node.backup.restore.restored import RestoredRepositories
-from node.backup.restore.rights import Rights
-from node.backup.save import succession
-from node.backup.save.losses import Losses
-from node.hooks.mirrors import delivery
-from node.maintenance.housekeeping import lfs_gc
+from node.cli.backup.folder.damage import DamageNotes
+from node.cli.backup.restore import progress, schedule
+from node.cli.backup.restore.rebuild import Rebuild
+from node.cli.backup.restore.restored import RestoredRepositories
+from node.cli.backup.restore.rights import Rights
+from node.cli.backup.save import succession
+from node.cli.backup.save.losses import Losses
+from node.cluster.housekeeping import lfs_gc
 from node.protocol.model import default_branch
 from node.service import sweeps
 from node.service.backups import schedules
+from node.service.delivery.mirrors import delivery
 from node.service.hooks.mirror_rollbacks import MirrorRollbacks
 from node.service.lfs.files import LargeFileService
 from node.service.pulls.keeper import CommitKeeper

@@ -15,7 +15,7 @@ from unittest.mock import patch
 
 import typer.main
 
-from node.client import rest
+from node.cli.client import rest
 
 DELAYS_S = (0, 0, 0, 0.005, 0.001, 0.003, 0.01, 0.1)
 """Each request is delayed by one of these. A message between nodes takes about a millisecond."""

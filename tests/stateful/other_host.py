@@ -3,7 +3,7 @@ use, and notes each request that a mirror must not make."""
 
 from collections import defaultdict
 
-from node.ports.mirrors import MirrorEdges
+from node.common.ports.mirrors import MirrorEdges
 from node.protocol.model.ids import ZERO_OID
 from node.storage.data_stamp import DiskDataStamp
 from tests.longruns.accidents.deployment import Violation

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from node.command.audit.writers import Json
-from node.command.output import Output
+from node.cli.command.audit.writers import Json
+from node.cli.command.output import Output
+from node.cli.diagnose.audit.audit import AuditFilter, write
+from node.cli.diagnose.audit.lines import Writer
+from node.cli.diagnose.audit.proof import Proofs
+from node.cli.diagnose.journals import reading
 from node.config import Config
-from node.diagnose.audit.audit import AuditFilter, write
-from node.diagnose.audit.lines import Writer
-from node.diagnose.audit.proof import Proofs
-from node.diagnose.journals import reading
 from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.ids import Oid

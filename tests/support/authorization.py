@@ -7,9 +7,9 @@ from fastapi import FastAPI
 
 from api.app import create_app
 from api.git.smart_http import SmartHttp
-from node.access.rules import Credential
-from node.peers.partition import Isolation
+from node.cluster.peers.partition import Isolation
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import Credential
 from tests.support.fakes.service import ME, FakeService, make_config
 from tests.support.values.access import FakeAccess, access, group, tokens, user
 

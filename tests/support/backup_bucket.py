@@ -8,10 +8,10 @@ from unittest.mock import patch
 
 import msgspec
 
-from node.backup import CredentialSource, Destination, new_secret, verify_backups
-from node.backup.folder.backup_set import Backup, Saved, file_of
-from node.backup.folder.concurrency import Overtaken
-from node.backup.folder.opening import writing
+from node.cli.backup import CredentialSource, Destination, new_secret, verify_backups
+from node.cli.backup.folder.backup_set import Backup, Saved, file_of
+from node.cli.backup.folder.concurrency import Overtaken
+from node.cli.backup.folder.opening import writing
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.fakes.s3 import bucket
 from tests.support.values.backup import NAME, SIGNERS, snapshot
@@ -26,7 +26,7 @@ def backup_bucket():
     with (
         bucket() as server,
         patch.dict(os.environ, server.environment),
-        patch.multiple("node.backup.stores.bucket", RETRY_PAUSES_S=(0,) * 5, OUTAGE_S=0),
+        patch.multiple("node.cli.backup.stores.bucket", RETRY_PAUSES_S=(0,) * 5, OUTAGE_S=0),
     ):
         server.put_at = None
         server.page = 1000

@@ -1,7 +1,7 @@
 """Lists the commands without importing them."""
 
-from node.command.commands import SECTIONS
-from node.command.lazy import LazyGroup
+from node.cli.command.commands import SECTIONS
+from node.cli.command.lazy import LazyGroup
 
 
 def entries() -> dict[str, str]:

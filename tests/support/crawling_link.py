@@ -4,7 +4,7 @@ import asyncio
 import socket
 from contextlib import asynccontextmanager, suppress
 
-from node.net.tcp import discard_unsent
+from node.common.net.tcp import discard_unsent
 
 PACKET_BYTES = 1400
 

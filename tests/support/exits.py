@@ -4,7 +4,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from node.client.errors import CommandError
+from node.cli.client.errors import CommandError
 
 
 @contextmanager

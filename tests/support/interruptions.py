@@ -15,10 +15,10 @@ from http.client import HTTPConnection
 from pkgutil import resolve_name
 from unittest.mock import patch
 
-from node.command.output import Output
+from node.cli.command.output import Output
 
 _FILE_CALLS = ("mkdir", "rmdir", "unlink", "rename", "replace", "chmod", "fdopen")
-_BUCKET = "node.backup.stores.bucket"
+_BUCKET = "node.cli.backup.stores.bucket"
 _BUCKET_CALLS = ("_Upload.finish", "BucketStore.overwrite", "BucketStore.delete")
 
 

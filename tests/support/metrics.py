@@ -4,9 +4,9 @@ from urllib.request import urlopen
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from node.runtime import Runtime
-from node.telemetry.metrics import PREFIX
-from node.telemetry.text import Text
+from node.runtime.runtime import Runtime
+from node.runtime.telemetry.metrics import PREFIX
+from node.runtime.telemetry.text import Text
 
 
 class Figures:

@@ -2,11 +2,11 @@
 
 from typing import Any
 
-from node.access.protection.protect import RefusedUpdates, refused
-from node.access.rules import identify
-from node.access.state import AccessState
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName, RepoId
+from node.records.access.protection.protect import RefusedUpdates, refused
+from node.records.access.rules import identify
+from node.records.access.state import AccessState
 from tests.simulation.scenarios.values import oid
 from tests.support.values.access import NOW, access, group, shows, tokens, user
 

@@ -15,7 +15,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.ports.objects import EMPTY_PACK
+from node.common.ports.objects import EMPTY_PACK
 from node.protocol.model.object_format import ObjectFormat
 
 ZERO = "0" * 40

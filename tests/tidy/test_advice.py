@@ -9,23 +9,23 @@ import pytest
 from typer.main import get_command
 
 from node.__main__ import app
-from node.command.commands import SECTIONS
-from node.command.lazy import LazyGroup
+from node.cli.command.commands import SECTIONS
+from node.cli.command.lazy import LazyGroup
 from node.common import manual
 
 ROOT = Path(__file__).parents[2]
 CLIENTS = (
-    "node/command/",
-    "node/deploy/",
-    "node/diagnose/",
-    "node/client/",
-    "node/backup/",
-    "node/importing/",
+    "node/cli/command/",
+    "node/cli/deploy/",
+    "node/cli/diagnose/",
+    "node/cli/client/",
+    "node/cli/backup/",
+    "node/cli/importing/",
 )
 ADVICE = (
-    "node/diagnose/doctor/*.py",
-    "node/checks/*.py",
-    "node/crypto/validity.py",
+    "node/cli/diagnose/doctor/*.py",
+    "node/service/checks/*.py",
+    "node/common/crypto/validity.py",
     "docs/run/monitoring.md",
 )
 CALL = re.compile(
@@ -73,7 +73,7 @@ PROSE = [
 ]
 """The words that follow the product's name in a sentence."""
 FOR_ANYONE = (
-    "node/access",
+    "node/records/access",
     "node/service/records",
     "node/service/hooks",
     "node/service/archives",

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from node.answers.nodes import Health
+from node.common.answers.nodes import Health
 
 ROOT = Path(__file__).parents[2]
 PAGES = "".join((ROOT / "docs/reference" / page).read_text() for page in ("health.md", "log.md"))

@@ -12,26 +12,29 @@ ROOT = Path(__file__).parents[2]
 ADAPTERS = {
     "the messages of git": (
         "node/storage/errors.py node/storage/git/process.py "
-        "node/storage/git/packs/scratch_repository.py node/workers/git.py "
+        "node/storage/git/packs/scratch_repository.py node/service/workers/git.py "
         "node/storage/git/read/upload_pack.py node/storage/git/receive/index_pack.py "
         "node/storage/git/receive/quarantine.py node/storage/git/receive/pack_validator.py "
-        "node/maintenance/repair/read_repair.py "
-        "node/workers/objects/scratch.py api/web/downloads.py "
-        "node/deploy/local/git_credentials.py node/storage/git/outgoing.py"
+        "node/cluster/repair/read_repair.py "
+        "node/service/workers/objects/scratch.py api/web/downloads.py "
+        "node/cli/deploy/local/git_credentials.py node/storage/git/outgoing.py"
     ),
     "those of SQLite, Docker and graphql-core": (
-        "node/storage/journal/errors.py node/deploy/local/docker.py api/github/graphql/documents.py"
+        "node/storage/journal/errors.py node/cli/deploy/local/docker.py "
+        "api/github/graphql/documents.py"
     ),
     "a bucket's refusal, only to quote the permission that it names": "node/storage/s3/refusals.py",
-    "the enhanced status code with which a reply in SMTP begins": "node/hooks/mail/smtp.py",
+    "the enhanced status code with which a reply in SMTP begins": (
+        "node/service/delivery/mail/smtp.py"
+    ),
     "sentences that releases send or store without a code": (
-        "node/client/push_report.py node/backup/restore/protection.py "
+        "node/cli/client/sending/push_report.py node/cli/backup/restore/protection.py "
         "node/protocol/model/released_text.py"
     ),
     "the format of a file, a Git commit or a line of output": (
-        "node/access/credentials/ssh_keys.py node/deploy/local/replace.py "
+        "node/records/access/credentials/ssh_keys.py node/cli/deploy/local/replace.py "
         "node/storage/journal/startup/recovery.py node/service/metadata/trees.py "
-        "node/client/trust.py"
+        "node/cli/client/connection/trust.py"
     ),
 }
 MESSAGE = re.compile(r"(\w+_)?(reason|detail|problem|said|stderr|errors|complaint|verdict)")

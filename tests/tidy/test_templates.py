@@ -6,7 +6,7 @@ import pytest
 from jinja2 import Environment, nodes
 
 from api.web.page_request import PageRequest
-from node.workers.html.formatting import environment
+from node.service.workers.html.formatting import environment
 
 ROOT = Path(__file__).parents[2]
 TEMPLATES = [path for top in ("api", "node") for path in (ROOT / top).rglob("templates/*.html")]

@@ -90,7 +90,10 @@ def test_no_other_package_uses_our_top_level_names() -> None:
 
 def test_the_everyday_commands_do_not_import_the_nodes_settings() -> None:
     """They would start more slowly."""
-    commands = (
-        "node.command.repo.repositories, node.command.access.tokens, node.command.access.protect"
+    modules = "repo.repositories", "access.tokens", "access.protect"
+    commands = ", ".join(f"node.cli.command.{module}" for module in modules)
+    run(
+        sys.executable,
+        "-c",
+        f"import sys, {commands}; assert 'node.config' not in sys.modules",
     )
-    run(sys.executable, "-c", f"import sys, {commands}; assert 'node.config' not in sys.modules")

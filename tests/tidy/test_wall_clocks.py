@@ -14,45 +14,51 @@ READS = re.compile(
 
 EXCEPTIONS = {
     "the source, and the report of this clock to peers and monitors": (
-        "node/common/platform/system.py node/peers/clocks.py node/serve.py "
+        "node/common/platform/system.py node/cluster/peers/clocks.py node/runtime/serve.py "
         "node/service/access/age.py node/service/cluster/peer_heartbeats.py "
-        "node/telemetry/readings.py api/rest/operations/health.py"
+        "node/runtime/telemetry/readings.py api/rest/operations/health.py"
     ),
     "display only": (
         "api/server/server.py api/web/frame.py api/web/streaming.py "
         "broker/codec.py node/common/logs.py "
-        "node/common/platform/machine.py node/workers/html/formatting.py "
-        "node/diagnose/audit/audit.py node/backup/save/backup.py node/diagnose/doctor/machine.py "
-        "node/command/schedule/schedule.py node/storage/journal/tables/epochs.py"
+        "node/common/platform/machine.py node/service/workers/html/formatting.py "
+        "node/cli/diagnose/audit/audit.py node/cli/backup/save/backup.py "
+        "node/cli/diagnose/doctor/machine.py "
+        "node/cli/command/schedule/schedule.py node/storage/journal/tables/epochs.py"
     ),
     "the default date of a Git commit": (
-        "node/workers/objects/builder.py node/diagnose/selfcheck.py "
-        "node/diagnose/drill/load.py node/diagnose/drill/push.py"
+        "node/service/workers/objects/builder.py node/cli/diagnose/selfcheck.py "
+        "node/cli/diagnose/drill/load.py node/cli/diagnose/drill/push.py"
     ),
     "the expiry of another host's address, which is then asked for again": (
-        "node/hooks/mirrors/lfs_batch.py"
+        "node/service/delivery/mirrors/lfs_batch.py"
     ),
     "a prediction of what a backup will displace, which this clock will also date": (
-        "node/command/schedule/job.py"
+        "node/cli/command/schedule/job.py"
     ),
     "a unique name": (
         "node/storage/git/repair/rescue.py node/storage/journal/startup/recovery.py "
-        "node/storage/reset.py node/diagnose/drill/drill.py"
+        "node/storage/reset.py node/cli/diagnose/drill/drill.py"
     ),
     "the age of a local file that holds no needed data": (
         "node/storage/git/packs/obsolete_packs.py node/storage/git/repair/cleanup.py"
     ),
     "a claim that a node checks against the cluster's time": (
-        "node/deploy/credential_store.py node/deploy/join.py"
+        "node/cli/deploy/credential_store.py node/cli/deploy/join.py"
     ),
-    "a comparison with the cluster's time": ("node/checks/clocks.py node/diagnose/setup_checks.py"),
+    "a comparison with the cluster's time": (
+        "node/service/checks/clocks.py node/cli/diagnose/setup_checks.py"
+    ),
     "TLS, where each end checks dates by its own clock": (
-        "node/crypto/certificates.py node/crypto/tls.py node/diagnose/doctor/settings.py "
-        "node/command/local/authority.py node/command/setup/names.py"
+        "node/common/crypto/certificates.py node/common/crypto/tls.py "
+        "node/cli/diagnose/doctor/settings.py "
+        "node/cli/command/local/authority.py node/cli/command/setup/names.py"
     ),
-    "the order of two clusters' takeovers, which share no clock": "node/backup/save/succession.py",
-    "this machine's time zone": "node/command/schedule/options.py",
-    "a pause that another server requests": "node/importing/hosts/api.py",
+    "the order of two clusters' takeovers, which share no clock": (
+        "node/cli/backup/save/succession.py"
+    ),
+    "this machine's time zone": "node/cli/command/schedule/options.py",
+    "a pause that another server requests": "node/cli/importing/hosts/api.py",
 }
 
 

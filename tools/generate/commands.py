@@ -11,10 +11,10 @@ from typer.core import TyperCommand, TyperGroup
 from typer.main import get_command
 
 from node.__main__ import app
-from node.command.commands import SECTIONS
-from node.command.help import Row, arguments_of, options_of
-from node.command.lazy import LazyGroup
-from node.command.options import At, Json, Yes
+from node.cli.command.commands import SECTIONS
+from node.cli.command.help import Row, arguments_of, options_of
+from node.cli.command.lazy import LazyGroup
+from node.cli.command.options import At, Json, Yes
 from tools.generate.pages import DOCS, filled, with_urls_as_code, write_or_check
 
 PAGE = DOCS / "reference/commands.md"

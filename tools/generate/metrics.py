@@ -1,9 +1,9 @@
-"""Fills in the tables of ``metrics.md`` from ``node/telemetry/metrics.py``.
+"""Fills in the tables of ``metrics.md`` from ``node/runtime/telemetry/metrics.py``.
 A test runs it with ``--check``."""
 
 from collections.abc import Iterator
 
-from node.telemetry.metrics import GROUPS, Metric
+from node.runtime.telemetry.metrics import GROUPS, Metric
 from tools.generate.pages import DOCS, filled, write_or_check
 
 PAGE = DOCS / "reference/metrics.md"

@@ -11,7 +11,7 @@ from enum import Enum
 from pathlib import Path
 from types import ModuleType
 
-from node.membership import states as membership
+from node.cluster.membership import states as membership
 from node.protocol.consensus import coordinator_states, session
 from node.protocol.model.quorum import blocking, majority
 from node.protocol.recovery import rejoin_states

@@ -1,5 +1,5 @@
-"""Writes the tables in ``reference/settings.md`` from ``node.config.Config``; a test runs it with
-``--check``."""
+"""Writes the tables in ``reference/settings.md`` from ``node.config.Config``; a test runs it
+with ``--check``."""
 
 import json
 import re

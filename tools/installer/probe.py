@@ -11,19 +11,26 @@ import sys
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
+from types import ModuleType
+
+JOURNAL_READERS = (
+    "node.cli.diagnose.journals",
+    "node.diagnose.journals",  # release 0.10.0
+    "node.command.integrity.journals",  # release 0.9.0
+)
 
 
 def main(path: Path, read_journal: bool) -> None:
     from node.config import Config, plain
-    from node.ports.errors import NodeError
 
+    errors = _first_module("node.common.ports.errors", "node.ports.errors")
     try:
         with suppress(ImportError):
             from node.storage.environment import check_environment
 
             check_environment()
         config = Config.from_file(path)
-    except (NodeError, OSError) as error:
+    except (errors.NodeError, OSError) as error:
         sys.exit(str(error))
     except ValueError as error:
         sys.exit(f"{path}: {plain(error)}")
@@ -36,6 +43,14 @@ def main(path: Path, read_journal: bool) -> None:
         "suspect_after_s": config.suspect_after_s,
     }
     json.dump(found, sys.stdout)
+
+
+def _first_module(*names: str) -> ModuleType:
+    """Imports a module that releases have under different names."""
+    for name in names[:-1]:
+        with suppress(ModuleNotFoundError):
+            return import_module(name)
+    return import_module(names[-1])
 
 
 def _supported_level() -> int:
@@ -51,12 +66,8 @@ def _journal_is_too_new(data: Path) -> bool:
     with suppress(Exception):
         from node.storage.journal.levels import FORMATS, format_of
 
-        try:
-            from node.diagnose.journals import copied
-        except ImportError:  # release 0.9.0
-            copied = import_module("node.command.integrity.journals").copied
-
-        with copied(data) as db:
+        journals = _first_module(*JOURNAL_READERS)
+        with journals.copied(data) as db:
             return format_of(db) > max(FORMATS)
     return False
 
@@ -64,10 +75,9 @@ def _journal_is_too_new(data: Path) -> bool:
 def _needs_conversion(data: Path) -> str:
     """Returns why this release would convert the cluster, or an empty string."""
     with suppress(Exception):
-        from node.diagnose.journals import reading
         from node.migrations.rolling_upgrade import obstacle
 
-        with reading(data) as journal:
+        with _first_module(*JOURNAL_READERS).reading(data) as journal:
             return journal.read(obstacle)
     return ""
 

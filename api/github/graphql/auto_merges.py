@@ -7,7 +7,7 @@ would queue a plain ``pr merge``, and refuse ``--delete-branch``.
 from api.github.graphql import owners
 from api.github.graphql.objects import Resolvers, renamed
 from api.github.graphql.work import Work
-from node.github.values import Json
+from node.service.github.values import Json
 
 _REQUEST = "commitHeadline:commit_title commitBody:commit_message enabledAt:enabled_at"
 

@@ -6,7 +6,7 @@ from typing import Any
 from api.github.graphql import commits, pulls
 from api.github.graphql.objects import PAGE_MAX, Resolvers, renamed, window_in
 from api.github.graphql.work import Work
-from node.github.values import Json
+from node.service.github.values import Json
 
 _CHANGES = {"removed": "DELETED"}
 

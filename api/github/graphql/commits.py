@@ -6,7 +6,7 @@ from typing import Any
 from api.github.graphql.objects import Resolvers, page_of, renamed
 from api.github.graphql.work import Work
 from api.problems import problem
-from node.github.values import Json
+from node.service.github.values import Json
 
 _STATUS = "context description targetUrl:target_url createdAt:created_at"
 _DESCRIBED = ("message", "messageHeadline", "messageBody", "authoredDate", "committedDate")

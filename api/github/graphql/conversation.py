@@ -6,7 +6,7 @@ from typing import Any
 from api.github.graphql import commits, owners
 from api.github.graphql.objects import PAGE_MAX, Resolvers, page_of, renamed
 from api.github.graphql.work import Work
-from node.github.values import Json
+from node.service.github.values import Json
 
 _TEXT = "id:node_id databaseId:id body url:html_url authorAssociation:author_association"
 

@@ -35,8 +35,8 @@ from api.github.graphql.work import LimitExceeded, RestFailed, Work
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.server.middleware import noted
-from node.github.values import Json
 from node.protocol.model.ids import RepoId
+from node.service.github.values import Json
 
 BODY_BYTES_MAX = 512 * 1024
 """This has room for the longest description or comment, even if each character is escaped."""

@@ -23,7 +23,7 @@ from graphql.pyutils import Path, is_awaitable
 
 from api.github.graphql.documents import ERRORS_MAX
 from api.github.graphql.work import LimitExceeded, Work
-from node.github.values import Json
+from node.service.github.values import Json
 
 _PUNCTUATION_BYTES = len('"":,')
 

@@ -6,7 +6,7 @@ from urllib.parse import quote
 from api.github.graphql import commits, owners, pulls
 from api.github.graphql.objects import Resolvers, page_of
 from api.github.graphql.work import Work
-from node.github.values import Json
+from node.service.github.values import Json
 
 
 async def entry_of(work: Work, pull: Json) -> Json | None:

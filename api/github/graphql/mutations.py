@@ -9,9 +9,9 @@ from api.github.graphql.repositories import repository
 from api.github.graphql.work import RestFailed, Work
 from api.github.root import EXCLUDED
 from api.problems import problem
-from node.github.values import Json
 from node.protocol.model.ids import number_of
 from node.protocol.model.names import check_owner
+from node.service.github.values import Json
 
 _NEW_REPOSITORY = "name description homepageUrl:homepage teamId:team_id"
 _NEW_PULL = "title body draft headRefName:head baseRefName:base"

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from api.problems import problem
-from node.github.values import Json
+from node.service.github.values import Json
 
 PAGE_MAX = 100
 

@@ -7,14 +7,14 @@ from itertools import islice
 from api.github.graphql.objects import PAGE_MAX, Resolvers, connection, page_of, renamed, window
 from api.github.graphql.work import SCAN_CALLS, RestFailed, Work, unresolved
 from api.github.repositories import owner_of
-from node.access.roles import Holder, accounts_of
-from node.access.rules import Right
-from node.access.teams import Team, as_team, by_slug, created_in
-from node.access.terms import Term
-from node.github.teams import summary_of
-from node.github.values import Json
 from node.protocol.model.ids import number_of
 from node.protocol.model.names import RepositoryName, check_owner
+from node.records.access.roles import Holder, accounts_of
+from node.records.access.rules import Right
+from node.records.access.teams import Team, as_team, by_slug, created_in
+from node.records.access.terms import Term
+from node.service.github.teams import summary_of
+from node.service.github.values import Json
 
 ACCOUNTS_MAX = 50_000
 """Among how many accounts of a repository a reviewer's ID is looked for."""

@@ -15,7 +15,7 @@ from api.github.graphql.objects import (
 )
 from api.github.graphql.work import Work, unresolved
 from api.problems import problem
-from node.github.values import Json
+from node.service.github.values import Json
 
 _PULL = (
     "id:node_id databaseId:id number title url:html_url isDraft:draft createdAt:created_at "

@@ -3,7 +3,7 @@
 from api.github.graphql.objects import PAGE_MAX, Resolvers, connection, renamed, window
 from api.github.graphql.work import Work
 from api.problems import problem
-from node.github.values import Json
+from node.service.github.values import Json
 
 _RELEASE = (
     "id:node_id databaseId:id name tagName:tag_name url:html_url isDraft:draft "

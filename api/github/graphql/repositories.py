@@ -10,11 +10,11 @@ from api.github.graphql.objects import Resolvers, connection, pairs, renamed, wi
 from api.github.graphql.work import SCAN_CALLS, RestFailed, Work, unresolved
 from api.github.repositories import summary
 from api.problems import problem
-from node.access.search import Search
-from node.access.terms import Term
-from node.github.values import Json
 from node.protocol.model.ids import RepoId, number_of
 from node.protocol.model.names import RepositoryName
+from node.records.access.search import Search
+from node.records.access.terms import Term
+from node.service.github.values import Json
 
 _REPOSITORY = (
     "id:node_id databaseId:id name nameWithOwner:full_name description url:html_url "

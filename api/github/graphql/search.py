@@ -7,12 +7,12 @@ from api.github.graphql import pulls, repositories
 from api.github.graphql.objects import Resolvers, connection, page_of, window
 from api.github.graphql.work import SCAN_CALLS, RestFailed, Work
 from api.problems import problem
-from node.access.search import FIELDS, LENGTH_MAX, Search
-from node.github.values import Json
 from node.protocol.model.names import RepositoryName, check_owner
-from node.pulls import people
-from node.pulls.inbox import REQUESTS
-from node.pulls.search import PullSearch
+from node.records.access.search import FIELDS, LENGTH_MAX, Search
+from node.records.pulls import people
+from node.records.pulls.inbox import REQUESTS
+from node.records.pulls.search import PullSearch
+from node.service.github.values import Json
 
 _QUALIFIERS = (
     "is:public",

@@ -8,10 +8,10 @@ from api.github.request import ApiRequest
 from api.problems import problem
 from api.web.pulls.calls import commits_of
 from api.web.revisions import default_branch
-from node.github.values import Json
-from node.pulls.intents import CAUSES, last_ending, wish_of
-from node.pulls.records import Pull
-from node.service.pulls.auto_merges import Progress
+from node.records.pulls.intents import CAUSES, last_ending, wish_of
+from node.records.pulls.records import Pull
+from node.service.github.values import Json
+from node.service.pulls.queue.auto_merges import Progress
 from node.service.pulls.reads import Judged
 
 

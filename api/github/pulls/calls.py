@@ -8,11 +8,11 @@ from api.github.pushes import as_problems, require_committed
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.web.pulls.calls import caller_of
-from node.access.mail import commit_address
-from node.access.merge_settings import merge_settings
 from node.protocol.model.ids import Oid
 from node.protocol.model.names import check_oid
-from node.pulls.records import Method, Wish
+from node.records.access.mail import commit_address
+from node.records.access.merge_settings import merge_settings
+from node.records.pulls.records import Method, Wish
 from node.service.pulls.merging import MergeOptions
 from node.service.pulls.store import Stored
 from node.service.pulls.writes import Caller, Written

@@ -4,9 +4,9 @@ from starlette.responses import Response
 
 from api.github.pulls.calls import commit_in
 from api.github.request import ApiRequest
-from node.access.protection.protect import covering
-from node.github.values import Json, timestamp
-from node.pulls.records import branch_ref
+from node.records.access.protection.protect import covering
+from node.records.pulls.records import branch_ref
+from node.service.github.values import Json, timestamp
 from node.service.metadata import statuses
 from node.service.metadata.summary import Summarizer
 from node.service.pulls.checks import Check, checks_of, must_be_up_to_date, state_of

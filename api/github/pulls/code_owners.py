@@ -8,9 +8,9 @@ from api.github.request import ApiRequest
 from api.problems import problem
 from api.web.code_owners import outline_of
 from api.web.contents import jobs_of
-from node.github.values import Json
-from node.ports.errors import EditRefused
-from node.pulls.owners.ownership import Outline, Problem
+from node.common.ports.errors import EditRefused
+from node.records.pulls.owners.ownership import Outline, Problem
+from node.service.github.values import Json
 
 
 async def errors(req: ApiRequest) -> Response:

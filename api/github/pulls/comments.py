@@ -12,11 +12,11 @@ from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, writ
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.web.pulls.calls import commits_of
-from node.github.values import Json
-from node.ports.errors import EditRefused
-from node.pulls.commits import Moved, Place
-from node.pulls.errors import PullAbsent
-from node.pulls.records import Comment, Pull, Side, number_of_id
+from node.common.ports.errors import EditRefused
+from node.records.pulls.commits import Moved, Place
+from node.records.pulls.errors import PullAbsent
+from node.records.pulls.records import Comment, Pull, Side, number_of_id
+from node.service.github.values import Json
 from node.service.pulls.reviews import Commented, Kind, LineComment
 from node.service.pulls.store import Stored
 

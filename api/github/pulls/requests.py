@@ -21,13 +21,13 @@ from api.rest.bodies import too_large
 from api.web.pulls.calls import commits_of, note_reading
 from api.web.revisions import Rev
 from node.protocol.model.ids import Oid
-from node.pulls.decision import review_decision
-from node.pulls.records import Pull
-from node.pulls.requirements import allowed_methods
+from node.records.pulls.decision import review_decision
+from node.records.pulls.records import Pull
+from node.records.pulls.requirements import allowed_methods
 from node.service.pulls.origins import numbers_for
 from node.service.pulls.reads import Selection
 from node.service.pulls.requests import Changes, Proposal
-from node.workers.objects.calls import CallResult
+from node.service.workers.objects.calls import CallResult
 
 REVIEWERS_BYTES_MAX = 16 * 1024
 """A longer list of reviewers is refused without being decoded, which would block the event loop."""

@@ -10,9 +10,9 @@ from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, writ
 from api.github.pulls.comments import OnLine
 from api.github.request import ApiRequest
 from api.problems import problem
-from node.github.values import Json
-from node.pulls.edits import review_of
-from node.pulls.records import Review, Verdict
+from node.records.pulls.edits import review_of
+from node.records.pulls.records import Review, Verdict
+from node.service.github.values import Json
 from node.service.pulls.reviews import LINE_COMMENTS_MAX, NewReview
 from node.service.pulls.store import Stored
 

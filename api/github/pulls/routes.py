@@ -18,7 +18,7 @@ from api.github.pulls import (
 )
 from api.github.request import ApiRequest
 from api.web.addresses import ADMIN, FETCH, WRITE
-from node.access.rules import Right
+from node.records.access.rules import Right
 
 _COMMENT = Needs(Right.READ, On.REPOSITORY)
 _PULL = "/pulls/{number:int}"

@@ -6,8 +6,8 @@ from starlette.responses import Response
 
 from api.github.pulls import shapes
 from api.github.request import ApiRequest
-from node.pulls.records import NUMBER_MAX
-from node.pulls.search import PullSearch
+from node.records.pulls.records import NUMBER_MAX
+from node.records.pulls.search import PullSearch
 from node.service.pulls.search import Found, search
 
 PAGE_MAX = 100

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 
 from api.github import repositories
 from api.github.request import ApiRequest
-from node.github.pulls import PullShapes
-from node.github.values import Json
-from node.pulls.records import Pull
+from node.records.pulls.records import Pull
+from node.service.github.pulls import PullShapes
+from node.service.github.values import Json
 
 
 def of(req: ApiRequest) -> PullShapes:

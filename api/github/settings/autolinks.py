@@ -8,10 +8,10 @@ from msgspec import Struct
 from api.github.request import ApiRequest
 from api.github.settings import fixed, records
 from api.problems import problem
-from node.access.autolinks import Autolink, check_autolinks
-from node.access.state import AccessState
-from node.github.values import Json
 from node.protocol.model.ids import number_of
+from node.records.access.autolinks import Autolink, check_autolinks
+from node.records.access.state import AccessState
+from node.service.github.values import Json
 
 
 class _NewAutolink(Struct):

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from api.github.repositories import PERMISSIONS, owner_of, role_of
 from api.github.request import ApiRequest
 from api.github.settings import by_name, records
-from node.access.records import Group
-from node.access.roles import Holder, accounts_of, role_of_account
-from node.access.rules import Right
-from node.github.values import Json
+from node.records.access.records import Group
+from node.records.access.roles import Holder, accounts_of, role_of_account
+from node.records.access.rules import Right
+from node.service.github.values import Json
 
 
 async def index(req: ApiRequest) -> list[Json]:

@@ -14,8 +14,8 @@ from msgspec import UNSET, Meta, UnsetType
 from api.github.request import ApiRequest, from_terraform
 from api.github.settings.merging import MergeFields
 from api.problems import Problem, problem, shortened
-from node.access.visibility import Visibility
 from node.protocol.model.ids import RepoId
+from node.records.access.visibility import Visibility
 
 REPOSITORY: Mapping[str, object] = {
     **dict.fromkeys(

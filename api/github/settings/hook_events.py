@@ -8,7 +8,7 @@ The exception is ``pull_request_review_thread``, which released hooks may name.
 from collections.abc import Collection
 
 from api.github.settings import fixed
-from node.access.hooks.hook_events import EVENTS
+from node.records.access.hooks.hook_events import EVENTS
 
 _NEVER_OCCURRING = frozenset(
     [

@@ -11,14 +11,14 @@ from msgspec import Struct
 
 from api.github.request import ApiRequest
 from api.github.settings import fixed, hook_events, records
-from node.access.hooks.hook_events import fields_for
-from node.access.hooks.hook_rights import of_pattern
-from node.access.hooks.hooks import PREFIX, Hook, HookName, short_name
-from node.access.rules import Right
-from node.github.hooks import described
-from node.github.values import Json
-from node.hooks.backlog import id_of
 from node.protocol.model.ids import number_of
+from node.records.access.hooks.hook_events import fields_for
+from node.records.access.hooks.hook_rights import of_pattern
+from node.records.access.hooks.hooks import PREFIX, Hook, HookName, short_name
+from node.records.access.rules import Right
+from node.service.delivery.backlog import id_of
+from node.service.github.hooks import described
+from node.service.github.values import Json
 
 MASK = "********"
 """The placeholder for the secret in responses.

@@ -12,11 +12,11 @@ from msgspec import Meta, Struct
 from api.github.request import ApiRequest
 from api.github.settings import fixed, records
 from api.problems import problem
-from node.access.credentials.ssh_keys import Key, public_key
-from node.access.records import RepositoryRecord
-from node.access.state import AccessState
-from node.github.values import Json, timestamp
 from node.protocol.model.ids import number_of
+from node.records.access.credentials.ssh_keys import Key, public_key
+from node.records.access.records import RepositoryRecord
+from node.records.access.state import AccessState
+from node.service.github.values import Json, timestamp
 
 
 class _NewKey(Struct):

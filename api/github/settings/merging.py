@@ -8,17 +8,17 @@ would plan a change unless it read its own values. So it sees only the repositor
 from msgspec import Struct
 
 from api.github.request import ApiRequest, from_terraform
-from node.access.merge_methods import GITHUB_FIELDS, METHODS
-from node.access.merge_settings import (
+from node.protocol.model.ids import RepoId
+from node.records.access.merge_methods import GITHUB_FIELDS, METHODS
+from node.records.access.merge_settings import (
     MergeSettings,
     check_compatible,
     inherited_settings,
     merge_settings,
     settings_in,
 )
-from node.access.records import Record, RecordRefused
-from node.github.values import Json
-from node.protocol.model.ids import RepoId
+from node.records.access.records import Record, RecordRefused
+from node.service.github.values import Json
 
 
 class MergeFields(Struct, kw_only=True):

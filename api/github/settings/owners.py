@@ -8,10 +8,10 @@ from api.github.request import PREFIX, ApiRequest
 from api.github.settings import fixed, records
 from api.github.settings.merging import MergeFields
 from api.problems import problem
-from node.access.records import Group, User
-from node.access.rules import Right
-from node.github.values import Json
 from node.protocol.model.names import check_owner
+from node.records.access.records import Group, User
+from node.records.access.rules import Right
+from node.service.github.values import Json
 
 
 class _Settings(MergeFields):

@@ -8,8 +8,8 @@ from msgspec import Struct
 from api.github.repositories import owner_of
 from api.github.request import ApiRequest
 from api.github.settings import fixed, teams
-from node.access.records import ROLES
-from node.github.values import Json
+from node.records.access.records import ROLES
+from node.service.github.values import Json
 
 
 class People(Struct, forbid_unknown_fields=True):

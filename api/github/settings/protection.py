@@ -24,12 +24,12 @@ from api.github.settings.people import People
 from api.github.settings.reviews import Reviews
 from api.github.settings.status_checks import StatusChecks
 from api.problems import problem
-from node.access.protection.protect import Rule
-from node.access.protection.rule_patches import adds_approvals
-from node.access.records import EVERY_WRITER, REVIEW_FIELDS, Protection
-from node.access.rules import Right
-from node.access.state import AccessState
-from node.github.values import Json, escaped
+from node.records.access.protection.protect import Rule
+from node.records.access.protection.rule_patches import adds_approvals
+from node.records.access.records import EVERY_WRITER, REVIEW_FIELDS, Protection
+from node.records.access.rules import Right
+from node.records.access.state import AccessState
+from node.service.github.values import Json, escaped
 
 _LACKING = (
     "required_linear_history required_conversation_resolution required_signatures "

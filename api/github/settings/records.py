@@ -9,9 +9,9 @@ from api.github.pushes import NOTES_HEADER, require_committed
 from api.github.request import ApiRequest
 from api.github.settings import fixed
 from api.problems import Problem, problem
-from node.access.records import Record
-from node.github.values import Json
 from node.protocol.consensus.outcome import Outcome
+from node.records.access.records import Record
+from node.service.github.values import Json
 from node.service.records.access_edits import Check
 
 PERMISSIONS = {"read": "pull", "write": "push", "admin": "admin"}

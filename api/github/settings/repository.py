@@ -10,10 +10,10 @@ from api.github import repositories
 from api.github.pushes import branch_ref, require_committed
 from api.github.request import ApiRequest, from_terraform
 from api.github.settings import fixed, merging, records
-from node.access.visibility import Visibility, patch_for
-from node.catalog.repository_edits import NameTaken
-from node.github.values import Json
 from node.protocol.model.names import RepositoryName
+from node.records.access.visibility import Visibility, patch_for
+from node.records.catalog.repository_edits import NameTaken
+from node.service.github.values import Json
 
 
 class _Topics(Struct):

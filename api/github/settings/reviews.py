@@ -17,8 +17,8 @@ from msgspec import Meta, Struct
 from api.github.request import ApiRequest
 from api.github.settings import fixed, people
 from api.github.settings.people import People
-from node.access.records import APPROVALS_MAX, Protection
-from node.github.values import Json
+from node.records.access.records import APPROVALS_MAX, Protection
+from node.service.github.values import Json
 
 _FLAGS = ("dismiss_stale_reviews", "require_last_push_approval")
 INITIAL = Protection(approvals=1)

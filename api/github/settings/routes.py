@@ -21,8 +21,8 @@ from api.github.settings import (
     teams,
 )
 from api.web.addresses import ADMIN, FETCH
-from node.access.records import Group, User
 from node.common.tasks import side_by_side
+from node.records.access.records import Group, User
 
 Handler = Callable[[ApiRequest], Awaitable[object]]
 """A handler returns the response's content, a complete response, or ``None`` for an empty

@@ -17,8 +17,8 @@ from msgspec import Struct
 
 from api.github.request import ApiRequest, from_terraform
 from api.github.settings import fixed
-from node.access.records import Protection
-from node.github.values import Json
+from node.records.access.records import Protection
+from node.service.github.values import Json
 
 _ANY_APP = (None, -1)
 _LIBRARY = re.compile(r"go-github/v([0-9]{1,4})\b")

@@ -16,18 +16,26 @@ from api.github.repositories import organization_of, owner_of, role_of, summary
 from api.github.request import PREFIX, ApiRequest
 from api.github.settings import by_name, fixed, records
 from api.problems import problem
-from node.access import parts
-from node.access.entries import Entries
-from node.access.records import Group, Record, Role
-from node.access.records import Team as StoredTeam
-from node.access.roles import granted_groups
-from node.access.rules import CLUSTER, RIGHTS, SELF, Right, right_to_record
-from node.access.state import AccessState
-from node.access.teams import Team, as_team, by_slug, created_in, slug_of, team_of, with_slug
-from node.access.terms import Term
-from node.github.teams import summary_of
-from node.github.values import Json, timestamp
 from node.protocol.model.ids import OwnerId, RepoId, number_of
+from node.records.access import parts
+from node.records.access.entries import Entries
+from node.records.access.records import Group, Record, Role
+from node.records.access.records import Team as StoredTeam
+from node.records.access.roles import granted_groups
+from node.records.access.rules import CLUSTER, RIGHTS, SELF, Right, right_to_record
+from node.records.access.state import AccessState
+from node.records.access.teams import (
+    Team,
+    as_team,
+    by_slug,
+    created_in,
+    slug_of,
+    team_of,
+    with_slug,
+)
+from node.records.access.terms import Term
+from node.service.github.teams import summary_of
+from node.service.github.values import Json, timestamp
 
 NUMBER_MAX = 1000
 

@@ -14,14 +14,14 @@ from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import read_json
 from api.rest.parameters import only
-from node.access.basis import BasisChanged
-from node.access.records import RecordRefused
-from node.answers.backups import ScheduledBackups
-from node.catalog.backup_schedules import BUCKET_KEY, Plan, folder_key
+from node.common.answers.backups import ScheduledBackups
+from node.common.crypto.keys import KeyRefused
 from node.config import Config
-from node.crypto.keys import KeyRefused
-from node.facade import Service
 from node.protocol.model.names import check_node_id
+from node.records.access.basis import BasisChanged
+from node.records.access.records import RecordRefused
+from node.records.catalog.backup_schedules import BUCKET_KEY, Plan, folder_key
+from node.service.facade import Service
 
 PATH = "/-/backup-schedules"
 BODY_BYTES_MAX = 128 * 1024

@@ -8,9 +8,9 @@ from fastapi import APIRouter, Depends, Request, Response
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.parameters import only
-from node.answers.recovery import UnneededFile, UnneededFiles
-from node.facade import Service
-from node.ports.errors import BucketFailed, FileRefused
+from node.common.answers.recovery import UnneededFile, UnneededFiles
+from node.common.ports.errors import BucketFailed, FileRefused
+from node.service.facade import Service
 
 
 class BucketRoutes:

@@ -2,8 +2,8 @@
 reacts.
 
 The path exists only if the setting ``drills`` or ``drill_token`` is set. It is not in the OpenAPI
-document. ``node/peers/partition.py`` describes which traffic is blocked, and how the isolation
-expires.
+document. ``node/cluster/peers/partition.py`` describes which traffic is blocked, and how the
+isolation expires.
 """
 
 import hmac
@@ -15,9 +15,9 @@ from fastapi import APIRouter, Depends, Request, Response
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import read_json
-from node.answers.recovery import Isolated
+from node.cluster.peers.partition import ISOLATION_S_MAX, Isolation
+from node.common.answers.recovery import Isolated
 from node.config import Config
-from node.peers.partition import ISOLATION_S_MAX, Isolation
 
 
 class _IsolationBody(msgspec.Struct, forbid_unknown_fields=True):

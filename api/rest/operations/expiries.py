@@ -5,10 +5,10 @@ from fastapi import APIRouter, Depends, Response
 
 from api.rest.answers import answer
 from api.rest.parameters import only
-from node.access.credentials.expiry import renewal
-from node.answers.expiries import ExpiringCredential, ExpiringCredentials
-from node.facade import Service
+from node.common.answers.expiries import ExpiringCredential, ExpiringCredentials
+from node.records.access.credentials.expiry import renewal
 from node.service.access.expiries import Expiring
+from node.service.facade import Service
 
 
 class ExpiryRoutes:

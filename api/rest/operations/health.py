@@ -18,7 +18,7 @@ from api.problems import KINDS, problem, shown_code
 from api.rest.answers import answer, at, time_text
 from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
-from node.answers.nodes import (
+from node.common.answers.nodes import (
     Alive,
     Broker,
     Health,
@@ -28,15 +28,15 @@ from node.answers.nodes import (
     TimeBounds,
     UnbuiltCandidate,
 )
-from node.answers.problems import ProblemKind
+from node.common.answers.problems import ProblemKind
 from node.common.platform.machine import Sample, Sampler
 from node.common.platform.system import VERSION
-from node.facade import Service
 from node.protocol.model.reasons import Reason, code_of
-from node.pulls.queue import waits_since_ms
+from node.records.pulls.queue import waits_since_ms
 from node.service.backups.report import oldest_age_s
 from node.service.cluster.status import NodeState
 from node.service.degradation import Cause
+from node.service.facade import Service
 from node.service.metadata.required import NAMED_MAX
 
 ACCESS_UNKNOWN = "this node cannot confirm access rights with its peers"

@@ -5,9 +5,9 @@ from fastapi import APIRouter, Depends, Response
 
 from api.rest.answers import answer
 from api.rest.parameters import only
-from node.answers.links import Links
-from node.facade import Service
+from node.common.answers.links import Links
 from node.protocol.model.ids import NodeId
+from node.service.facade import Service
 
 
 class LinkRoutes:

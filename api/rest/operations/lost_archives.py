@@ -8,10 +8,10 @@ from fastapi import APIRouter, Depends, Request, Response
 from api.authorization import by
 from api.rest.answers import answer
 from api.rest.parameters import only
-from node.answers.lost_archives import LostArchive, LostArchives
-from node.facade import Service
+from node.common.answers.lost_archives import LostArchive, LostArchives
 from node.protocol.model.ids import Digest
 from node.service.archives.repair import Loss
+from node.service.facade import Service
 
 
 class LostArchiveRoutes:

@@ -14,16 +14,15 @@ from api.rest.answers import answer, at
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
-from node.access.records import RecordRefused
-from node.answers.members import ListedNode, ListedNodes, NodeInvitation, NodeWelcome
-from node.catalog.node_edits import NodeAbsent, NodeChangeRefused
-from node.catalog.nodes import NodeRecord
+from node.common.answers.members import ListedNode, ListedNodes, NodeInvitation, NodeWelcome
+from node.common.crypto.invitations import JoinRequest
+from node.common.crypto.keys import KeyRefused
 from node.config import Config
-from node.crypto.invitations import JoinRequest
-from node.crypto.keys import KeyRefused
-from node.facade import Service
 from node.protocol.model.names import check_node_id
 from node.protocol.model.reasons import code_of
+from node.records.access.records import RecordRefused
+from node.records.catalog.node_edits import NodeAbsent, NodeChangeRefused
+from node.records.catalog.nodes import NodeRecord
 from node.service.cluster.nodes import (
     AddressNotRecorded,
     ClusterReport,
@@ -31,6 +30,7 @@ from node.service.cluster.nodes import (
     NodeUpdate,
     PlacementUpdate,
 )
+from node.service.facade import Service
 
 PATH = "/-/nodes"
 BODY_BYTES_MAX = 2048

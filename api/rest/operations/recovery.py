@@ -15,12 +15,12 @@ from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
 from api.rest.parameters import Name, only
 from api.rest.router import RestRouter
-from node.answers.recovery import Recovered
+from node.common.answers.recovery import Recovered
 from node.config import Config
-from node.facade import Service
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName
-from node.quorum_loss.reports import RecoveryRefused, RecoveryReport
+from node.service.facade import Service
+from node.service.quorum_loss.reports import RecoveryRefused, RecoveryReport
 
 BODY_BYTES_MAX = 1024
 

@@ -14,10 +14,10 @@ from fastapi import APIRouter, Request, Response
 from api.problems import problem
 from api.rest.answers import plain_answer
 from api.rest.bodies import read_json
-from node.answers.recovery import RejoinPlan
+from node.cluster.membership.membership import Membership
+from node.common.answers.recovery import RejoinPlan
+from node.common.ports.errors import RejoinRefused
 from node.config import Config
-from node.membership.membership import Membership
-from node.ports.errors import RejoinRefused
 from node.protocol.model.ids import NodeId
 
 

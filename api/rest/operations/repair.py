@@ -10,9 +10,9 @@ from fastapi import APIRouter, Depends, Response
 
 from api.rest.answers import plain_answer
 from api.rest.parameters import Name, only
-from node.answers.recovery import Damage, Repaired, ScrubBegun, ScrubProgress
-from node.maintenance.repair.repairer import RepairReport
-from node.maintenance.repair.scrub import Scrub
+from node.cluster.repair.repairer import RepairReport
+from node.cluster.repair.scrub import Scrub
+from node.common.answers.recovery import Damage, Repaired, ScrubBegun, ScrubProgress
 
 
 class RepairRoutes:

@@ -10,10 +10,10 @@ from api.authorization import by
 from api.rest.answers import answer, at
 from api.rest.bodies import read_json
 from api.rest.parameters import only
-from node.answers.recovery import RestorationState
-from node.catalog.restoration import ORIGINS_MAX, Restoration, Run
+from node.common.answers.recovery import RestorationState
 from node.config import Config
-from node.facade import Service
+from node.records.catalog.restoration import ORIGINS_MAX, Restoration, Run
+from node.service.facade import Service
 
 _Text = Annotated[str, msgspec.Meta(max_length=128)]
 

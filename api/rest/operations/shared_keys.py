@@ -13,10 +13,10 @@ from fastapi import APIRouter, Request, Response
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import read_json
-from node.answers.members import NodeWelcome
+from node.common.answers.members import NodeWelcome
+from node.common.crypto.key_exchange import PATH, KeyRequest
+from node.common.crypto.keys import KeyRefused
 from node.config import Config
-from node.crypto.key_exchange import PATH, KeyRequest
-from node.crypto.keys import KeyRefused
 
 BODY_BYTES_MAX = 32 * 1024
 

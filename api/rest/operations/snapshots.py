@@ -20,12 +20,12 @@ from api.freshness import CONSISTENCY_HEADER
 from api.problems import problem
 from api.rest.parameters import HistoryLimit, Name, Since, only
 from api.streams import ByteStream
-from node.facade import Service
-from node.ports.large_files import truncated_on_error
-from node.ports.stored import Stored
+from node.common.ports.large_files import truncated_on_error
+from node.common.ports.stored import Stored
 from node.protocol.model.ids import Digest
 from node.protocol.model.refs import RefTable
 from node.protocol.recovery.snapshot import REFS_PER_PAGE, Snapshot
+from node.service.facade import Service
 from node.service.read.reads import Consistency
 from node.service.routing import require_local
 

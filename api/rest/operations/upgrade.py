@@ -10,11 +10,11 @@ from api.rest.answers import answer
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
-from node.answers.members import UpgradeMember, UpgradeStatus
+from node.cluster.membership.upgrade import MemberLevels, UpgradeRefused, UpgradeState
+from node.common.answers.members import UpgradeMember, UpgradeStatus
 from node.config import Config
-from node.facade import Service
-from node.membership.upgrade import MemberLevels, UpgradeRefused, UpgradeState
 from node.protocol.levels import HIGHEST
+from node.service.facade import Service
 
 PATH = "/-/upgrade"
 LEVEL_MAX = 1000

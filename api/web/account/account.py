@@ -10,10 +10,10 @@ from api.web.account import keys, mail, sign_in
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from api.web.settings import rules
-from node.access.edit import TokenExists
-from node.access.records import Record, keys_of, tokens_of
-from node.access.rules import SELF, Right
 from node.protocol.model.names import check_token_name
+from node.records.access.edit import TokenExists
+from node.records.access.records import Record, keys_of, tokens_of
+from node.records.access.rules import SELF, Right
 from node.service.records.access_edits import TokenRequest
 
 MAY: dict[Literal["read", "write", "all"], str] = {

@@ -4,9 +4,9 @@ settings."""
 from api.web import forms, shown
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.access.credentials.ssh_keys import public_key
-from node.access.records import Record, keys_of
 from node.protocol.model.names import check_token_name
+from node.records.access.credentials.ssh_keys import public_key
+from node.records.access.records import Record, keys_of
 
 
 async def add(req: PageRequest, fields: Fields) -> None:

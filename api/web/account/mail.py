@@ -8,9 +8,9 @@ from starlette.responses import Response
 from api.web import forms
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
-from node.access.addresses import check_address
-from node.access.mail_edits import TooManyConfirmations
-from node.access.records import Record, RecordRefused, User
+from node.records.access.addresses import check_address
+from node.records.access.mail_edits import TooManyConfirmations
+from node.records.access.records import Record, RecordRefused, User
 from node.service.mail_choices import MailNotSent, Subscription
 
 

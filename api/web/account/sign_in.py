@@ -16,11 +16,11 @@ from api.request_log import log_entry_of
 from api.server.middleware import noted
 from api.web.frame import framed
 from api.web.page_request import CONFIRMATION_COOKIE, NotFound, Page, PageRequest
-from node.access.credentials import sessions
-from node.access.records import RecordRefused
-from node.access.rules import ANONYMOUS, Credential
+from node.common.ports.errors import NodeError
 from node.config import Issuer
-from node.ports.errors import NodeError
+from node.records.access.credentials import sessions
+from node.records.access.records import RecordRefused
+from node.records.access.rules import ANONYMOUS, Credential
 from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavailable
 
 COOKIE = "gitquorum"

@@ -14,13 +14,13 @@ from urllib.parse import urlencode
 
 from api.access_log import visible_changes
 from api.web.page_request import PAGE_ROWS, Page, PageRequest
-from node.access.hooks.hooks import Hook, short_name
-from node.access.log import RecordChange, Selection, concerns, hooked_by
-from node.access.records import ACCESS_REPOSITORY, for_logs
 from node.common.period import Period
+from node.common.ports.errors import HistorySkipped, RepositoryAbsent
 from node.common.text.access_records import words
-from node.facade import Service
-from node.ports.errors import HistorySkipped, RepositoryAbsent
+from node.records.access.hooks.hooks import Hook, short_name
+from node.records.access.log import RecordChange, Selection, concerns, hooked_by
+from node.records.access.records import ACCESS_REPOSITORY, for_logs
+from node.service.facade import Service
 from node.service.read.reads import Consistency
 
 FIELDS = ("account", "record", "q", "from", "to")

@@ -6,9 +6,9 @@ from starlette.responses import Response
 from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.access.offboarding.effects import HEADINGS, Effect, revocation_costs
 from node.common.text.access_records import sentence_of
 from node.protocol.model.names import check_owner
+from node.records.access.offboarding.effects import HEADINGS, Effect, revocation_costs
 from node.service.offboarding.offboarding import OffboardingRequest
 
 SHOWN_MAX = 500

@@ -17,14 +17,14 @@ from api.web.admin import offboarding
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.settings import roles, rules
-from node.access.credentials import links
-from node.access.offboarding.dependents import has_admin
-from node.access.offboarding.survey import NO_ADMIN_LEFT
-from node.access.records import Group, Record, Removed, User
-from node.access.rules import Right
-from node.access.terms import Term
 from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import check_owner, check_token_name
+from node.records.access.credentials import links
+from node.records.access.offboarding.dependents import has_admin
+from node.records.access.offboarding.survey import NO_ADMIN_LEFT
+from node.records.access.records import Group, Record, Removed, User
+from node.records.access.rules import Right
+from node.records.access.terms import Term
 
 EXAMINED_MAX = 10_000
 """One page of the list examines at most this many names.

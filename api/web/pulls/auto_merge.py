@@ -7,11 +7,11 @@ from api.web.page_request import PageRequest
 from api.web.pulls.calls import commits_of
 from api.web.pulls.queue import Ahead, ahead_of
 from api.web.pulls.viewed import Viewed
-from node.pulls import intents
-from node.pulls.records import Departure, Wish
-from node.pulls.requirements import Requirement, Unmet
+from node.records.pulls import intents
+from node.records.pulls.records import Departure, Wish
+from node.records.pulls.requirements import Requirement, Unmet
 from node.service.metadata.records import Status
-from node.service.pulls.auto_merges import Progress
+from node.service.pulls.queue.auto_merges import Progress
 from node.service.pulls.reads import Judged
 
 _WITHOUT_RESULT = (Requirement.BRANCH, Requirement.NOTHING_TO_MERGE, Requirement.CONFLICT)

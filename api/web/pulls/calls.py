@@ -10,12 +10,12 @@ from api.web.contents import jobs_of
 from api.web.page_request import PageRequest
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.pulls.commits import Commits, Diff
-from node.pulls.records import Pull
+from node.records.pulls.commits import Commits, Diff
+from node.records.pulls.records import Pull
 from node.service.pulls.writes import Caller
 from node.service.routing import to_first_voter
-from node.workers.pulls.commits import WorkerCommits
-from node.workers.pulls.jobs import PullJob, PullResult
+from node.service.workers.pulls.commits import WorkerCommits
+from node.service.workers.pulls.jobs import PullJob, PullResult
 
 
 def caller_of(req: PageRequest, name: RepositoryName, key: str | None = None) -> Caller:

@@ -8,7 +8,7 @@ from api.web.contents import PAGES_MAX, run_page
 from api.web.page_request import Page, PageRequest
 from api.web.pulls.viewed import pull_page, viewed
 from api.web.revisions import Rev
-from node.workers.html.job import PageResult
+from node.service.workers.html.job import PageResult
 
 
 async def show(req: PageRequest) -> Page:

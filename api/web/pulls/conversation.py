@@ -19,8 +19,8 @@ from api.web.pulls.owners_file import flaws_of
 from api.web.pulls.texts import rendered
 from api.web.pulls.threads import Thread, threads_of
 from api.web.pulls.viewed import number_of, pull_page, viewed
-from node.pulls.events import Event
-from node.pulls.records import Comment, Pull, Review
+from node.records.pulls.events import Event
+from node.records.pulls.records import Comment, Pull, Review
 from node.service.pulls.requests import Changes
 
 LOOP_COMMENTS_MAX = 30

@@ -15,12 +15,12 @@ from api.web.page_request import PageRequest
 from api.web.pulls.calls import commits_of
 from api.web.pulls.viewed import Viewed
 from api.web.revisions import Rev
-from node.ports.errors import EditRefused
+from node.common.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
 from node.protocol.model.names import NameRefused, check_oid
-from node.pulls.commits import Diff
-from node.pulls.records import Pull, Review
-from node.workers.pulls.jobs import PullJob, PullResult
+from node.records.pulls.commits import Diff
+from node.records.pulls.records import Pull, Review
+from node.service.workers.pulls.jobs import PullJob, PullResult
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,11 +11,11 @@ from urllib.parse import quote, unquote
 from api.web.forms import Fields
 from api.web.pulls import repeats
 from api.web.pulls.diff_view import diff_in
-from node.pulls.commits import Diff, Place
-from node.pulls.records import Side
+from node.records.pulls.commits import Diff, Place
+from node.records.pulls.records import Side
 from node.service.pulls.reviews import LineComment
-from node.workers.links import PATH_LENGTH_MAX
-from node.workers.pulls.jobs import Changes
+from node.service.workers.links import PATH_LENGTH_MAX
+from node.service.workers.pulls.jobs import Changes
 
 _NAME = re.compile(
     rf"body:(\w+):(\w+):(LEFT|RIGHT):([1-9][0-9]{{0,8}}):(.{{1,{3 * PATH_LENGTH_MAX}}})"

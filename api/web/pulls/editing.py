@@ -11,9 +11,9 @@ from api.web.pulls import forms as pull_forms
 from api.web.pulls.choices import branch_names
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import number_of, pull_page, viewed
-from node.pulls.errors import PullAbsent
-from node.pulls.records import Pull, number_of_id
-from node.pulls.stale import fingerprint
+from node.records.pulls.errors import PullAbsent
+from node.records.pulls.records import Pull, number_of_id
+from node.records.pulls.stale import fingerprint
 from node.service.pulls.requests import Changes, editable_fields
 from node.service.pulls.reviews import Kind
 from node.service.read.reads import Consistency

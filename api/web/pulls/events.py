@@ -9,12 +9,12 @@ from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.revisions import Rev
 from node.common.lru_cache import LruCache
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
 from node.protocol.model.ids import Oid
-from node.pulls.events import Event
-from node.pulls.intents import CAUSES
-from node.pulls.records import Departure, Pull
-from node.workers.pulls.jobs import PullJob
+from node.records.pulls.events import Event
+from node.records.pulls.intents import CAUSES
+from node.records.pulls.records import Departure, Pull
+from node.service.workers.pulls.jobs import PullJob
 
 VERDICTS_MAX = 16_384
 

@@ -17,10 +17,10 @@ from api.web.pulls.drafts import Draft, begun_at, drafts_in
 from api.web.pulls.owners_file import flaws_of
 from api.web.pulls.threads import Thread, threads_of
 from api.web.pulls.viewed import Viewed, pull_page, viewed
-from node.ports.errors import Busy, EditRefused, HistorySkipped
-from node.pulls.commits import Diff
-from node.pulls.records import Review, Side
-from node.workers.pulls.jobs import Changes, PullResult, ShownFile
+from node.common.ports.errors import Busy, EditRefused, HistorySkipped
+from node.records.pulls.commits import Diff
+from node.records.pulls.records import Review, Side
+from node.service.workers.pulls.jobs import Changes, PullResult, ShownFile
 
 _GONE = "garbage collection has removed the commits of this pull request"
 _UNRELATED = "the branches have no history in common"

@@ -29,10 +29,10 @@ from api.web.forms import (
 )
 from api.web.page_request import Page, PageRequest, invalid_form, is_text
 from api.web.pulls.calls import caller_of
-from node.ports.errors import EditRefused, PackRefused, PreReceiveFailed
-from node.pulls.errors import AlreadyWritten, HeadMoved, NotMergeable, PullAbsent
-from node.pulls.people import login_of
-from node.pulls.records import Pull, Receipt
+from node.common.ports.errors import EditRefused, PackRefused, PreReceiveFailed
+from node.records.pulls.errors import AlreadyWritten, HeadMoved, NotMergeable, PullAbsent
+from node.records.pulls.people import login_of
+from node.records.pulls.records import Pull, Receipt
 from node.service.pulls.writes import Caller, Written
 from node.service.read.reads import Consistency
 

@@ -13,17 +13,17 @@ from api.web.pulls.listing import UNCHECKED, approval_state, obstacle
 from api.web.pulls.queue import queue_state
 from api.web.pulls.quick_commits import checking_address
 from api.web.pulls.waiting import Waiting, in_words, may_mark_as_done
-from node.access.rules import SELF, Right
-from node.ports.errors import Busy, NodeError
+from node.common.ports.errors import Busy, NodeError
 from node.protocol.model.names import RepositoryName
 from node.protocol.queries import PULLS_MAX, OpenPull
-from node.pulls import people
-from node.pulls.attention import Reason
-from node.pulls.inbox import Item, decoded
-from node.pulls.records import Pull
-from node.service.pulls.inbox import COUNT_FRESH_S
+from node.records.access.rules import SELF, Right
+from node.records.pulls import people
+from node.records.pulls.attention import Reason
+from node.records.pulls.inbox import Item, decoded
+from node.records.pulls.records import Pull
+from node.service.pulls.attention.inbox import COUNT_FRESH_S
 from node.service.read.reads import Consistency
-from node.workers.links import Links
+from node.service.workers.links import Links
 
 
 class Row(NamedTuple):

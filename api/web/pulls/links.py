@@ -13,11 +13,11 @@ from urllib.parse import unquote
 
 from api.web.page_request import Page, PageRequest
 from api.web.revisions import Rev, ref_of
-from node.access.rules import Right
-from node.ports.errors import NodeError
+from node.common.ports.errors import NodeError
 from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.ids import RefName
-from node.pulls.records import Summary
+from node.records.access.rules import Right
+from node.records.pulls.records import Summary
 from node.service.pulls.reads import tip_of
 
 _BRANCH = re.compile(rb"<!--branch (\S+?)-->")

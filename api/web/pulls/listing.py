@@ -11,12 +11,12 @@ from api.web.pulls.quick_commits import checking_address, may_run_git, quick_com
 from api.web.pulls.stacks import ended_base
 from api.web.pulls.viewed import Viewer
 from api.web.pulls.waiting import Waiting, waiting_for
-from node.ports.errors import Busy, EditRefused
-from node.pulls.decision import review_decision
-from node.pulls.records import NUMBER_MAX, Pull
-from node.pulls.requirements import approved_diffs, needs_squash, standing_verdicts
-from node.pulls.review_requests import as_guests_see
-from node.pulls.search import ALL_STATES, PullSearch
+from node.common.ports.errors import Busy, EditRefused
+from node.records.pulls.decision import review_decision
+from node.records.pulls.records import NUMBER_MAX, Pull
+from node.records.pulls.requirements import approved_diffs, needs_squash, standing_verdicts
+from node.records.pulls.review_requests import as_guests_see
+from node.records.pulls.search import ALL_STATES, PullSearch
 from node.service.pulls.reads import Selection
 from node.service.pulls.search import search
 

@@ -23,15 +23,15 @@ from api.web.pulls.forms import PullForm
 from api.web.pulls.stacks import EndedBase, ended_base
 from api.web.pulls.viewed import Viewed, number_of
 from api.web.revisions import default_branch
-from node.access.rules import client_of
-from node.ports.errors import Busy, HistorySkipped
+from node.common.ports.errors import Busy, HistorySkipped
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
-from node.pulls.commits import REBASED_MAX
-from node.pulls.owners import wording
-from node.pulls.people import is_among, may_be_asked
-from node.pulls.records import Method, Pull, Review
-from node.pulls.requirements import (
+from node.records.access.rules import client_of
+from node.records.pulls.commits import REBASED_MAX
+from node.records.pulls.owners import wording
+from node.records.pulls.people import is_among, may_be_asked
+from node.records.pulls.records import Method, Pull, Review
+from node.records.pulls.requirements import (
     MergeFacts,
     Requirement,
     Unmet,
@@ -40,8 +40,8 @@ from node.pulls.requirements import (
     possible_methods,
     standing_verdicts,
 )
-from node.pulls.review_requests import as_guests_see
-from node.pulls.stale import fingerprint
+from node.records.pulls.review_requests import as_guests_see
+from node.records.pulls.stale import fingerprint
 from node.service.pulls.merging import MergeOptions
 from node.service.pulls.reads import Judged, tip_of
 from node.service.pulls.requests import Changes

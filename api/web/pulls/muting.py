@@ -5,7 +5,7 @@ from starlette.responses import Response
 from api.web import forms
 from api.web.page_request import PageRequest, invalid_form
 from api.web.pulls.viewed import number_of
-from node.pulls.muting import key_of
+from node.records.pulls.muting import key_of
 
 
 async def change(req: PageRequest) -> Response:

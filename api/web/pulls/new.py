@@ -12,11 +12,11 @@ from api.web.pulls.choices import branch_names
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewer
 from api.web.revisions import Rev, default_branch
-from node.pulls.records import BODY_LENGTH_MAX, TITLE_LENGTH_MAX
+from node.records.pulls.records import BODY_LENGTH_MAX, TITLE_LENGTH_MAX
 from node.service.pulls.reads import tip_of
 from node.service.pulls.requests import Proposal
-from node.workers.html.job import PageResult
-from node.workers.links import fits
+from node.service.workers.html.job import PageResult
+from node.service.workers.links import fits
 
 
 async def ask(req: PageRequest) -> Page | Response:

@@ -7,9 +7,9 @@ from api.web.code_owners import outline_of
 from api.web.contents import jobs_of
 from api.web.page_request import PageRequest
 from api.web.pulls.calls import commits_of
-from node.ports.errors import Busy, EditRefused
-from node.pulls.owners.ownership import Outline
-from node.pulls.records import Pull
+from node.common.ports.errors import Busy, EditRefused
+from node.records.pulls.owners.ownership import Outline
+from node.records.pulls.records import Pull
 
 
 class Flaws(NamedTuple):

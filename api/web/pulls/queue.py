@@ -7,9 +7,9 @@ from typing import NamedTuple
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.pulls.calls import commits_of
 from api.web.pulls.viewed import Viewer
-from node.ports.errors import Busy, EditRefused
-from node.pulls.records import Pull
-from node.service.pulls.auto_merges import Progress
+from node.common.ports.errors import Busy, EditRefused
+from node.records.pulls.records import Pull
+from node.service.pulls.queue.auto_merges import Progress
 from node.service.pulls.reads import tip_of
 
 

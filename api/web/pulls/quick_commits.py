@@ -14,10 +14,10 @@ from api.disconnects import while_connected
 from api.web.contents import jobs_of
 from api.web.page_request import PageRequest
 from node.common.lru_cache import LruCache
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
 from node.protocol.model.register import Register
-from node.workers.pulls.commits import WorkerCommits
-from node.workers.pulls.jobs import PullJob, PullResult
+from node.service.workers.pulls.commits import WorkerCommits
+from node.service.workers.pulls.jobs import PullJob, PullResult
 
 JUDGING_S = 1.0
 """After workers have spent this long on a page, its other pull requests stay unchecked."""

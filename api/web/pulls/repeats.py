@@ -10,8 +10,8 @@ from api.web.forms import Unconfirmed
 from api.web.page_request import Page
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewer, number_of
-from node.pulls.commits import Diff
-from node.pulls.records import Comment, Pull, Review
+from node.records.pulls.commits import Diff
+from node.records.pulls.records import Comment, Pull, Review
 
 COMMENTS_SEARCHED = 200
 

@@ -17,9 +17,9 @@ from api.web.pulls import forms as pull_forms
 from api.web.pulls.drafts import drafts_in
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewer, number_of, viewed
-from node.ports.errors import EditRefused
-from node.pulls.commits import Diff
-from node.pulls.records import Pull, Review, Verdict
+from node.common.ports.errors import EditRefused
+from node.records.pulls.commits import Diff
+from node.records.pulls.records import Pull, Review, Verdict
 from node.service.pulls.reviews import LINE_COMMENTS_MAX, NewReview
 from node.service.read.reads import Consistency
 

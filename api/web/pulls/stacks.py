@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from api.web.page_request import PageRequest
-from node.pulls.records import Pull
+from node.records.pulls.records import Pull
 from node.service.pulls.reads import Selection, tip_of
 
 SEARCHED_MAX = 10

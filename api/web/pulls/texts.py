@@ -20,11 +20,11 @@ from api.web.page_request import PageRequest
 from api.web.pulls.viewed import number_of
 from api.web.revisions import Rev
 from node.common.lru_cache import LruCache
-from node.ports.errors import Busy
-from node.workers.charsets import visible
-from node.workers.html.comments_job import CommentsJob
-from node.workers.html.references import Autolinks
-from node.workers.links import Links
+from node.common.ports.errors import Busy
+from node.service.workers.charsets import visible
+from node.service.workers.html.comments_job import CommentsJob
+from node.service.workers.html.references import Autolinks
+from node.service.workers.links import Links
 
 CACHE_BYTES_MAX = 8 * 1024**2
 PAGE_BYTES_MAX = 1280 * 1024

@@ -16,12 +16,12 @@ from api.web.pulls import repeats, texts
 from api.web.pulls.calls import commits_of
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewed
-from node.ports.errors import EditRefused
+from node.common.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
-from node.pulls.commits import Diff, Moved
-from node.pulls.records import Anchor, Comment, Pull, Resolution, number_of_id
-from node.workers.charsets import revealed, visible
-from node.workers.html.rows import row_html, rows_of
+from node.records.pulls.commits import Diff, Moved
+from node.records.pulls.records import Anchor, Comment, Pull, Resolution, number_of_id
+from node.service.workers.charsets import revealed, visible
+from node.service.workers.html.rows import row_html, rows_of
 
 BUTTONS = ("reply", "resolve", "reopen")
 """The names of a thread's buttons. Their value has the IDs of the thread and of its last

@@ -8,12 +8,12 @@ from typing import Any, Literal
 from api.web.autolinks import for_reader
 from api.web.page_request import Page, PageRequest
 from api.web.pulls.calls import commits_of
-from node.access.rules import Right
-from node.ports.errors import Busy
-from node.pulls import people
-from node.pulls.records import Pull, Size
+from node.common.ports.errors import Busy
+from node.records.access.rules import Right
+from node.records.pulls import people
+from node.records.pulls.records import Pull, Size
 from node.service.pulls.store import Stored
-from node.workers.charsets import visible
+from node.service.workers.charsets import visible
 
 Tab = Literal["conversation", "commits", "files"]
 

@@ -10,14 +10,14 @@ from api.web.forms import redirect
 from api.web.page_request import PageRequest
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import number_of
-from node.access.rules import Right, is_guest
-from node.access.state import AccessState
-from node.ports.errors import NodeError
+from node.common.ports.errors import NodeError
 from node.protocol.queries import AWAITED_MAX
-from node.pulls import inbox, people
-from node.pulls.attention import Notice, Reason
-from node.pulls.last_resort import turn_of
-from node.pulls.unanswered import Names, Unanswered
+from node.records.access.rules import Right, is_guest
+from node.records.access.state import AccessState
+from node.records.pulls import inbox, people
+from node.records.pulls.attention import Notice, Reason
+from node.records.pulls.last_resort import turn_of
+from node.records.pulls.unanswered import Names, Unanswered
 from node.service.pulls.store import Stored
 
 SHOWN_MAX = 20

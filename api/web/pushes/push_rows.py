@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 
 from api.web.page_request import PageRequest
-from node.ports.errors import HistorySkipped
+from node.common.ports.errors import HistorySkipped
 from node.protocol.model.change import Change, ChangeKind, Request
 from node.protocol.model.ids import TxnId
 from node.protocol.model.metadata_refs import metadata_written

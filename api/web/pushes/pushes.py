@@ -9,14 +9,14 @@ from api.rest.transactions import base_of, find, is_at_outpost, state_of
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.pushes import undo
 from api.web.pushes.push_rows import push_rows
-from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import CLUSTER, Right
 from node.common import timeline
-from node.ports.journal import TransactionRecord
+from node.common.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import Base
 from node.protocol.model.names import BadIdentifier, RepositoryName, check_txn_id
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import CLUSTER, Right
 from node.service.cluster.overview import Push
-from node.workers.links import Links
+from node.service.workers.links import Links
 
 REFS_SHOWN = 100
 

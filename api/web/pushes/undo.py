@@ -13,14 +13,14 @@ from api.problems import problem
 from api.web import forms
 from api.web.forms import Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
-from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import Right
 from node.common.tasks import offloaded
 from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import HIDDEN_PREFIX
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import Right
 from node.service.write.undo import NotRestored, restore_refs
 
 REFS_MAX = 500

@@ -7,10 +7,10 @@ from api.web import forms
 from api.web.admin.hooks import shown_hook
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.access.protection.protect import full_pattern
-from node.access.protection.ref_patterns import unmatched
+from node.common.ports.mirrors import Cause
 from node.common.tasks import offloaded
-from node.ports.mirrors import Cause
+from node.records.access.protection.protect import full_pattern
+from node.records.access.protection.ref_patterns import unmatched
 from node.service.hooks.mirror_states import MirrorState
 
 _TOKEN_CAUSES = (Cause.TOKEN_REFUSED, Cause.TOKEN_UNREADABLE, Cause.TARGET_ABSENT)

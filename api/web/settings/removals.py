@@ -6,10 +6,10 @@ from collections.abc import Callable, Sequence
 from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.access import parts
-from node.access.edit import ENTRIES_MAX
-from node.access.records import Record, RecordRefused, as_json
-from node.access.removals import Json, removed_by
+from node.records.access import parts
+from node.records.access.edit import ENTRIES_MAX
+from node.records.access.records import Record, RecordRefused, as_json
+from node.records.access.removals import Json, removed_by
 
 
 class _NotShown(RecordRefused):

@@ -12,10 +12,10 @@ from api.disconnects import while_connected
 from api.rest.reviews import shown_row
 from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
-from node.access.rules import Report, Right
-from node.answers.reviews import ReviewRow
+from node.common.answers.reviews import ReviewRow
 from node.common.period import Period
-from node.pulls import report_rows as review_rows
+from node.records.access.rules import Report, Right
+from node.records.pulls import report_rows as review_rows
 from node.service.pulls.reads import tip_of
 from node.service.pulls.report import Question
 from node.service.read.reads import Consistency

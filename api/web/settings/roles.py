@@ -10,10 +10,10 @@ from api.web import forms, paging
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from api.web.settings import removals
-from node.access.records import ROLES, Group, Record, Removed, User
-from node.access.rules import Right
 from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import check_owner
+from node.records.access.records import ROLES, Group, Record, Removed, User
+from node.records.access.rules import Right
 
 
 class RoleRow(NamedTuple):

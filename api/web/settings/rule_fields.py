@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from api.web.forms import Fields, NotDone
-from node.access.records import APPROVALS_MAX, CREDENTIAL_PREFIX, NAME_LISTS, Protection
+from node.records.access.records import APPROVALS_MAX, CREDENTIAL_PREFIX, NAME_LISTS, Protection
 
 _FLAGS = ("strict", "code_owners")
 _APPROVALS = {str(count): count for count in range(APPROVALS_MAX + 1)}

@@ -14,11 +14,18 @@ from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from api.web.settings import removals
 from api.web.settings.rule_fields import changed_in, filled_in
-from node.access.protection.protect import ALWAYS, full_pattern
-from node.access.protection.ref_patterns import unmatched
-from node.access.protection.reporters import why_unknown
-from node.access.protection.rule_patches import completed
-from node.access.records import (
+from node.common.ports.errors import NodeError
+from node.common.tasks import offloaded
+from node.common.text.access_records import ANY_REPORTER
+from node.common.text.wording import counted
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.records.access.protection.protect import ALWAYS, full_pattern
+from node.records.access.protection.ref_patterns import unmatched
+from node.records.access.protection.reporters import why_unknown
+from node.records.access.protection.rule_patches import completed
+from node.records.access.records import (
     NAME_LISTS,
     REVIEW_FIELDS,
     Protection,
@@ -26,14 +33,7 @@ from node.access.records import (
     RepositoryRecord,
     protect_of,
 )
-from node.access.removals import Json, added_to
-from node.common.tasks import offloaded
-from node.common.text.access_records import ANY_REPORTER
-from node.common.text.wording import counted
-from node.ports.errors import NodeError
-from node.protocol.model.ids import RepoId
-from node.protocol.model.names import RepositoryName
-from node.protocol.model.register import Register
+from node.records.access.removals import Json, added_to
 from node.service.read.reads import Consistency
 
 REPOSITORIES_MAX = 100

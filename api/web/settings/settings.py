@@ -20,18 +20,18 @@ from api.web.admin.hooks import remove as remove_hook
 from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from api.web.settings import mirrors, removals, roles, rules, transfers
-from node.access.merge_settings import inherited_settings
-from node.access.protection.protect import rules_of
-from node.access.records import SYSTEM, Record, RepositoryRecord
-from node.access.removals import Json
-from node.access.roles import ACCOUNTS, Holder, roles_of
-from node.access.rules import Right
-from node.access.state import AccessState
-from node.access.visibility import VISIBILITIES, Visibility, patch_for
-from node.catalog.wiki_edits import wiki_of
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reserved_refs import without_candidates
+from node.records.access.merge_settings import inherited_settings
+from node.records.access.protection.protect import rules_of
+from node.records.access.records import SYSTEM, Record, RepositoryRecord
+from node.records.access.removals import Json
+from node.records.access.roles import ACCOUNTS, Holder, roles_of
+from node.records.access.rules import Right
+from node.records.access.state import AccessState
+from node.records.access.visibility import VISIBILITIES, Visibility, patch_for
+from node.records.catalog.wiki_edits import wiki_of
 
 HEADS = "refs/heads/"
 _READERS = {

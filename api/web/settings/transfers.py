@@ -4,12 +4,12 @@ from typing import NamedTuple
 
 from api.web import forms
 from api.web.page_request import PageRequest
-from node.access.hooks.hook_listing import of_repository
-from node.access.hooks.hooks import ALL, short_name
-from node.access.merge_settings import combined, merge_settings, settings_in
-from node.access.protection.protect import of_owner
 from node.common.text.wording import counted
 from node.protocol.model.names import RepositoryName
+from node.records.access.hooks.hook_listing import of_repository
+from node.records.access.hooks.hooks import ALL, short_name
+from node.records.access.merge_settings import combined, merge_settings, settings_in
+from node.records.access.protection.protect import of_owner
 
 NAMED_MAX = 10
 

@@ -53,7 +53,7 @@ def _identity(path: str) -> tuple[int, int] | None:
 
 async def _starts() -> bool:
     """Whether a new process can load what a worker needs."""
-    command = sys.executable, "-P", "-c", "import node.workers.worker"
+    command = sys.executable, "-P", "-c", "import node.service.workers.worker"
     nothing = subprocess.DEVNULL
     try:
         process = await asyncio.create_subprocess_exec(

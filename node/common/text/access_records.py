@@ -4,13 +4,13 @@ given as its JSON."""
 from collections.abc import Iterator, Mapping
 from typing import Any, cast
 
-from node.access.changes import SettingChange
-from node.access.credentials.ssh_keys import fingerprint_of_line
-from node.access.hooks.hooks import RETRY_PREFIX
-from node.access.records import NAME_LISTS, REVIEW_FIELDS
-from node.answers import access as answers
-from node.answers.records import ShownKey, ShownToken
+from node.common.answers import access as answers
+from node.common.answers.records import ShownKey, ShownToken
 from node.common.text.printable import printable
+from node.records.access.changes import SettingChange
+from node.records.access.credentials.ssh_keys import fingerprint_of_line
+from node.records.access.hooks.hooks import RETRY_PREFIX
+from node.records.access.records import NAME_LISTS, REVIEW_FIELDS
 
 ANY_REPORTER = "every writer's reports count"
 

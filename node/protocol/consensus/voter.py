@@ -6,8 +6,8 @@ asks the journal for a conditional write and acts on the result, so the journal'
 decides what becomes durable (``acceptor.py``). For example, a claim may be promised while an older
 prepare is waiting for objects. That prepare then cannot undo the promise.
 
-The voter has no access to clocks, disks, sockets or keys. ``node/replica/host.py`` performs its
-effects, in order.
+The voter has no access to clocks, disks, sockets or keys. ``node/cluster/replica/host.py`` performs
+its effects, in order.
 
 Every promise and vote carries this node's incarnation (R4). A node has no ``Voter`` while it is
 rejoining (``rejoin.py``).

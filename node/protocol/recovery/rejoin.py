@@ -5,7 +5,7 @@ Before this machine is created, a rejoin flag is written to disk. While the flag
 has no ``Voter`` and no ``Coordinator``, so it cannot promise or vote. The recovered records
 therefore cover every promise and vote that the node made.
 
-The contract with its host (``node/membership/rejoin.py``, or a simulated node):
+The contract with its host (``node/cluster/membership/rejoin.py``, or a simulated node):
 
     events     Begin            once; after that, a Tick whenever a Wake is due
                Answered         a verified Enrolment or AcceptorPage of a member; late and duplicate

@@ -10,12 +10,12 @@ In a large cluster, a node may adopt a peer's confirmation together with its age
 the access records are then not queried by every node.
 """
 
+from node.cluster.replica.parts import Environment
+from node.common.ports.system import Stamp, StampFile
 from node.config import LONG_ACCESS_AGE_S
-from node.ports.system import Stamp, StampFile
 from node.protocol.model.times import AGREE_MS, Now
 from node.protocol.reads.staleness import Confirmation, Instant
 from node.protocol.unset import UNSET, Unset
-from node.replica.parts import Environment
 
 
 class AccessAge:

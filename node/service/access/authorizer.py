@@ -32,39 +32,16 @@ from urllib.parse import quote, unquote
 import structlog
 from cachetools import FIFOCache
 
-from node.access import rules
-from node.access.credentials import logins, operators, sessions, sign_outs
-from node.access.credentials import tickets as lfs_tickets
-from node.access.credentials.expiry import announced_end
-from node.access.credentials.signed import Form
-from node.access.hooks.mirrors import generation_of
-from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import (
-    CLUSTER,
-    UNDECIDED_EXPIRY,
-    Credential,
-    Decision,
-    Right,
-    Ruling,
-    Target,
-    Who,
-)
-from node.access.state import AccessState
-from node.catalog.repositories import (
-    CLUSTER_PREFIX,
-    ENTRY_PREFIX,
-    LIST_PREFIXES,
-    Resolved,
-    requested_name,
-)
-from node.catalog.repository_edits import DAY_MS
+from node.cluster.peers.outages import current_patience, no_alternative
+from node.cluster.repair.read_repair import ReadRepair
+from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.cluster.replica.reads import Reader, refuse_if_set_aside
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import AccessRefused, ListUnreadable, NodeError, ReadUnavailable
+from node.common.ports.list_index import IndexFolder
+from node.common.ports.system import StampFile
 from node.common.tasks import Tasks
 from node.config import LONG_ACCESS_AGE_S
-from node.maintenance.repair.read_repair import ReadRepair
-from node.peers.outages import current_patience, no_alternative
-from node.ports.errors import AccessRefused, ListUnreadable, NodeError, ReadUnavailable
-from node.ports.list_index import IndexFolder
-from node.ports.system import StampFile
 from node.protocol.features import Feature
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId, Oid, RefName, RepoId
@@ -74,9 +51,32 @@ from node.protocol.model.refs import EMPTY
 from node.protocol.model.register import Register
 from node.protocol.model.times import END_MS, Now
 from node.protocol.unset import UNSET, Unset
-from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.reads import Reader, refuse_if_set_aside
-from node.replica.replicas import Replicas
+from node.records.access import rules
+from node.records.access.credentials import logins, operators, sessions, sign_outs
+from node.records.access.credentials import tickets as lfs_tickets
+from node.records.access.credentials.expiry import announced_end
+from node.records.access.credentials.signed import Form
+from node.records.access.hooks.mirrors import generation_of
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import (
+    CLUSTER,
+    UNDECIDED_EXPIRY,
+    Credential,
+    Decision,
+    Right,
+    Ruling,
+    Target,
+    Who,
+)
+from node.records.access.state import AccessState
+from node.records.catalog.repositories import (
+    CLUSTER_PREFIX,
+    ENTRY_PREFIX,
+    LIST_PREFIXES,
+    Resolved,
+    requested_name,
+)
+from node.records.catalog.repository_edits import DAY_MS
 from node.service.access.age import AccessAge
 from node.service.access.issuers import Issuers
 from node.service.access.list_follower import ListFollower

@@ -15,12 +15,12 @@ from typing import Any
 import aiohttp
 import msgspec
 
-from node.access.addresses import is_address
-from node.access.credentials import logins
-from node.access.credentials.links import GUID
-from node.access.hooks.hooks import split_url
 from node.config import Issuer
 from node.protocol.model.times import Now
+from node.records.access.addresses import is_address
+from node.records.access.credentials import logins
+from node.records.access.credentials.links import GUID
+from node.records.access.hooks.hooks import split_url
 from node.service.access.issuer_http import FAILURES, BadAnswer, decoded, read
 from node.service.access.issuers import Issuers
 

@@ -33,10 +33,10 @@ import jwt
 import structlog
 from oauthlib.oauth2 import WebApplicationClient
 
-from node.access.credentials import logins
-from node.access.rules import Login
 from node.config import Issuer, is_protected
 from node.protocol.model.times import Now
+from node.records.access.credentials import logins
+from node.records.access.rules import Login
 from node.service.access.claims import ClaimSources, ClaimWithheld
 from node.service.access.issuer_http import FAILURES, client_session, decoded, read, reason_of
 from node.service.access.issuers import Issuers, KeysUnknown, Metadata

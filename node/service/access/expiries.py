@@ -6,17 +6,17 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date, timedelta
 
-from node.access.credentials.expiry import (
+from node.common.ports.errors import NodeError
+from node.records.access.credentials.expiry import (
     WARNING_DAYS,
     by_end,
     expires_soon,
     is_replaced,
     last_admin_token,
 )
-from node.access.credentials.last_use import credential_of
-from node.access.rules import Who, identify
-from node.catalog.repository_edits import DAY_MS
-from node.ports.errors import NodeError
+from node.records.access.credentials.last_use import credential_of
+from node.records.access.rules import Who, identify
+from node.records.catalog.repository_edits import DAY_MS
 from node.service.access.authorizer import Access
 from node.service.access.last_uses import LastUses
 

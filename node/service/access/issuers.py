@@ -13,12 +13,12 @@ from typing import Any
 import msgspec
 import structlog
 
-from node.access.credentials import logins
-from node.access.rules import Credential
+from node.common.ports.system import Clock
 from node.common.tasks import Tasks
 from node.config import Issuer
-from node.ports.system import Clock
 from node.protocol.model.times import Now
+from node.records.access.credentials import logins
+from node.records.access.rules import Credential
 from node.service.access.issuer_http import (
     FAILURES,
     BadAnswer,

@@ -14,7 +14,14 @@ from hashlib import sha256
 
 import structlog
 
-from node.access.credentials.last_use import (
+from node.cluster.peers.peers import Peers
+from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
+from node.common.ports.errors import Busy, ListUnreadable, StorageError, TransportError
+from node.common.ports.journal import Journal
+from node.common.ports.uses import Coverage, UseFile
+from node.protocol.model.ids import NodeId
+from node.protocol.queries import CREDENTIALS_MAX, UseQuery, UseReport
+from node.records.access.credentials.last_use import (
     KEPT_DAYS,
     LastUse,
     combined,
@@ -22,16 +29,9 @@ from node.access.credentials.last_use import (
     identity_in,
     identity_of,
 )
-from node.access.credentials.ssh_keys import Key
-from node.access.credentials.tokens import Token
-from node.catalog.repository_edits import DAY_MS
-from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
-from node.peers.peers import Peers
-from node.ports.errors import Busy, ListUnreadable, StorageError, TransportError
-from node.ports.journal import Journal
-from node.ports.uses import Coverage, UseFile
-from node.protocol.model.ids import NodeId
-from node.protocol.queries import CREDENTIALS_MAX, UseQuery, UseReport
+from node.records.access.credentials.ssh_keys import Key
+from node.records.access.credentials.tokens import Token
+from node.records.catalog.repository_edits import DAY_MS
 from node.service.access.authorizer import Access
 
 SAVE_AFTER_S = 30.0

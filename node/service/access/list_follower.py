@@ -28,27 +28,27 @@ from itertools import islice
 import msgspec
 import structlog
 
-from node.access.records import ACCESS_REPOSITORY
-from node.access.state import AccessState, StoredBlobs, term_changes
-from node.access.terms import Term, unreadable_term
-from node.catalog.index import Changes, FrozenIndex, Index, IndexVersion, changes_between
-from node.catalog.repositories import (
+from node.cluster.replica.parts import Environment, Storage
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import HistorySkipped, JournalDamaged, ListUnreadable, NodeError
+from node.common.ports.list_index import IndexFile, IndexFolder
+from node.common.tasks import Tasks
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import Oid, Position, RefName, RepoId
+from node.protocol.model.refs import Ref
+from node.protocol.model.register import Register
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.state import AccessState, StoredBlobs, term_changes
+from node.records.access.terms import Term, unreadable_term
+from node.records.catalog.index import Changes, FrozenIndex, Index, IndexVersion, changes_between
+from node.records.catalog.repositories import (
     Entry,
     decode_entry,
     is_access_tag,
     key_of,
     stays_on_disk,
 )
-from node.catalog.stored_entries import StoredEntries
-from node.common.tasks import Tasks
-from node.ports.errors import HistorySkipped, JournalDamaged, ListUnreadable, NodeError
-from node.ports.list_index import IndexFile, IndexFolder
-from node.protocol.model.change import ChangeKind
-from node.protocol.model.ids import Oid, Position, RefName, RepoId
-from node.protocol.model.refs import Ref
-from node.protocol.model.register import Register
-from node.replica.parts import Environment, Storage
-from node.replica.replicas import Replicas
+from node.records.catalog.stored_entries import StoredEntries
 
 SAVE_DELAY_S = 1.0
 CHANGES_MAX = 20_000

@@ -6,7 +6,7 @@ from datetime import date
 
 from cachetools import FIFOCache
 
-from node.access.credentials.last_use import dated
+from node.records.access.credentials.last_use import dated
 
 NOTED_MAX = 20_000
 """A credential that is evicted from this cache is merely saved again."""

@@ -5,8 +5,14 @@ from contextlib import aclosing
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from node.access.log import Touched, touched_by, with_entries
-from node.access.records import (
+from node.cluster.replica.history import HistoryReader
+from node.cluster.replica.old_records import OldRecords
+from node.cluster.replica.replicas import Replicas
+from node.protocol.model.change import RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.register import Register
+from node.records.access.log import Touched, touched_by, with_entries
+from node.records.access.records import (
     ACCESS_REPOSITORY,
     Record,
     RecordRefused,
@@ -15,12 +21,6 @@ from node.access.records import (
     name_of,
     tag_of,
 )
-from node.protocol.model.change import RefUpdate, Request
-from node.protocol.model.ids import ZERO_OID, Oid, RefName
-from node.protocol.model.register import Register
-from node.replica.history import HistoryReader
-from node.replica.old_records import OldRecords
-from node.replica.replicas import Replicas
 
 
 class RecordEdit(NamedTuple):

@@ -18,7 +18,19 @@ from hashlib import sha256
 
 import structlog
 
-from node.access.archive import (
+from node.cluster.housekeeping.garbage_collection import obstacle_on_node
+from node.cluster.housekeeping.gc_roots import kept_by_mark
+from node.cluster.housekeeping.pack_replacement import NotReplaced, PackReplacement
+from node.cluster.replica.history import HistoryReader
+from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.transfer.relay import Relays
+from node.common.ports.errors import NodeError, StorageError
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import Digest, Oid, RefName
+from node.protocol.model.lfs import LargeFile, LfsUpdate
+from node.protocol.model.register import Register, preferred
+from node.records.access.archive import (
     Archive,
     Archives,
     Block,
@@ -27,19 +39,7 @@ from node.access.archive import (
     content_of,
     tags_by_blob,
 )
-from node.access.records import ACCESS_REPOSITORY, SYSTEM
-from node.maintenance.housekeeping.garbage_collection import obstacle_on_node
-from node.maintenance.housekeeping.gc_roots import kept_by_mark
-from node.maintenance.housekeeping.pack_replacement import NotReplaced, PackReplacement
-from node.ports.errors import NodeError, StorageError
-from node.protocol.model.change import ChangeKind
-from node.protocol.model.ids import Digest, Oid, RefName
-from node.protocol.model.lfs import LargeFile, LfsUpdate
-from node.protocol.model.register import Register, preferred
-from node.replica.history import HistoryReader
-from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.replicas import Replicas
-from node.replica.transfer.relay import Relays
+from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.service.records.writer import RecordWriter
 from node.service.write.push import as_stream
 

@@ -15,18 +15,18 @@ from hashlib import sha256
 
 import structlog
 
-from node.access.archive import Archive, Archives, Block, blobs_in, blocks_of, content_of
-from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import Credential, Right
-from node.ports.errors import NodeError, RepositoryAbsent
+from node.cluster.replica.old_records import OldRecords
+from node.cluster.replica.parts import Environment, Storage
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import NodeError, RepositoryAbsent
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LfsUpdate
 from node.protocol.model.register import Register
-from node.replica.old_records import OldRecords
-from node.replica.parts import Environment, Storage
-from node.replica.replicas import Replicas
+from node.records.access.archive import Archive, Archives, Block, blobs_in, blocks_of, content_of
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import Credential, Right
 from node.service.access.authorizer import Access
 from node.service.archives.archiver import IDLE_S, READ_BLOBS, Archiver
 from node.service.read.reads import Consistency, Reads

@@ -6,10 +6,10 @@ from datetime import UTC, datetime
 from math import isinf
 from typing import Literal
 
-from node.answers.backups import BackupTask, ScheduledBackup
-from node.catalog.backup_schedules import Schedule, ScheduledRun, Task, age_ms, is_overdue
-from node.catalog.restoration import held_back
+from node.common.answers.backups import BackupTask, ScheduledBackup
 from node.common.text.wording import duration
+from node.records.catalog.backup_schedules import Schedule, ScheduledRun, Task, age_ms, is_overdue
+from node.records.catalog.restoration import held_back
 
 State = Literal["ok", "warning", "pending", "failed", "overdue", "held", "off"]
 

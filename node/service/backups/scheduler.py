@@ -12,8 +12,14 @@ from contextlib import suppress
 import structlog
 from msgspec.structs import replace
 
-from node.access.records import SYSTEM
-from node.catalog.backup_schedules import (
+from node.cluster.replica.parts import ClusterView, Environment
+from node.common.crypto.keys import KeyRefused
+from node.common.ports.backups import BackupJob, BackupResult, BackupRunner
+from node.common.ports.errors import NodeError
+from node.common.tasks import cancel_all
+from node.protocol.model.ids import NodeId
+from node.records.access.records import SYSTEM
+from node.records.catalog.backup_schedules import (
     Plan,
     Results,
     Schedule,
@@ -24,12 +30,6 @@ from node.catalog.backup_schedules import (
     folder_key,
     is_backup_due,
 )
-from node.common.tasks import cancel_all
-from node.crypto.keys import KeyRefused
-from node.ports.backups import BackupJob, BackupResult, BackupRunner
-from node.ports.errors import NodeError
-from node.protocol.model.ids import NodeId
-from node.replica.parts import ClusterView, Environment
 from node.service.backups.schedules import BackupSchedules
 from node.service.cluster.readiness import NodeReadiness
 

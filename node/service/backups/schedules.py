@@ -8,12 +8,16 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from node.access.basis import BasisChanged
-from node.access.credentials.makers import made_with
-from node.access.hooks.hooks import OPERATOR
-from node.access.records import RecordRefused
-from node.answers.backups import BucketLocation, ScheduledBackup
-from node.catalog.backup_schedules import (
+from node.cluster.replica.parts import ClusterView, Environment
+from node.common.answers.backups import BucketLocation, ScheduledBackup
+from node.common.crypto.hook_keys import decrypt_secret, encrypt_secret, read_hook_keys
+from node.common.crypto.keys import KeyRefused
+from node.common.ports.journal import LevelStore
+from node.records.access.basis import BasisChanged
+from node.records.access.credentials.makers import made_with
+from node.records.access.hooks.hooks import OPERATOR
+from node.records.access.records import RecordRefused
+from node.records.catalog.backup_schedules import (
     BUCKET_KEY,
     FALLBACKS_MAX,
     Plan,
@@ -23,12 +27,8 @@ from node.catalog.backup_schedules import (
     planned,
     schedules_in,
 )
-from node.catalog.repositories import Lists
-from node.catalog.restoration import awaits_takeover
-from node.crypto.hook_keys import decrypt_secret, encrypt_secret, read_hook_keys
-from node.crypto.keys import KeyRefused
-from node.ports.journal import LevelStore
-from node.replica.parts import ClusterView, Environment
+from node.records.catalog.repositories import Lists
+from node.records.catalog.restoration import awaits_takeover
 from node.service.backups.report import report
 from node.service.records.writer import RecordWriter
 

@@ -17,9 +17,9 @@ together.
 import math
 from urllib.parse import urlsplit
 
+from node.cluster.peers.peers import Peers
 from node.common.platform.installation import helm_release
 from node.config import Config
-from node.peers.peers import Peers
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import MemberState

@@ -8,7 +8,7 @@ regularly has no load balancer, and does not wait.
 import math
 from collections import deque
 
-from node.ports.system import Clock
+from node.common.ports.system import Clock
 
 PROBED_S = 30.0
 """A node has a load balancer if it has passed two probes within this time."""

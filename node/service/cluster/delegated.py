@@ -5,17 +5,17 @@ from dataclasses import replace
 
 from cachetools import FIFOCache
 
+from node.cluster.replica.delegation import STAGE_S
+from node.cluster.replica.parts import Environment, Storage
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.transfer.file_copies import FileCopies
+from node.common.ports.errors import NodeError
 from node.common.tasks import Tasks
-from node.ports.errors import NodeError
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.events import Submitted
 from node.protocol.messages import Delegate, Delegated
 from node.protocol.model.ids import NodeId
 from node.protocol.unset import UNSET
-from node.replica.delegation import STAGE_S
-from node.replica.parts import Environment, Storage
-from node.replica.replicas import Replicas
-from node.replica.transfer.file_copies import FileCopies
 from node.service.disk import Disk
 
 REMEMBERED_MAX = 1024

@@ -9,10 +9,10 @@ from collections.abc import Iterator, Mapping
 
 import structlog
 
-from node.answers.nodes import IgnoredSetting
+from node.cluster.replica.parts import ClusterView
+from node.common.answers.nodes import IgnoredSetting
 from node.config import Config
 from node.protocol.model.ids import NodeId
-from node.replica.parts import ClusterView
 
 _BUCKET = (
     "lfs_endpoint",

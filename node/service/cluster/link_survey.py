@@ -11,11 +11,11 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 from urllib.parse import urlsplit
 
-from node.answers.links import LOOKUP_S_MAX, SURVEY_S_MAX, Link, ProbeResult, Rates
-from node.peers.peers import Peers
-from node.ports.errors import PeerRefused, TransportError
-from node.ports.sockets import Sockets
-from node.ports.transport import Direct
+from node.cluster.peers.peers import Peers
+from node.common.answers.links import LOOKUP_S_MAX, SURVEY_S_MAX, Link, ProbeResult, Rates
+from node.common.ports.errors import PeerRefused, TransportError
+from node.common.ports.sockets import Sockets
+from node.common.ports.transport import Direct
 from node.protocol.messages import LARGE_PROBE_BYTES, PROBE_BYTES_MAX, LinkProbe
 from node.protocol.model.ids import NodeId
 

@@ -10,26 +10,26 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from node.access.records import ACCESS_REPOSITORY, RecordRefused
-from node.access.rules import UNDECIDED_EXPIRY
-from node.catalog import node_edits as edits
-from node.catalog.node_edits import NodeChangeRefused
-from node.catalog.nodes import UNNAMED_HOME, Invitation, NodeList, NodeRecord
-from node.catalog.references import reference_in
+from node.cluster.membership.addresses import Probe, is_foreign
+from node.cluster.membership.node_list import ANSWER_S, NodeListKeeper
+from node.cluster.membership.replacements import Replacements
+from node.cluster.membership.welcome import shares_host, welcome
+from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.cluster.replica.transfer.moves import Transfers
+from node.common.crypto.invitations import SKEW_S_MAX, InvitationText, JoinRequest
+from node.common.crypto.keys import read_public
+from node.common.ports.errors import NodeError, ReadUnavailable, TransportError
 from node.config import Config, Member, plain
-from node.crypto.invitations import SKEW_S_MAX, InvitationText, JoinRequest
-from node.crypto.keys import read_public
-from node.membership.addresses import Probe, is_foreign
-from node.membership.node_list import ANSWER_S, NodeListKeeper
-from node.membership.replacements import Replacements
-from node.membership.welcome import shares_host, welcome
-from node.ports.errors import NodeError, ReadUnavailable, TransportError
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.reasons import Reason
 from node.protocol.recovery.epochs import MemberState
-from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.transfer.moves import Transfers
+from node.records.access.records import ACCESS_REPOSITORY, RecordRefused
+from node.records.access.rules import UNDECIDED_EXPIRY
+from node.records.catalog import node_edits as edits
+from node.records.catalog.node_edits import NodeChangeRefused
+from node.records.catalog.nodes import UNNAMED_HOME, Invitation, NodeList, NodeRecord
+from node.records.catalog.references import reference_in
 from node.service.cluster.balancers import REMOVAL_NOTICE_S
 from node.service.cluster.readiness import NodeReadiness
 from node.service.disk import Disk

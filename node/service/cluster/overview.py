@@ -14,21 +14,21 @@ from statistics import median
 
 from cachetools import FIFOCache
 
-from node.access.records import ACCESS_REPOSITORY
-from node.catalog.references import reference_in
-from node.catalog.repositories import Event
-from node.maintenance.housekeeping.usage import Usage
-from node.ports.journal import Committed, Journal, TransactionRecord
+from node.cluster.housekeeping.usage import Usage
+from node.cluster.replica.history import HistoryReader
+from node.cluster.replica.parts import ClusterView, Environment, NodeActivity
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.transactions.lookup import Records
+from node.common.ports.journal import Committed, Journal, TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import LFS, MAINTENANCE, Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Digest, NodeId, RefName, RepoId, TxnId
 from node.protocol.model.metadata_refs import metadata_written, shown_count, shown_updates
 from node.protocol.model.quorum import VoterSet
-from node.replica.history import HistoryReader
-from node.replica.parts import ClusterView, Environment, NodeActivity
-from node.replica.replicas import Replicas
-from node.replica.transactions.lookup import Records
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.catalog.references import reference_in
+from node.records.catalog.repositories import Event
 from node.service.disk import Disk
 
 CHANGES_MAX = 1000

@@ -4,18 +4,18 @@ from dataclasses import dataclass
 
 from msgspec import structs
 
+from node.cluster.membership.membership import Membership
+from node.cluster.repair.anti_entropy import AntiEntropy
+from node.cluster.replica.parts import ClusterView
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.transfer.moves import Transfers
+from node.common.crypto.host_keys import HostKeys
 from node.common.platform.system import VERSION
-from node.crypto.host_keys import HostKeys
-from node.maintenance.repair.anti_entropy import AntiEntropy
-from node.membership.membership import Membership
-from node.ports.journal import Journal
+from node.common.ports.journal import Journal
 from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import MemberState
 from node.protocol.unset import UNSET
-from node.replica.parts import ClusterView
-from node.replica.replicas import Replicas
-from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
 from node.service.cluster.balancers import REMOVAL_NOTICE_S, REMOVAL_S
 from node.service.cluster.readiness import NodeReadiness

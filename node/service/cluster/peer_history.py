@@ -9,12 +9,14 @@ import structlog
 from cachetools import FIFOCache
 from msgspec import structs
 
-from node.access.records import ACCESS_REPOSITORY
+from node.cluster.repair.anti_entropy import AntiEntropy
+from node.cluster.replica.parts import ClusterView, Storage
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.transactions.lookup import Records
+from node.common.ports.errors import HistorySkipped, NodeError
+from node.common.ports.journal import Held
 from node.common.tasks import Tasks
 from node.config import Config
-from node.maintenance.repair.anti_entropy import AntiEntropy
-from node.ports.errors import HistorySkipped, NodeError
-from node.ports.journal import Held
 from node.protocol.messages import (
     INLINE_TOTAL_BYTES_MAX,
     TINY_PACK_BYTES_MAX,
@@ -44,9 +46,7 @@ from node.protocol.queries import LockPage, LockQuery, UseQuery, UseReport
 from node.protocol.recovery.snapshot import PACKS_MAX, Snapshot, is_shorter
 from node.protocol.repack import size_of
 from node.protocol.unset import UNSET, Unset
-from node.replica.parts import ClusterView, Storage
-from node.replica.replicas import Replicas
-from node.replica.transactions.lookup import Records
+from node.records.access.records import ACCESS_REPOSITORY
 from node.service.access.last_uses import LastUses
 
 CATCH_UP_S = 0.5

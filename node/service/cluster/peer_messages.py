@@ -4,15 +4,15 @@ from dataclasses import dataclass
 
 import structlog
 
+from node.cluster.moves.read_replicas import ReadReplicas
+from node.cluster.peers.fencing import UNRESTORED, Fence
+from node.cluster.peers.outbox import Outbox
+from node.cluster.replica.host import ReplicaHost
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import NodeError
 from node.common.tasks import Tasks
-from node.peers.fencing import UNRESTORED, Fence
-from node.peers.outbox import Outbox
-from node.placement.moves.read_replicas import ReadReplicas
-from node.ports.errors import NodeError
 from node.protocol.messages import Commit, Prepare, TransportReply, TransportRequest
 from node.protocol.model.ids import NodeId
-from node.replica.host import ReplicaHost
-from node.replica.replicas import Replicas
 from node.service.disk import Disk
 
 log = structlog.get_logger()

@@ -4,13 +4,12 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass, replace
 from typing import assert_never
 
-from node.hooks.sender import Sender
-from node.membership.rejoin_source import RejoinSource
-from node.membership.vouchers import Vouchers
-from node.peers.fencing import Fence
-from node.peers.peers import Peers
-from node.placement.moves.incoming_copies import IncomingCopies
-from node.ports.stored import Stored
+from node.cluster.membership.rejoin_source import RejoinSource
+from node.cluster.membership.vouchers import Vouchers
+from node.cluster.moves.incoming_copies import IncomingCopies
+from node.cluster.peers.fencing import Fence
+from node.cluster.peers.peers import Peers
+from node.common.ports.stored import Stored
 from node.protocol.messages import (
     SUMMARY_PAGE,
     AcceptorRecords,
@@ -46,8 +45,9 @@ from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
 from node.service.cluster.peer_history import PeerHistory
 from node.service.cluster.peer_transfers import PeerTransfers
+from node.service.delivery.sender import Sender
 from node.service.lfs.borrowed import BorrowedFiles
-from node.service.pulls.open_pulls import OpenPulls
+from node.service.pulls.attention.open_pulls import OpenPulls
 from node.service.read.directory import Directory
 from node.service.sick_network import SickNetwork
 

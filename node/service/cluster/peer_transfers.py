@@ -6,12 +6,17 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from hashlib import sha256
 
+from node.cluster.housekeeping.pack_scheduler import PackScheduler
+from node.cluster.peers.nodes import Nodes
+from node.cluster.replica.parts import Storage
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.transfer.distribute import Distributor
+from node.cluster.replica.transfer.file_copies import FileCopies
+from node.cluster.replica.transfer.relay import Relays
+from node.common.ports.errors import StorageError
+from node.common.ports.large_files import truncated_on_error
+from node.common.ports.stored import Stored
 from node.config import Config
-from node.maintenance.housekeeping.pack_scheduler import PackScheduler
-from node.peers.nodes import Nodes
-from node.ports.errors import StorageError
-from node.ports.large_files import truncated_on_error
-from node.ports.stored import Stored
 from node.protocol.messages import (
     AnyDownload,
     Download,
@@ -26,11 +31,6 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.reasons import code_of
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
-from node.replica.parts import Storage
-from node.replica.replicas import Replicas
-from node.replica.transfer.distribute import Distributor
-from node.replica.transfer.file_copies import FileCopies
-from node.replica.transfer.relay import Relays
 from node.service.disk import Disk
 from node.service.lfs import in_bucket
 

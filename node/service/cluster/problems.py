@@ -2,13 +2,13 @@
 
 from dataclasses import dataclass
 
-from node.access.records import ACCESS_REPOSITORY
+from node.cluster.membership.membership import Membership
+from node.cluster.replica.parts import ClusterView, NodeActivity, Storage
+from node.common.crypto.tls import ServerCertificate
+from node.common.ports.large_files import Bucket
 from node.common.tasks import Supervisor
-from node.crypto.tls import ServerCertificate
-from node.membership.membership import Membership
-from node.ports.large_files import Bucket
 from node.protocol.model.reasons import Reason, reworded
-from node.replica.parts import ClusterView, NodeActivity, Storage
+from node.records.access.records import ACCESS_REPOSITORY
 from node.service.access.authorizer import Access
 from node.service.cluster.readiness import NodeReadiness
 from node.service.disk import Disk

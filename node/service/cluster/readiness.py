@@ -3,13 +3,13 @@
 from dataclasses import dataclass
 from typing import Literal
 
-from node.access.records import ACCESS_REPOSITORY
+from node.cluster.peers.fencing import Fence
+from node.cluster.repair.lag_detector import LagDetector
+from node.cluster.replica.parts import ClusterView
+from node.cluster.replica.transfer.moves import Transfers
 from node.config import Config
-from node.maintenance.repair.lag_detector import LagDetector
-from node.peers.fencing import Fence
 from node.protocol.model.quorum import VoterSet
-from node.replica.parts import ClusterView
-from node.replica.transfer.moves import Transfers
+from node.records.access.records import ACCESS_REPOSITORY
 from node.service.access.authorizer import Access
 from node.service.cluster.arrival import Arrival
 from node.service.cluster.balancers import STOP_NOTICE_S, Balancers

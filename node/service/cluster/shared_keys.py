@@ -6,14 +6,14 @@ import asyncio
 import msgspec
 import structlog
 
+from node.cluster.membership.node_list import NodeListKeeper
+from node.cluster.peers.nodes import Nodes
+from node.common.crypto.key_exchange import Address, KeyAnswer, KeyRequest
+from node.common.crypto.key_files import state_of
+from node.common.crypto.keys import KeyRefused, decrypt, public_text, read_private
+from node.common.crypto.shared_keys import KeyChange, KeyFiles
+from node.common.ports.system import Signer
 from node.config import Config
-from node.crypto.key_exchange import Address, KeyAnswer, KeyRequest
-from node.crypto.key_files import state_of
-from node.crypto.keys import KeyRefused, decrypt, public_text, read_private
-from node.crypto.shared_keys import KeyChange, KeyFiles
-from node.membership.node_list import NodeListKeeper
-from node.peers.nodes import Nodes
-from node.ports.system import Signer
 from node.protocol.model.ids import NodeId
 
 log = structlog.get_logger()

@@ -3,23 +3,23 @@
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from node.answers.nodes import IgnoredSetting
-from node.crypto.host_keys import HostKeys
-from node.hooks.sender import Sender
-from node.maintenance.repair.backfill import Backfill
-from node.maintenance.repair.lfs_reconciler import LfsReconciler
-from node.maintenance.repair.scrub import Scrub
-from node.membership.membership import Membership
-from node.peers.heartbeats import PeerState
-from node.ports.large_files import Bucket
+from node.cluster.membership.membership import Membership
+from node.cluster.peers.heartbeats import PeerState
+from node.cluster.repair.backfill import Backfill
+from node.cluster.repair.lfs_reconciler import LfsReconciler
+from node.cluster.repair.scrub import Scrub
+from node.cluster.replica.parts import ClusterView, Environment, NodeActivity, Storage
+from node.common.answers.nodes import IgnoredSetting
+from node.common.crypto.host_keys import HostKeys
+from node.common.ports.large_files import Bucket
 from node.protocol.levels import FINAL, Levels
 from node.protocol.model.ids import NodeId
 from node.protocol.model.times import Now
-from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.service.cluster.ignored_settings import IgnoredSettings
 from node.service.cluster.problems import NodeProblems
 from node.service.cluster.readiness import NodeReadiness
 from node.service.degradation import Cause
+from node.service.delivery.sender import Sender
 from node.service.disk import Disk
 
 

@@ -1,1 +1,1 @@
-"""Manages webhooks and push mirrors. ``node/hooks`` sends what they ask for."""
+"""Manages webhooks and push mirrors. ``node/service/delivery`` sends what they ask for."""

@@ -10,15 +10,15 @@ from functools import partial
 
 import structlog
 
-from node.access.records import SYSTEM
-from node.catalog.mail import mail_since_ms, turned_off, turned_on
-from node.catalog.restoration import awaits_takeover
-from node.hooks.mail.hook import MAIL
-from node.hooks.sender import Sender
-from node.ports.errors import NodeError
+from node.cluster.replica.parts import ClusterView
+from node.common.ports.errors import NodeError
 from node.protocol.messages import HookCursors
-from node.replica.parts import ClusterView
+from node.records.access.records import SYSTEM
+from node.records.catalog.mail import mail_since_ms, turned_off, turned_on
+from node.records.catalog.restoration import awaits_takeover
 from node.service.access.authorizer import Access
+from node.service.delivery.mail.hook import MAIL
+from node.service.delivery.sender import Sender
 from node.service.records.writer import RecordWriter
 
 RETRY_S = 0.5

@@ -2,8 +2,8 @@
 
 That is the case after an operator has accepted a loss, and after all nodes were put back from a
 cold copy. A node that knows of either notes it in its data directory, and sends nothing until it
-has begun a new generation of mirrors (``node/access/hooks/mirrors.py``). That also ends all browser
-sessions, because the cluster may have lost sign-outs too.
+has begun a new generation of mirrors (``node/records/access/hooks/mirrors.py``). That also ends all
+browser sessions, because the cluster may have lost sign-outs too.
 
 If only this node runs on a copy, the cluster has lost nothing. Then the node has rejoined, or a
 peer is still the process that it knew before.
@@ -16,17 +16,17 @@ from dataclasses import replace
 
 import structlog
 
-from node.access.hooks.mirrors import GENERATION, generation_of, has_mirrors
-from node.access.records import SYSTEM
-from node.access.state import AccessState
-from node.catalog.repositories import cluster_tag
-from node.catalog.repository_edits import Tags
-from node.hooks.mirrors.delivery import MirrorDelivery
-from node.peers.peers import Peers
-from node.ports.errors import NodeError
-from node.ports.journal import Journal
-from node.ports.mirrors import DataStamp, DataStampFile
+from node.cluster.peers.peers import Peers
+from node.common.ports.errors import NodeError
+from node.common.ports.journal import Journal
+from node.common.ports.mirrors import DataStamp, DataStampFile
+from node.records.access.hooks.mirrors import GENERATION, generation_of, has_mirrors
+from node.records.access.records import SYSTEM
+from node.records.access.state import AccessState
+from node.records.catalog.repositories import cluster_tag
+from node.records.catalog.repository_edits import Tags
 from node.service.access.authorizer import Access
+from node.service.delivery.mirrors.delivery import MirrorDelivery
 from node.service.records.writer import RecordWriter
 
 ROUND_S = 5.0

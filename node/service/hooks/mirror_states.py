@@ -6,15 +6,15 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal
 
-from node.access.hooks import hook_rights
-from node.access.hooks.hooks import Hook, patterns_of, short_name
-from node.access.rules import Ruling
-from node.access.state import AccessState
-from node.hooks.backlog import id_of
-from node.hooks.mirrors.reports import revision_of
-from node.ports.mirrors import Cause, MirrorFailed
+from node.common.ports.mirrors import Cause, MirrorFailed
 from node.protocol.messages import MirrorConflict, MirrorReport
 from node.protocol.model.ids import RepoId
+from node.records.access.hooks import hook_rights
+from node.records.access.hooks.hooks import Hook, patterns_of, short_name
+from node.records.access.rules import Ruling
+from node.records.access.state import AccessState
+from node.service.delivery.backlog import id_of
+from node.service.delivery.mirrors.reports import revision_of
 
 State = Literal["current", "behind", "failing", "paused", "unknown"]
 

@@ -1,5 +1,5 @@
 """Adds, changes, lists and removes push mirrors. A mirror's record is a hook, so ``hooks.py``
-decides who may do that. ``node/hooks/mirrors`` updates the targets."""
+decides who may do that. ``node/service/delivery/mirrors`` updates the targets."""
 
 import asyncio
 import secrets
@@ -8,24 +8,24 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from node.access.hooks.hook_rights import Named
-from node.access.hooks.hooks import OVERWRITES_MAX, RETRY_PREFIX, Hook, check_pattern
-from node.access.hooks.mirrors import check_address, check_token, check_url, url_for
-from node.access.records import SYSTEM, RecordRefused
-from node.access.rules import SELF, Credential, Right
-from node.access.terms import Term
-from node.catalog.restoration import awaits_takeover, held_back
-from node.hooks.backlog import id_of
-from node.hooks.mirrors import comparisons
-from node.hooks.sender import Sender
-from node.ports.errors import ReadUnavailable
-from node.ports.mirrors import Cause, MirrorFailed, Remote
+from node.cluster.replica.parts import ClusterView
+from node.common.ports.errors import ReadUnavailable
+from node.common.ports.mirrors import Cause, MirrorFailed, Remote
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.messages import HookCursorPage
 from node.protocol.model.ids import NodeId
 from node.protocol.model.times import UNDECIDED
-from node.replica.parts import ClusterView
+from node.records.access.hooks.hook_rights import Named
+from node.records.access.hooks.hooks import OVERWRITES_MAX, RETRY_PREFIX, Hook, check_pattern
+from node.records.access.hooks.mirrors import check_address, check_token, check_url, url_for
+from node.records.access.records import SYSTEM, RecordRefused
+from node.records.access.rules import SELF, Credential, Right
+from node.records.access.terms import Term
+from node.records.catalog.restoration import awaits_takeover, held_back
 from node.service.access.authorizer import Access
+from node.service.delivery.backlog import id_of
+from node.service.delivery.mirrors import comparisons
+from node.service.delivery.sender import Sender
 from node.service.hooks.mirror_states import MirrorReports, MirrorState, MirrorStates, State
 from node.service.hooks.webhooks import START_DOUBT_MS_MAX, HookService
 

@@ -10,18 +10,18 @@ from itertools import count, islice
 
 import structlog
 
-from node.access.hooks.hooks import Hook
-from node.access.records import ACCESS_REPOSITORY, SYSTEM
-from node.access.state import AccessState
-from node.access.terms import Term
-from node.catalog import hook_edits
-from node.catalog.repository_edits import DAY_MS, Tags
-from node.peers.clocks import ClusterClock
-from node.peers.peers import Peers
-from node.ports.errors import NodeError
+from node.cluster.peers.clocks import ClusterClock
+from node.cluster.peers.peers import Peers
+from node.common.ports.errors import NodeError
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
+from node.records.access.hooks.hooks import Hook
+from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.records.access.state import AccessState
+from node.records.access.terms import Term
+from node.records.catalog import hook_edits
+from node.records.catalog.repository_edits import DAY_MS, Tags
 from node.service.access.authorizer import Access
 from node.service.records.writer import RecordWriter
 

@@ -6,15 +6,15 @@ from dataclasses import dataclass
 from datetime import datetime
 from itertools import islice
 
-from node.access.hooks import hook_rights
-from node.access.hooks.hooks import Hook, short_name
-from node.access.rules import Ruling
-from node.access.state import AccessState
-from node.hooks.backlog import id_of
-from node.hooks.backlogs import COUNTED_MAX
-from node.hooks.sender import Sender
 from node.protocol.messages import HookCursorPage
 from node.protocol.model.ids import RepoId
+from node.records.access.hooks import hook_rights
+from node.records.access.hooks.hooks import Hook, short_name
+from node.records.access.rules import Ruling
+from node.records.access.state import AccessState
+from node.service.delivery.backlog import id_of
+from node.service.delivery.backlogs import COUNTED_MAX
+from node.service.delivery.sender import Sender
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
 """Adds, changes, lists, tests and removes webhooks.
-A hook is an access record; ``node/hooks`` sends its events. ``mirrors.py`` uses the methods that
-find and write records. Neither kind of hook is visible as the other."""
+A hook is an access record; ``node/service/delivery`` sends its events. ``mirrors.py`` uses the
+methods that find and write records. Neither kind of hook is visible as the other."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -11,13 +11,21 @@ from itertools import islice
 
 import msgspec
 
-from node.access.addresses import is_address
-from node.access.credentials.makers import made_with
-from node.access.edit import Changed, HookAbsent, new_hook
-from node.access.hooks import hook_listing
-from node.access.hooks.hook_events import EVENTS, PUSH, fields_for
-from node.access.hooks.hook_rights import Named, administers, of_pattern
-from node.access.hooks.hooks import (
+from node.cluster.peers.clocks import ClusterClock
+from node.common.ports.errors import Busy, ReadUnavailable, RepositoryAbsent
+from node.common.ports.mail import MailReception
+from node.common.ports.reception import Reception
+from node.protocol.consensus.outcome import Outcome
+from node.protocol.model.ids import OwnerId, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.times import UNDECIDED
+from node.records.access.addresses import is_address
+from node.records.access.credentials.makers import made_with
+from node.records.access.edit import Changed, HookAbsent, new_hook
+from node.records.access.hooks import hook_listing
+from node.records.access.hooks.hook_events import EVENTS, PUSH, fields_for
+from node.records.access.hooks.hook_rights import Named, administers, of_pattern
+from node.records.access.hooks.hooks import (
     HOOKS_MAX,
     OPERATOR,
     SECRET_BYTES_MAX,
@@ -27,22 +35,14 @@ from node.access.hooks.hooks import (
     check_pattern,
     hook_name,
 )
-from node.access.records import Name, RecordRefused
-from node.access.rules import CLUSTER, SELF, Credential, Right, Who
-from node.access.state import AccessState
-from node.access.terms import Term
-from node.catalog import hook_edits
-from node.hooks.backlog import id_of
-from node.hooks.sender import Sender
-from node.peers.clocks import ClusterClock
-from node.ports.errors import Busy, ReadUnavailable, RepositoryAbsent
-from node.ports.mail import MailReception
-from node.ports.reception import Reception
-from node.protocol.consensus.outcome import Outcome
-from node.protocol.model.ids import OwnerId, RepoId
-from node.protocol.model.names import RepositoryName
-from node.protocol.model.times import UNDECIDED
+from node.records.access.records import Name, RecordRefused
+from node.records.access.rules import CLUSTER, SELF, Credential, Right, Who
+from node.records.access.state import AccessState
+from node.records.access.terms import Term
+from node.records.catalog import hook_edits
 from node.service.access.authorizer import Access
+from node.service.delivery.backlog import id_of
+from node.service.delivery.sender import Sender
 from node.service.hooks.webhook_states import HookReports, HookStates
 from node.service.records.access_edits import AccessEdits
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from tarfile import BLOCKSIZE, RECORDSIZE, XGLTYPE, TarInfo
 from typing import IO, Literal, cast
 
-from node.ports.errors import ArchiveRefused
+from node.common.ports.errors import ArchiveRefused
 
 Form = Literal["tar", "tar.gz", "zip"]
 

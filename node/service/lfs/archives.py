@@ -14,13 +14,13 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from tarfile import BLOCKSIZE, XGLTYPE, XHDTYPE, HeaderError, TarInfo
 
-from node.access.rules import Credential
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.ports.errors import ArchiveRefused, FetchFailed, TooSlow
-from node.ports.stored import Stored, as_bytes
+from node.common.ports.errors import ArchiveRefused, FetchFailed, TooSlow
+from node.common.ports.stored import Stored, as_bytes
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.lfs import SIZES, LargeFile, file_named_by
 from node.protocol.model.register import Register
+from node.records.access.rules import Credential
 from node.service.access.authorizer import Access
 from node.service.lfs.archive_formats import Form, Member, TarWriter, ZipWriter
 from node.service.lfs.files import LargeFileService

@@ -13,15 +13,15 @@ from itertools import batched
 
 import structlog
 
-from node.access.records import SYSTEM
+from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import NodeError, ReadUnavailable
 from node.common.tasks import Tasks
-from node.ports.errors import NodeError, ReadUnavailable
 from node.protocol.model.ids import Digest, NodeId, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.protocol.queries import FILES_MAX, FileQuery, FileReport
-from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.replicas import Replicas
+from node.records.access.records import SYSTEM
 from node.service.lfs.missing import MissingFiles
 
 PAGE = 256

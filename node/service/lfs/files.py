@@ -16,23 +16,23 @@ from dataclasses import replace
 from functools import partial
 from hashlib import sha256
 
-from node.access.rules import Credential, Right
+from node.cluster.replica.parts import Environment, Storage
+from node.cluster.replica.transfer.availability import FileAvailability
+from node.cluster.replica.transfer.file_copies import FileCopies, gathered
+from node.cluster.replica.transfer.file_quorum import NoQuorum
+from node.cluster.replica.transfer.relay import Relays
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.ports.errors import DiskFailed, DiskFull, FileTooLarge, NodeError, QuotaExceeded
-from node.ports.large_files import Bucket
-from node.ports.objects import Spool
-from node.ports.stored import Stored, as_bytes
+from node.common.ports.errors import DiskFailed, DiskFull, FileTooLarge, NodeError, QuotaExceeded
+from node.common.ports.large_files import Bucket
+from node.common.ports.objects import Spool
+from node.common.ports.stored import Stored, as_bytes
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LargeFile, LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.parts import Environment, Storage
-from node.replica.transfer.availability import FileAvailability
-from node.replica.transfer.file_copies import FileCopies, gathered
-from node.replica.transfer.file_quorum import NoQuorum
-from node.replica.transfer.relay import Relays
+from node.records.access.rules import Credential, Right
 from node.service.access.authorizer import Access
 from node.service.disk import Disk
 from node.service.lfs import in_bucket

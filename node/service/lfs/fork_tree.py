@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
 
-from node.ports.errors import NodeError
-from node.ports.journal import Journal
+from node.common.ports.errors import NodeError
+from node.common.ports.journal import Journal
 from node.protocol.model.ids import RepoId
 
 UPDATE_S = 2.0

@@ -5,21 +5,21 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
 
-from node.catalog.restoration import awaits_takeover, held_back
-from node.config import Config
-from node.peers.nodes import Nodes
-from node.ports.errors import (
+from node.cluster.peers.nodes import Nodes
+from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.cluster.replica.transfer.file_copies import checked
+from node.common.ports.errors import (
     BucketFailed,
     FileRefused,
     ReadUnavailable,
     TransportError,
 )
-from node.ports.large_files import Bucket
+from node.common.ports.large_files import Bucket
+from node.config import Config
 from node.protocol.messages import UploadPage, Uploads
 from node.protocol.model.ids import NodeId
 from node.protocol.model.lfs import LargeFile
-from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.transfer.file_copies import checked
+from node.records.catalog.restoration import awaits_takeover, held_back
 
 UNNAMED_MS = 86_400_000
 """The minimum age for pruning.

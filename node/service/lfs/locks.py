@@ -3,8 +3,8 @@ concurrent requests succeeds."""
 
 from functools import partial
 
-from node.access.rules import Credential, Decision, Right, Ruling, Who, holder_of_locks, owns_lock
-from node.ports.errors import AccessRefused
+from node.cluster.replica.parts import Environment
+from node.common.ports.errors import AccessRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import RefName
@@ -12,7 +12,15 @@ from node.protocol.model.lfs import LfsUpdate, Lock
 from node.protocol.model.lock_paths import other_spelling
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.parts import Environment
+from node.records.access.rules import (
+    Credential,
+    Decision,
+    Right,
+    Ruling,
+    Who,
+    holder_of_locks,
+    owns_lock,
+)
 from node.service.access.authorizer import Access
 from node.service.read.contents import RepositoryContents
 from node.service.read.paths import file_at

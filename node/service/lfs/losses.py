@@ -7,15 +7,15 @@ reused, so that a client that polls gets an answer, and cannot keep the bucket b
 import asyncio
 from dataclasses import dataclass
 
+from node.cluster.replica.transfer.availability import FileAvailability
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter, owner_in
 from node.common.lru_cache import LruCache
+from node.common.ports.errors import NodeError, ReadUnavailable
+from node.common.ports.system import Clock
 from node.common.tasks import Tasks
-from node.ports.errors import NodeError, ReadUnavailable
-from node.ports.system import Clock
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.lfs import ListedFile
 from node.protocol.model.register import Register
-from node.replica.transfer.availability import FileAvailability
 
 CHECKS_MAX = 4
 CHECKS_WAITING_MAX = 256

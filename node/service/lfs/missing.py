@@ -15,15 +15,15 @@ from itertools import filterfalse
 
 import structlog
 
-from node.access.records import LOST_FILES_MAX
+from node.cluster.replica.parts import Storage
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter, owner_in
 from node.common.lru_cache import LruCache
+from node.common.ports.errors import NodeError, ReadUnavailable
+from node.common.ports.packing import Repacker
 from node.common.tasks import Tasks, offloaded
-from node.ports.errors import NodeError, ReadUnavailable
-from node.ports.packing import Repacker
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.register import Register
-from node.replica.parts import Storage
+from node.records.access.records import LOST_FILES_MAX
 from node.service.access.authorizer import Access
 from node.service.read.contents import RepositoryContents
 

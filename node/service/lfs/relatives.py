@@ -10,14 +10,14 @@ from contextlib import aclosing, suppress
 from dataclasses import replace
 from itertools import islice
 
-from node.access.rules import Credential, Right, Ruling
-from node.peers.catalog import Catalog
-from node.ports.errors import NodeError
-from node.ports.journal import Journal
+from node.cluster.peers.catalog import Catalog
+from node.common.ports.errors import NodeError
+from node.common.ports.journal import Journal
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.records.access.rules import Credential, Right, Ruling
 from node.service.access.authorizer import Access
 from node.service.lfs.fork_tree import ForkTree
 from node.service.read.published import PublishedObjects

@@ -18,17 +18,17 @@ from hashlib import sha256
 
 from cachetools import FIFOCache
 
-from node.access.rules import Credential, Right
-from node.ports.errors import FileRefused
+from node.cluster.replica.parts import Environment, Storage
+from node.cluster.replica.transfer.file_quorum import NoQuorum
+from node.cluster.replica.transfer.relay import Relays
+from node.common.ports.errors import FileRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import LargeFile, LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.parts import Environment, Storage
-from node.replica.transfer.file_quorum import NoQuorum
-from node.replica.transfer.relay import Relays
+from node.records.access.rules import Credential, Right
 from node.service.access.authorizer import Access
 from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes

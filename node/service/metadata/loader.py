@@ -6,14 +6,14 @@ from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 
+from node.cluster.replica.parts import Storage
 from node.common.concurrency_limiter import ConcurrencyLimiter, owner_in
 from node.common.lru_cache import LruCache
+from node.common.ports.errors import FetchFailed
+from node.common.ports.object_reader import Log
 from node.common.tasks import offloaded
-from node.ports.errors import FetchFailed
-from node.ports.object_reader import Log
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.register import Register
-from node.replica.parts import Storage
 from node.service.metadata.commits import LOG_FORMAT, MetadataCommit, listed_commits, parse_commits
 from node.service.read.contents import RepositoryContents
 

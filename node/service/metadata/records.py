@@ -6,8 +6,8 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.access.protection.reporters import ReportedRights
 from node.protocol.model.ids import Digest
+from node.records.access.protection.reporters import ReportedRights
 
 State = Literal["error", "failure", "pending", "success"]
 

@@ -10,7 +10,7 @@ from operator import attrgetter
 
 from msgspec import structs
 
-from node.ports.errors import EditRefused
+from node.common.ports.errors import EditRefused
 from node.protocol.features import Feature
 from node.protocol.model.ids import Digest
 from node.protocol.model.metadata_refs import RELEASES_REF

@@ -8,21 +8,21 @@ are stored only at home, so an outpost reads them there.
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 
-from node.access.protection.protect import RequiredStatus
-from node.access.protection.reporters import (
+from node.common.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent
+from node.protocol.model.ids import Oid, RefName, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.records.access.protection.protect import RequiredStatus
+from node.records.access.protection.reporters import (
     Listed,
     ReportedRights,
     depends_on_rights,
     is_listed,
     rights_now,
 )
-from node.access.records import EVERY_WRITER
-from node.access.rules import Credential, Right
-from node.access.state import AccessState
-from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent
-from node.protocol.model.ids import Oid, RefName, RepoId
-from node.protocol.model.names import RepositoryName
-from node.protocol.model.register import Register
+from node.records.access.records import EVERY_WRITER
+from node.records.access.rules import Credential, Right
+from node.records.access.state import AccessState
 from node.service.access.authorizer import Access
 from node.service.metadata import statuses
 from node.service.metadata.statuses import Status

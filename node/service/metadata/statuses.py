@@ -11,7 +11,7 @@ from typing import get_args
 import msgspec
 from msgspec import structs
 
-from node.ports.errors import EditRefused
+from node.common.ports.errors import EditRefused
 from node.protocol.model.ids import RefName
 from node.protocol.model.metadata_refs import STATUSES_PREFIX
 from node.protocol.model.register import Register

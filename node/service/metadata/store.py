@@ -17,10 +17,10 @@ from functools import partial
 from itertools import takewhile
 from typing import Any, NamedTuple
 
-from node.access.protection.reporters import limited_contexts
-from node.access.rules import Credential, Right, Who
+from node.cluster.replica.parts import Environment, Storage
+from node.cluster.replica.transfer.distribute import Distributor
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.ports.errors import Busy, EditRefused, QuotaExceeded, ReadUnavailable
+from node.common.ports.errors import Busy, EditRefused, QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import ChangeKind, PackRef, RefUpdate, Request
@@ -31,8 +31,8 @@ from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.protocol.transit import carried
 from node.protocol.unset import UNSET
-from node.replica.parts import Environment, Storage
-from node.replica.transfer.distribute import Distributor
+from node.records.access.protection.reporters import limited_contexts
+from node.records.access.rules import Credential, Right, Who
 from node.service.access.authorizer import Access
 from node.service.metadata import chains, retention
 from node.service.metadata.commits import LOOP_BYTES_MAX, MetadataCommit, PackBuilder, size_bytes_of

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from node.access.protection.reporters import limited_contexts
 from node.protocol.model.ids import RepoId
+from node.records.access.protection.reporters import limited_contexts
 from node.service.access.authorizer import Access
 from node.service.metadata.records import State, Status
 from node.service.metadata.required import judge_of, latest_counted

@@ -11,13 +11,13 @@ from itertools import islice
 
 import structlog
 
-from node.access.offboarding.removed import cleanups, is_removed, removed_names
-from node.access.records import RecordRefused
-from node.access.rules import Credential
+from node.cluster.peers.peers import Peers
 from node.common.backoff import Backoff
-from node.peers.peers import Peers
-from node.ports.errors import ListUnreadable, NodeError
+from node.common.ports.errors import ListUnreadable, NodeError
 from node.protocol.model.ids import NodeId
+from node.records.access.offboarding.removed import cleanups, is_removed, removed_names
+from node.records.access.records import RecordRefused
+from node.records.access.rules import Credential
 from node.service.access.authorizer import Access
 from node.service.offboarding.patches import STEP_RECORDS_MAX, write_in_steps
 from node.service.records.access_edits import AccessEdits

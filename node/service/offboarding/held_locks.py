@@ -5,12 +5,12 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from node.ports.errors import TransportError
-from node.ports.journal import Journal
+from node.cluster.replica.parts import ClusterView
+from node.common.ports.errors import TransportError
+from node.common.ports.journal import Journal
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.lfs import Lock
 from node.protocol.queries import LOCKS_PAGE_MAX, LockPage, LockQuery
-from node.replica.parts import ClusterView
 
 QUERY_TIMEOUT_S = 3.0
 

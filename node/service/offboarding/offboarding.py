@@ -14,27 +14,27 @@ from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
-from node.access.changes import SettingChange, changes_of
-from node.access.edit import edited
-from node.access.offboarding.bucket import bucket_effects, settled_schedule
-from node.access.offboarding.credentials import no_trash, revocations, saved_settings
-from node.access.offboarding.effects import Effect, Patch, joined, replacement_advice
-from node.access.offboarding.endings import Ending
-from node.access.offboarding.offspring import Offspring
-from node.access.offboarding.removed import account_names, is_removed
-from node.access.offboarding.survey import Section, Survey
-from node.access.records import Group, RecordRefused, Removed, User, tag_of
-from node.access.rules import Credential, Right, Who, has_left
-from node.access.state import AccessState
-from node.access.terms import maker_of
-from node.catalog.index import Kind
+from node.cluster.replica.parts import ClusterView
+from node.common.ports.journal import Journal
 from node.config import Config
-from node.ports.journal import Journal
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.queries import HOLDERS_MAX, LockQuery
-from node.replica.parts import ClusterView
+from node.records.access.changes import SettingChange, changes_of
+from node.records.access.edit import edited
+from node.records.access.offboarding.bucket import bucket_effects, settled_schedule
+from node.records.access.offboarding.credentials import no_trash, revocations, saved_settings
+from node.records.access.offboarding.effects import Effect, Patch, joined, replacement_advice
+from node.records.access.offboarding.endings import Ending
+from node.records.access.offboarding.offspring import Offspring
+from node.records.access.offboarding.removed import account_names, is_removed
+from node.records.access.offboarding.survey import Section, Survey
+from node.records.access.records import Group, RecordRefused, Removed, User, tag_of
+from node.records.access.rules import Credential, Right, Who, has_left
+from node.records.access.state import AccessState
+from node.records.access.terms import maker_of
+from node.records.catalog.index import Kind
 from node.service.access.authorizer import Access
 from node.service.lfs.locks import LockService
 from node.service.offboarding.cleanup import Cleanup

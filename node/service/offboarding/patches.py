@@ -4,14 +4,14 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
-from node.access.changes import SettingChange
-from node.access.edit import CHANGED_BYTES_MAX
-from node.access.offboarding.effects import Patch, still_applies
-from node.access.records import tag_of
-from node.access.rules import Credential
-from node.access.state import AccessState
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
 from node.protocol.consensus.outcome import OutcomeKind
+from node.records.access.changes import SettingChange
+from node.records.access.edit import CHANGED_BYTES_MAX
+from node.records.access.offboarding.effects import Patch, still_applies
+from node.records.access.records import tag_of
+from node.records.access.rules import Credential
+from node.records.access.state import AccessState
 from node.service.offboarding.trash import CHANGED
 from node.service.records.access_edits import AccessEdits
 from node.service.records.writer import NotWritten

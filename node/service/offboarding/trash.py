@@ -4,17 +4,17 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from node.access import parts
-from node.access.changes import SettingChange, between
-from node.access.offboarding.credentials import saved_settings
-from node.access.offboarding.effects import Patch
-from node.access.records import RepositoryRecord, stored, tag_of, with_fields
-from node.access.state import AccessState
-from node.catalog.index import Kind
-from node.catalog.repository_edits import Tags, listed
-from node.peers.catalog import Catalog
-from node.ports.errors import Busy
+from node.cluster.peers.catalog import Catalog
+from node.common.ports.errors import Busy
 from node.protocol.model.ids import RepoId
+from node.records.access import parts
+from node.records.access.changes import SettingChange, between
+from node.records.access.offboarding.credentials import saved_settings
+from node.records.access.offboarding.effects import Patch
+from node.records.access.records import RepositoryRecord, stored, tag_of, with_fields
+from node.records.access.state import AccessState
+from node.records.catalog.index import Kind
+from node.records.catalog.repository_edits import Tags, listed
 
 FOUND_MAX = 1000
 CHANGED = "another request has just changed the same settings: try again"

@@ -3,11 +3,11 @@ and the caller checks rights."""
 
 from collections.abc import Sequence, Set
 
-from node.access.protection.protect import Rule, covering, lists_client
-from node.access.rules import Who, right_of
 from node.protocol.model.ids import RefName
 from node.protocol.model.register import Register
-from node.pulls.records import Pull, Summary
+from node.records.access.protection.protect import Rule, covering, lists_client
+from node.records.access.rules import Who, right_of
+from node.records.pulls.records import Pull, Summary
 from node.service.access.authorizer import Access
 from node.service.pulls.reads import PullReader
 from node.service.pulls.store import CLOSED_REFS

@@ -6,16 +6,16 @@ lost, and the branch can be restored.
 
 import structlog
 
-from node.access.protection.protect import covering, refused
-from node.access.rules import Right, Who
-from node.ports.errors import EditRefused, NodeError
-from node.ports.objects import EMPTY_PACK
+from node.common.ports.errors import EditRefused, NodeError
+from node.common.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
-from node.pulls.records import Pull, Summary
+from node.records.access.protection.protect import covering, refused
+from node.records.access.rules import Right, Who
+from node.records.pulls.records import Pull, Summary
 from node.service.access.authorizer import Access
 from node.service.pulls.reads import PullReader, tip_of
 from node.service.pulls.writes import Caller

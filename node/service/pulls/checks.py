@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from node.access.protection.protect import Rule, required_by
+from node.records.access.protection.protect import Rule, required_by
 from node.service.metadata.records import State, Status
 from node.service.metadata.statuses import combined_state
 from node.service.metadata.summary import Summary

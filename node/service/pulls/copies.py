@@ -1,9 +1,9 @@
 """Recognizes the writes in a repository's history that only put back what it had before."""
 
-from node.catalog.recovery_edits import may_succeed
 from node.protocol.model.change import Request
 from node.protocol.model.names import RESTORE_KEY_PREFIX, RESTORED_PUSH_KEY_PREFIX
 from node.protocol.model.register import Register
+from node.records.catalog.recovery_edits import may_succeed
 
 
 def copied_by(register: Register, request: Request) -> str:

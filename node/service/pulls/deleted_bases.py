@@ -11,7 +11,7 @@ from typing import NamedTuple
 from node.common.lru_cache import LruCache
 from node.protocol.model.ids import Oid, RefName, RepoId
 from node.protocol.model.register import Register
-from node.pulls.records import OPEN_MAX, Summary, branch_ref
+from node.records.pulls.records import OPEN_MAX, Summary, branch_ref
 from node.service.pulls.store import CLOSED_REFS, OPEN_REFS, PullStore
 
 STACK_DEPTH_MAX = 16

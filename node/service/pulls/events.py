@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from contextlib import aclosing, suppress
 from typing import NamedTuple
 
+from node.cluster.replica.history import HistoryReader
 from node.common.lru_cache import LruCache
-from node.ports.errors import HistorySkipped
+from node.common.ports.errors import HistorySkipped
 from node.protocol.model.register import Register
-from node.pulls.events import Event, Timeline
-from node.pulls.records import Pull
-from node.replica.history import HistoryReader
+from node.records.pulls.events import Event, Timeline
+from node.records.pulls.records import Pull
 from node.service.pulls.copies import copied_by
 
 CHANGES_MAX = 8192

@@ -21,8 +21,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from node.ports.errors import Busy, EditRefused
-from node.ports.object_reader import CommitList
+from node.cluster.replica.parts import Environment, Storage
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import Busy, EditRefused
+from node.common.ports.object_reader import CommitList
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.change import RefUpdate
@@ -30,10 +32,8 @@ from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
-from node.pulls.kept import latest_commits, named_commits
-from node.pulls.records import Pull
-from node.replica.parts import Environment, Storage
-from node.replica.replicas import Replicas
+from node.records.pulls.kept import latest_commits, named_commits
+from node.records.pulls.records import Pull
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.reads import tip_of
 from node.service.pulls.store import (

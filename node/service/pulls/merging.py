@@ -23,25 +23,25 @@ from math import inf
 
 from msgspec.structs import replace
 
-from node.access.mail import commit_address
-from node.access.merge_settings import merge_settings
-from node.access.rules import Decision, Right, Ruling, Who
-from node.ports.errors import AccessRefused, EditRefused
+from node.common.ports.errors import AccessRefused, EditRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.reasons import Reason
-from node.pulls import people
-from node.pulls.commits import CommitOptions, Identity, Landing
-from node.pulls.edits import Edited, check_body, check_open, checked_title, custom, joined
-from node.pulls.errors import HeadMoved, NotMergeable
-from node.pulls.queue import awaited
-from node.pulls.records import Candidate, CountedStatus, Evidence, Intent, Method, Pull
-from node.pulls.requirements import Judgment, MergeFacts, approved_diffs, judge
+from node.records.access.mail import commit_address
+from node.records.access.merge_settings import merge_settings
+from node.records.access.rules import Decision, Right, Ruling, Who
+from node.records.pulls import people
+from node.records.pulls.commits import CommitOptions, Identity, Landing
+from node.records.pulls.edits import Edited, check_body, check_open, checked_title, custom, joined
+from node.records.pulls.errors import HeadMoved, NotMergeable
+from node.records.pulls.queue import awaited
+from node.records.pulls.records import Candidate, CountedStatus, Evidence, Intent, Method, Pull
+from node.records.pulls.requirements import Judgment, MergeFacts, approved_diffs, judge
 from node.service.access.authorizer import Access
 from node.service.metadata.commits import joined_packs
 from node.service.metadata.required import RequiredStatuses
-from node.service.pulls.announcements import note_for
+from node.service.pulls.attention.announcements import note_for
 from node.service.pulls.branches import Branches
 from node.service.pulls.reads import PullReader
 from node.service.pulls.store import Stored

@@ -9,8 +9,8 @@ from itertools import islice
 
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
-from node.pulls.commits import Commits
-from node.pulls.records import Pull, Summary
+from node.records.pulls.commits import Commits
+from node.records.pulls.records import Pull, Summary
 from node.service.pulls.reads import PullReader, tip_of
 from node.service.pulls.store import CLOSED_REFS, Entry
 

@@ -9,12 +9,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import aclosing, suppress
 from typing import NamedTuple
 
+from node.cluster.replica.history import HistoryReader
 from node.common.lru_cache import LruCache
-from node.ports.errors import HistorySkipped
+from node.common.ports.errors import HistorySkipped
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.register import Register
-from node.pulls.records import Summary, branch_ref
-from node.replica.history import HistoryReader
+from node.records.pulls.records import Summary, branch_ref
 from node.service.pulls.copies import copied_by
 
 CHANGES_MAX = 16_384

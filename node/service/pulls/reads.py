@@ -10,29 +10,41 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from node.access.actors import Actor
-from node.access.protection.protect import RequiredStatus, Rule, covering, lists_client, required_by
-from node.access.records import Protection
-from node.access.rules import Right, Who, right_of
-from node.peers.identity import ClusterIdentity
-from node.ports.errors import EditRefused, HistorySkipped
+from node.cluster.peers.identity import ClusterIdentity
+from node.common.ports.errors import EditRefused, HistorySkipped
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
-from node.pulls import intents, people
-from node.pulls.commits import Assessment, Commits
-from node.pulls.edits import joined, with_base
-from node.pulls.queue import without_exemptions
-from node.pulls.records import NUMBER_MAX, Method, Origin, Pull, Size, Summary, branch_ref
-from node.pulls.requirements import Judgment, MergeFacts, approved_diffs, judge, why_never_counted
+from node.records.access.actors import Actor
+from node.records.access.protection.protect import (
+    RequiredStatus,
+    Rule,
+    covering,
+    lists_client,
+    required_by,
+)
+from node.records.access.records import Protection
+from node.records.access.rules import Right, Who, right_of
+from node.records.pulls import intents, people
+from node.records.pulls.commits import Assessment, Commits
+from node.records.pulls.edits import joined, with_base
+from node.records.pulls.queue import without_exemptions
+from node.records.pulls.records import NUMBER_MAX, Method, Origin, Pull, Size, Summary, branch_ref
+from node.records.pulls.requirements import (
+    Judgment,
+    MergeFacts,
+    approved_diffs,
+    judge,
+    why_never_counted,
+)
 from node.service.access.authorizer import Access
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.statuses import of_commits
 from node.service.metadata.store import MetadataStore
 from node.service.metadata.summary import Summarizer
+from node.service.pulls.approvals.makers import CredentialMakers
+from node.service.pulls.approvals.pushers import Pushers, Pushes
 from node.service.pulls.deleted_bases import DeletedBases
-from node.service.pulls.makers import CredentialMakers
 from node.service.pulls.push_times import PushTimes
-from node.service.pulls.pushers import Pushers, Pushes
 from node.service.pulls.store import (
     BLOCK,
     CLOSED_INDEXES,

@@ -3,10 +3,10 @@
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from typing import Any, cast
 
-from node.ports.errors import EditRefused
+from node.common.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
-from node.pulls.commits import (
+from node.records.pulls.commits import (
     Assessment,
     CommitOptions,
     Commits,
@@ -16,8 +16,8 @@ from node.pulls.commits import (
     Moved,
     Place,
 )
-from node.pulls.owners.ownership import Ownership
-from node.pulls.records import Anchor
+from node.records.pulls.owners.ownership import Ownership
+from node.records.pulls.records import Anchor
 
 
 class RememberedCommits:

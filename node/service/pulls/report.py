@@ -21,15 +21,15 @@ from typing import Annotated, NamedTuple
 
 from msgspec import Meta, Struct, structs
 
+from node.cluster.replica.history import HistoryReader
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.period import Period, latest_ms
-from node.ports.errors import HistorySkipped
+from node.common.ports.errors import HistorySkipped
 from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
 from node.protocol.model.times import END_MS
-from node.pulls.records import Pull, branch_ref
-from node.replica.history import HistoryReader
+from node.records.pulls.records import Pull, branch_ref
 from node.service.pulls.copies import copied_by
 from node.service.pulls.rule_history import (
     CHANGES_MAX,

@@ -8,15 +8,15 @@ from typing import Literal
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from node.access.actors import Actor
-from node.access.rules import Decision, Right, Ruling
-from node.ports.errors import AccessRefused, EditRefused
+from node.common.ports.errors import AccessRefused, EditRefused
 from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.register import Register
 from node.protocol.model.reserved_refs import NAMES_RESERVED
-from node.pulls import people
-from node.pulls.edits import (
+from node.records.access.actors import Actor
+from node.records.access.rules import Decision, Right, Ruling
+from node.records.pulls import people
+from node.records.pulls.edits import (
     Edited,
     check_body,
     check_open,
@@ -27,13 +27,13 @@ from node.pulls.edits import (
     joined,
     with_base,
 )
-from node.pulls.records import NUMBER_MAX, OPEN_MAX, REVIEWERS_MAX, Pull, branch_ref
-from node.pulls.review_requests import OWNERS_ASKED_MAX, TOO_MANY, with_asked, without_asked
-from node.pulls.stale import check_seen
+from node.records.pulls.records import NUMBER_MAX, OPEN_MAX, REVIEWERS_MAX, Pull, branch_ref
+from node.records.pulls.review_requests import OWNERS_ASKED_MAX, TOO_MANY, with_asked, without_asked
+from node.records.pulls.stale import check_seen
 from node.service.access.authorizer import Access
-from node.service.pulls.former_bases import adds_commits
-from node.service.pulls.owner_requests import OwnerRequests
-from node.service.pulls.pushers import Pushers
+from node.service.pulls.approvals.former_bases import adds_commits
+from node.service.pulls.approvals.pushers import Pushers
+from node.service.pulls.attention.owner_requests import OwnerRequests
 from node.service.pulls.reads import PullReader, Selection, tip_of
 from node.service.pulls.store import Stored
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written

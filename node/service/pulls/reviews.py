@@ -6,14 +6,14 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from node.access.rules import Decision, Right, Ruling, right_of
-from node.ports.errors import AccessRefused, EditRefused
+from node.common.ports.errors import AccessRefused, EditRefused
 from node.protocol.model.ids import Oid
-from node.pulls import people
-from node.pulls.commits import Diff, Place
-from node.pulls.edits import Edited, check_body, check_open, custom, invalid, review_of
-from node.pulls.errors import PullAbsent
-from node.pulls.records import (
+from node.records.access.rules import Decision, Right, Ruling, right_of
+from node.records.pulls import people
+from node.records.pulls.commits import Diff, Place
+from node.records.pulls.edits import Edited, check_body, check_open, custom, invalid, review_of
+from node.records.pulls.errors import PullAbsent
+from node.records.pulls.records import (
     Anchor,
     Comment,
     Dismissal,
@@ -23,12 +23,12 @@ from node.pulls.records import (
     Verdict,
     number_of_id,
 )
-from node.pulls.requirements import standing_verdicts
-from node.pulls.review_requests import answered_by
-from node.pulls.stale import check_text_seen
+from node.records.pulls.requirements import standing_verdicts
+from node.records.pulls.review_requests import answered_by
+from node.records.pulls.stale import check_text_seen
 from node.service.access.authorizer import Access
-from node.service.pulls.former_bases import FormerBases, covered_by
-from node.service.pulls.readings import Readings
+from node.service.pulls.approvals.former_bases import FormerBases, covered_by
+from node.service.pulls.approvals.readings import Readings
 from node.service.pulls.reads import PullReader
 from node.service.pulls.store import Stored
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written

@@ -17,8 +17,15 @@ from typing import NamedTuple
 
 import msgspec
 
-from node.access.protection.ref_patterns import lookup
-from node.access.records import (
+from node.cluster.replica.history import PAGE_MAX, HistoryReader
+from node.cluster.replica.old_records import OldRecords
+from node.common.period import ALWAYS, Period, with_neighbors
+from node.common.ports.errors import HistorySkipped, RepositoryAbsent
+from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.register import DEFAULT_HEAD, Register
+from node.records.access.protection.ref_patterns import lookup
+from node.records.access.records import (
     ACCESS_REPOSITORY,
     RecordRefused,
     Removed,
@@ -27,14 +34,7 @@ from node.access.records import (
     protect_of,
     tag_of,
 )
-from node.catalog.repositories import ENTRY_PREFIX, decode_entry, entry_tag, key_of
-from node.common.period import ALWAYS, Period, with_neighbors
-from node.ports.errors import HistorySkipped, RepositoryAbsent
-from node.protocol.model.change import ChangeKind, Request
-from node.protocol.model.ids import ZERO_OID, Oid, RefName
-from node.protocol.model.register import DEFAULT_HEAD, Register
-from node.replica.history import PAGE_MAX, HistoryReader
-from node.replica.old_records import OldRecords
+from node.records.catalog.repositories import ENTRY_PREFIX, decode_entry, entry_tag, key_of
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 

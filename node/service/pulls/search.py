@@ -4,10 +4,10 @@ import asyncio
 from dataclasses import replace
 from typing import Literal, NamedTuple
 
-from node.access.state import AccessState
 from node.protocol.model.register import Register
-from node.pulls.records import OPEN_MAX, Pull
-from node.pulls.search import ALL_STATES, PullSearch
+from node.records.access.state import AccessState
+from node.records.pulls.records import OPEN_MAX, Pull
+from node.records.pulls.search import ALL_STATES, PullSearch
 from node.service.pulls.reads import PullReader, Selection
 
 SCANNED_MAX = OPEN_MAX

@@ -23,17 +23,17 @@ import msgspec
 from msgspec.structs import replace
 
 from node.common.lru_cache import LruCache
-from node.ports.errors import EditRefused
+from node.common.ports.errors import EditRefused
 from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.metadata_refs import INTENTS_REF, OPEN_PULLS_PREFIX, PULLS_PREFIX
 from node.protocol.model.register import Register
-from node.pulls import intents
-from node.pulls.edits import Edited
-from node.pulls.errors import PullAbsent
-from node.pulls.kept import latest_commits, named_commits
-from node.pulls.records import Comment, Counter, Pull, Slot, Summary, branch_ref
+from node.records.pulls import intents
+from node.records.pulls.edits import Edited
+from node.records.pulls.errors import PullAbsent
+from node.records.pulls.kept import latest_commits, named_commits
+from node.records.pulls.records import Comment, Counter, Pull, Slot, Summary, branch_ref
 from node.service.access.authorizer import Access
 from node.service.metadata.commits import LOOP_BYTES_MAX, MetadataCommit, PackBuilder
 from node.service.metadata.loader import Loader

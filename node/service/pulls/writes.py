@@ -16,28 +16,28 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from node.access.records import SYSTEM
-from node.access.rules import Credential, Decision, Right, Ruling, Who, client_of, right_of
+from node.cluster.replica.parts import Environment
 from node.common.backoff import Backoff
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.pacing import Pacing
-from node.ports.errors import AccessRefused, Busy, RepositoryIncomplete
+from node.common.ports.errors import AccessRefused, Busy, RepositoryIncomplete
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
-from node.pulls import intents
-from node.pulls.commits import Commits
-from node.pulls.edits import Edited, check_unwritten
-from node.pulls.people import limit_of_refs, login_of
-from node.pulls.records import IDS_PER_REQUEST, Counter, Receipt
-from node.pulls.unanswered import without_ended_requests
-from node.replica.parts import Environment
+from node.records.access.records import SYSTEM
+from node.records.access.rules import Credential, Decision, Right, Ruling, Who, client_of, right_of
+from node.records.pulls import intents
+from node.records.pulls.commits import Commits
+from node.records.pulls.edits import Edited, check_unwritten
+from node.records.pulls.people import limit_of_refs, login_of
+from node.records.pulls.records import IDS_PER_REQUEST, Counter, Receipt
+from node.records.pulls.unanswered import without_ended_requests
 from node.service.access.authorizer import Access
 from node.service.metadata.store import MetadataStore
-from node.service.pulls.announcements import note_for
-from node.service.pulls.mentions import Mentions, NewMentions
+from node.service.pulls.attention.announcements import note_for
+from node.service.pulls.attention.mentions import Mentions, NewMentions
 from node.service.pulls.reads import PullReader
 from node.service.pulls.remembered_commits import RememberedCommits
 from node.service.pulls.store import Prepared, Stored, written_refs

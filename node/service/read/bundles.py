@@ -16,18 +16,18 @@ from heapq import nlargest
 import structlog
 from cachetools import FIFOCache
 
+from node.cluster.peers.nodes import Nodes
+from node.cluster.repair.read_repair import ReadRepair
+from node.cluster.replica.parts import Environment
+from node.cluster.replica.replicas import Replicas
+from node.common.net.bulk.piece_size import PieceSize
+from node.common.ports.errors import DiskFull, DiskRefused, FileRefused, NodeError
+from node.common.ports.objects import ObjectStore, Spool
+from node.common.ports.stored import Stored
 from node.common.tasks import Tasks
-from node.maintenance.repair.read_repair import ReadRepair
-from node.net.bulk.piece_size import PieceSize
-from node.peers.nodes import Nodes
-from node.ports.errors import DiskFull, DiskRefused, FileRefused, NodeError
-from node.ports.objects import ObjectStore, Spool
-from node.ports.stored import Stored
 from node.protocol.model.ids import NodeId, Oid, RefName, RepoId
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
-from node.replica.parts import Environment
-from node.replica.replicas import Replicas
 from node.service.read.checked_ranges import BlockChecksums
 from node.service.read.contents import RepositoryContents
 

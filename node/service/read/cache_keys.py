@@ -7,10 +7,10 @@ the version that replaced them (K4).
 import asyncio
 from contextlib import suppress
 
-from node.maintenance.repair.read_repair import ReadRepair
-from node.ports.errors import RepositoryAbsent, StorageError
+from node.cluster.repair.read_repair import ReadRepair
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import RepositoryAbsent, StorageError
 from node.protocol.model.register import Register
-from node.replica.replicas import Replicas
 
 COLLECTING_S = 30.0
 """How long a key lasts while git may still see collected objects. A constant key could return: a

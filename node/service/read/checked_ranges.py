@@ -15,9 +15,9 @@ from contextlib import aclosing, suppress
 from xxhash import xxh3_64, xxh3_64_intdigest
 
 from node.common.lru_cache import LruCache
+from node.common.ports.errors import Busy, FileRefused, NodeError, ReadUnavailable
+from node.common.ports.stored import Stored, as_bytes
 from node.common.tasks import Tasks
-from node.ports.errors import Busy, FileRefused, NodeError, ReadUnavailable
-from node.ports.stored import Stored, as_bytes
 
 BLOCK_BYTES = 256 * 1024
 BLOCKS_MAX = 4 * 1024**2

@@ -6,14 +6,14 @@ from contextlib import aclosing
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from node.maintenance.repair.read_repair import HEAL_S, ReadRepair
-from node.ports.errors import FetchFailed, FetchRefused, ReadUnavailable, RepositoryAbsent
-from node.ports.object_reader import Export, RemoteArchive
-from node.ports.stored import Stored, as_bytes
+from node.cluster.repair.read_repair import HEAL_S, ReadRepair
+from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import FetchFailed, FetchRefused, ReadUnavailable, RepositoryAbsent
+from node.common.ports.object_reader import Export, RemoteArchive
+from node.common.ports.stored import Stored, as_bytes
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
-from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.replicas import Replicas
 from node.service.read.cache_keys import copy_key
 from node.service.read.directory import Directory
 from node.service.read.shared_answer import Waiting

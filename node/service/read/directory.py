@@ -9,21 +9,21 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
 
-from node.access.reach import EVERYTHING, Reach
-from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import CLUSTER, Right, Who, right_to_record
-from node.access.state import AccessState
-from node.catalog.index import Kind
-from node.catalog.used_names import why_owner_is_used
-from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent, TransportError
-from node.ports.journal import Changed
+from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.cluster.replica.reads import Reader
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent, TransportError
+from node.common.ports.journal import Changed
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.queries import LOCATIONS_MAX, Latest, LatestPage, Locate, Location, Locations
-from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.reads import Reader
-from node.replica.replicas import Replicas
+from node.records.access.reach import EVERYTHING, Reach
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import CLUSTER, Right, Who, right_to_record
+from node.records.access.state import AccessState
+from node.records.catalog.index import Kind
+from node.records.catalog.used_names import why_owner_is_used
 
 QUERY_TIMEOUT_S = 2.0
 ROWS = 64

@@ -5,16 +5,16 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+from node.cluster.repair.read_repair import ReadRepair
+from node.cluster.replica.history import HistoryReader
+from node.cluster.replica.parts import ClusterView, Storage
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.stamps import Stamp
+from node.common.ports.errors import RepositoryAbsent, TransportError
 from node.config import Config
-from node.maintenance.repair.read_repair import ReadRepair
-from node.ports.errors import RepositoryAbsent, TransportError
 from node.protocol.messages import HistoryEntry, Query, Status
 from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.names import RepositoryName
-from node.replica.history import HistoryReader
-from node.replica.parts import ClusterView, Storage
-from node.replica.replicas import Replicas
-from node.replica.stamps import Stamp
 from node.service.read.reads import Reads
 
 

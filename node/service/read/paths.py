@@ -5,8 +5,8 @@ import re
 from contextlib import aclosing
 from typing import NamedTuple
 
-from node.ports.object_reader import Export
-from node.ports.stored import as_bytes
+from node.common.ports.object_reader import Export
+from node.common.ports.stored import as_bytes
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.service.read.contents import RepositoryContents

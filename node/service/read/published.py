@@ -17,16 +17,16 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from node.access.rules import Credential, Right, right_of
 from node.common.concurrency_limiter import ConcurrencyLimiter, owner_in
 from node.common.lru_cache import LruCache
-from node.ports.errors import PackRefused, ReadUnavailable
-from node.ports.object_reader import ObjectReader
+from node.common.ports.errors import PackRefused, ReadUnavailable
+from node.common.ports.object_reader import ObjectReader
 from node.protocol.model.ids import Digest, Oid, Position, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.register import Register
-from node.pulls.records import Comment
+from node.records.access.rules import Credential, Right, right_of
+from node.records.pulls.records import Comment
 from node.service.access.authorizer import Access
 from node.service.read.contents import RepositoryContents
 

@@ -7,17 +7,23 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from node.catalog.repositories import Resolved
+from node.cluster.repair.read_repair import ReadRepair
+from node.cluster.replica.host import ReplicaHost
+from node.cluster.replica.parts import ClusterView, Environment
+from node.cluster.replica.reads import Reader
+from node.cluster.replica.replicas import Replicas
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.maintenance.repair.read_repair import ReadRepair
-from node.ports.errors import NodeError, NoMajority, ReadRefused, ReadUnavailable, RepositoryAbsent
+from node.common.ports.errors import (
+    NodeError,
+    NoMajority,
+    ReadRefused,
+    ReadUnavailable,
+    RepositoryAbsent,
+)
 from node.protocol.model.ids import ORIGIN, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.host import ReplicaHost
-from node.replica.parts import ClusterView, Environment
-from node.replica.reads import Reader
-from node.replica.replicas import Replicas
+from node.records.catalog.repositories import Resolved
 
 
 class Consistency(Enum):

@@ -22,11 +22,11 @@ from operator import attrgetter, itemgetter
 
 import structlog
 
-from node.net.bulk.piece_size import BYTES_MIN, PieceSize, unsent_bytes
-from node.ports.errors import DiskRefused, TooSlow
-from node.ports.objects import Spool
-from node.ports.stored import Stored
-from node.ports.system import Clock
+from node.common.net.bulk.piece_size import BYTES_MIN, PieceSize, unsent_bytes
+from node.common.ports.errors import DiskRefused, TooSlow
+from node.common.ports.objects import Spool
+from node.common.ports.stored import Stored
+from node.common.ports.system import Clock
 
 MEMORY_BYTES = 1024**2
 """How much of an answer is kept in memory while git produces it."""

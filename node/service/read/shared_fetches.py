@@ -22,10 +22,10 @@ from cachetools import FIFOCache
 
 from node.common.counts import Load
 from node.common.fair_shares import FairShares
+from node.common.ports.errors import Busy
+from node.common.ports.objects import ObjectStore
+from node.common.ports.system import Clock
 from node.common.tasks import cancel_all
-from node.ports.errors import Busy
-from node.ports.objects import ObjectStore
-from node.ports.system import Clock
 from node.service.read.shared_answer import (
     PACE_BYTES_PER_S,
     QUICK_BYTES_PER_S,

@@ -4,12 +4,12 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from dataclasses import dataclass
 
-from node.maintenance.repair.read_repair import HEAL_S, ReadRepair
-from node.ports.errors import FetchFailed, ReadUnavailable, RepositoryAbsent
-from node.ports.objects import ObjectStore
-from node.ports.stored import Stored
+from node.cluster.repair.read_repair import HEAL_S, ReadRepair
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import FetchFailed, ReadUnavailable, RepositoryAbsent
+from node.common.ports.objects import ObjectStore
+from node.common.ports.stored import Stored
 from node.protocol.model.register import Register
-from node.replica.replicas import Replicas
 from node.service.read.cache_keys import copy_key
 from node.service.read.shared_answer import Waiting
 from node.service.read.shared_fetches import Fetches

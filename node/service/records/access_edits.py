@@ -13,13 +13,22 @@ from math import inf
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
-from node.access.basis import present_basis, require_basis
-from node.access.changes import SettingChange, changes_of
-from node.access.credentials.new_tokens import PURGED_MAX, new_token, with_tokens
-from node.access.credentials.new_tokens import TokenRequest as TokenRequest
-from node.access.credentials.stopped_keys import check_added_again
-from node.access.credentials.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
-from node.access.edit import (
+from node.cluster.peers.catalog import Catalog
+from node.common.combiner import Combiner
+from node.common.ports.errors import AccessRefused, Busy, RepositoryAbsent
+from node.common.ports.journal import LevelStore
+from node.common.tasks import Tasks
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import RefName
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.refs import Ref
+from node.records.access.basis import present_basis, require_basis
+from node.records.access.changes import SettingChange, changes_of
+from node.records.access.credentials.new_tokens import PURGED_MAX, new_token, with_tokens
+from node.records.access.credentials.new_tokens import TokenRequest as TokenRequest
+from node.records.access.credentials.stopped_keys import check_added_again
+from node.records.access.credentials.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
+from node.records.access.edit import (
     Changed,
     KeyTaken,
     LoginTaken,
@@ -34,13 +43,17 @@ from node.access.edit import (
     storable,
     with_issuer,
 )
-from node.access.mail_limit import ChoiceLimit, changes_choice
-from node.access.offboarding.dependents import last_admin_notes, require_settled, stopped_notes
-from node.access.offboarding.effects import Effect
-from node.access.offboarding.endings import endings_of
-from node.access.offboarding.lineage import Lineage
-from node.access.parts import ID_BYTES
-from node.access.records import (
+from node.records.access.mail_limit import ChoiceLimit, changes_choice
+from node.records.access.offboarding.dependents import (
+    last_admin_notes,
+    require_settled,
+    stopped_notes,
+)
+from node.records.access.offboarding.effects import Effect
+from node.records.access.offboarding.endings import endings_of
+from node.records.access.offboarding.lineage import Lineage
+from node.records.access.parts import ID_BYTES
+from node.records.access.records import (
     KEYS_TAG,
     Name,
     RecordRefused,
@@ -50,19 +63,19 @@ from node.access.records import (
     tag_of,
     tokens_of,
 )
-from node.access.rules import CLUSTER, Credential, Right, Ruling, Target, Who, client_of, right_of
-from node.access.state import AccessState
-from node.catalog import restoration, used_names, wiki_edits
-from node.catalog.repository_edits import DAY_MS, Tags, touched
-from node.common.combiner import Combiner
-from node.common.tasks import Tasks
-from node.peers.catalog import Catalog
-from node.ports.errors import AccessRefused, Busy, RepositoryAbsent
-from node.ports.journal import LevelStore
-from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.ids import RefName
-from node.protocol.model.names import RepositoryName
-from node.protocol.model.refs import Ref
+from node.records.access.rules import (
+    CLUSTER,
+    Credential,
+    Right,
+    Ruling,
+    Target,
+    Who,
+    client_of,
+    right_of,
+)
+from node.records.access.state import AccessState
+from node.records.catalog import restoration, used_names, wiki_edits
+from node.records.catalog.repository_edits import DAY_MS, Tags, touched
 from node.service.access.authorizer import Access, undecided
 from node.service.offboarding.trash import search_trash
 from node.service.read.reads import Consistency, Reads

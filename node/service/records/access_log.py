@@ -9,15 +9,15 @@ from itertools import pairwise
 
 from cachetools import FIFOCache
 
-from node.access.log import RecordChange, blobs_of, changes_of, updates_of
-from node.access.records import ACCESS_REPOSITORY
+from node.cluster.replica.history import HistoryReader, Search
+from node.cluster.replica.old_records import OldRecords
 from node.common.period import ALWAYS, Period, latest_ms, union, with_neighbors
-from node.ports.errors import HistorySkipped, RepositoryAbsent
+from node.common.ports.errors import HistorySkipped, RepositoryAbsent
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
-from node.replica.history import HistoryReader, Search
-from node.replica.old_records import OldRecords
+from node.records.access.log import RecordChange, blobs_of, changes_of, updates_of
+from node.records.access.records import ACCESS_REPOSITORY
 from node.service.read.reads import ReadConsistency, Reads
 
 UPDATES_PER_PAGE = 100

@@ -4,8 +4,8 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, fields
 
-from node.access.changes import SettingChange
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.records.access.changes import SettingChange
 
 NOTES_MAX = 20
 

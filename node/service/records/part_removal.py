@@ -5,14 +5,14 @@ import asyncio
 
 import structlog
 
-from node.access.records import ACCESS_REPOSITORY, SYSTEM
-from node.catalog.dropped_parts import next_removal
-from node.peers.peers import Peers
-from node.ports.errors import NodeError
+from node.cluster.peers.peers import Peers
+from node.cluster.replica.parts import ClusterView
+from node.common.ports.errors import NodeError
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
-from node.replica.parts import ClusterView
+from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.records.catalog.dropped_parts import next_removal
 from node.service.access.authorizer import Access
 from node.service.records.writer import RecordWriter
 

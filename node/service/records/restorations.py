@@ -1,9 +1,9 @@
 """Reads and writes the record of a restore from another cluster's backup
 (``catalog/restoration.py``)."""
 
-from node.access.rules import Credential, Right
-from node.catalog.restoration import Restoration, begun, restoration_of, taken_over
-from node.replica.parts import Environment
+from node.cluster.replica.parts import Environment
+from node.records.access.rules import Credential, Right
+from node.records.catalog.restoration import Restoration, begun, restoration_of, taken_over
 from node.service.access.authorizer import Access
 from node.service.records.writer import RecordWriter
 

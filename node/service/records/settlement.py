@@ -15,23 +15,23 @@ from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
 
-from node.access.changes import SettingChange, changes_of
-from node.access.credentials.makers import parents_of
-from node.access.edit import CHANGED_BYTES_MAX, edited, storable
-from node.access.offboarding.credentials import TrashSearch
-from node.access.offboarding.effects import Effect, Patch, joined, replacement_advice
-from node.access.offboarding.endings import Ending
-from node.access.offboarding.offspring import Offspring
-from node.access.parts import ID_BYTES
-from node.access.records import RecordRefused, tag_of
-from node.access.rules import Credential, Who
-from node.access.state import AccessState
-from node.catalog.backup_schedules import BUCKET_KEY, encode
-from node.catalog.repositories import cluster_tag
-from node.catalog.repository_edits import Tags, touched
-from node.ports.errors import Busy, NodeError
+from node.common.ports.errors import Busy, NodeError
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import RepoId
+from node.records.access.changes import SettingChange, changes_of
+from node.records.access.credentials.makers import parents_of
+from node.records.access.edit import CHANGED_BYTES_MAX, edited, storable
+from node.records.access.offboarding.credentials import TrashSearch
+from node.records.access.offboarding.effects import Effect, Patch, joined, replacement_advice
+from node.records.access.offboarding.endings import Ending
+from node.records.access.offboarding.offspring import Offspring
+from node.records.access.parts import ID_BYTES
+from node.records.access.records import RecordRefused, tag_of
+from node.records.access.rules import Credential, Who
+from node.records.access.state import AccessState
+from node.records.catalog.backup_schedules import BUCKET_KEY, encode
+from node.records.catalog.repositories import cluster_tag
+from node.records.catalog.repository_edits import Tags, touched
 from node.service.access.authorizer import Access
 from node.service.offboarding.trash import trash_changes, trash_patched
 from node.service.records.writer import NotWritten, RecordWriter

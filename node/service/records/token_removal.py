@@ -12,14 +12,14 @@ from itertools import islice
 
 import structlog
 
-from node.access import parts
-from node.access.credentials.new_tokens import PURGED_MAX
-from node.access.records import SYSTEM, tokens_of, with_fields
-from node.access.state import AccessState
-from node.access.terms import Term
-from node.catalog.repository_edits import Tags, touched
-from node.ports.errors import NodeError
-from node.replica.parts import ClusterView, Environment
+from node.cluster.replica.parts import ClusterView, Environment
+from node.common.ports.errors import NodeError
+from node.records.access import parts
+from node.records.access.credentials.new_tokens import PURGED_MAX
+from node.records.access.records import SYSTEM, tokens_of, with_fields
+from node.records.access.state import AccessState
+from node.records.access.terms import Term
+from node.records.catalog.repository_edits import Tags, touched
 from node.service.access.authorizer import Access
 from node.service.records.part_removal import PAUSE_S, is_responsible
 from node.service.records.writer import RecordWriter

@@ -2,14 +2,10 @@
 
 from collections.abc import Callable, Collection, Mapping
 
-from node.access.packs import packed
-from node.access.records import ACCESS_REPOSITORY
-from node.access.state import AccessState
-from node.catalog.dropped_parts import dropped_by
-from node.catalog.repositories import cluster_tag
-from node.catalog.repository_edits import Tags
-from node.peers.catalog import Edit
-from node.ports.errors import Busy, NodeError, ReadUnavailable
+from node.cluster.peers.catalog import Edit
+from node.cluster.replica.parts import Environment, Storage
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import Busy, NodeError, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import ChangeKind, PackRef, RefUpdate, Request
@@ -19,8 +15,12 @@ from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
-from node.replica.parts import Environment, Storage
-from node.replica.replicas import Replicas
+from node.records.access.packs import packed
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.state import AccessState
+from node.records.catalog.dropped_parts import dropped_by
+from node.records.catalog.repositories import cluster_tag
+from node.records.catalog.repository_edits import Tags
 from node.service.access.authorizer import Access
 from node.service.write.built_packs import pack_of
 from node.service.write.command import Command, PushRequest

@@ -17,14 +17,13 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from typing import Any
 
-from node.access.protection.protect import of_owner
-from node.access.records import SYSTEM
-from node.access.rules import Credential, Right, Who, client_of
-from node.catalog.repositories import Resolved
+from node.cluster.housekeeping.fork_cleanup import forked_roots
+from node.cluster.peers.catalog import Catalog
+from node.cluster.replica.parts import Environment, Storage
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.transfer.distribute import Distributor
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.maintenance.housekeeping.fork_cleanup import forked_roots
-from node.peers.catalog import Catalog
-from node.ports.errors import (
+from node.common.ports.errors import (
     AccessRefused,
     DiskFull,
     HistorySkipped,
@@ -50,9 +49,10 @@ from node.protocol.model.names import NODE_PREFIXES, RepositoryName
 from node.protocol.model.register import ListedPack, Register
 from node.protocol.model.reserved_refs import without_candidates
 from node.protocol.repack import is_empty, size_of
-from node.replica.parts import Environment, Storage
-from node.replica.replicas import Replicas
-from node.replica.transfer.distribute import Distributor
+from node.records.access.protection.protect import of_owner
+from node.records.access.records import SYSTEM
+from node.records.access.rules import Credential, Right, Who, client_of
+from node.records.catalog.repositories import Resolved
 from node.service.access.authorizer import Access
 from node.service.read.contents import RepositoryContents
 from node.service.read.incomplete import why_incomplete

@@ -14,10 +14,28 @@ from functools import partial
 
 from msgspec import structs
 
-from node.access.changes import SettingChange
-from node.access.protection.protect import of_owner
-from node.access.records import ACCESS_REPOSITORY, SYSTEM
-from node.access.rules import (
+from node.cluster.peers.catalog import live_listing
+from node.cluster.replica.history import HistoryReader
+from node.cluster.replica.parts import ClusterView, Environment
+from node.common.ports.errors import (
+    AccessRefused,
+    Busy,
+    NodeError,
+    ReadUnavailable,
+    RepositoryAbsent,
+)
+from node.common.tasks import Tasks, side_by_side
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import RefName, RepoId, digest_of
+from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName
+from node.protocol.model.object_format import ObjectFormat
+from node.protocol.model.reasons import Reason
+from node.protocol.model.register import Register
+from node.records.access.changes import SettingChange
+from node.records.access.protection.protect import of_owner
+from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.records.access.rules import (
     CLUSTER,
     SELF,
     Creation,
@@ -28,32 +46,20 @@ from node.access.rules import (
     Who,
     right_to_record,
 )
-from node.access.state import AccessState
-from node.catalog import repository_edits as naming
-from node.catalog import used_names, wiki_edits
-from node.catalog.index import Kind
-from node.catalog.owner_edits import present_name
-from node.catalog.repositories import TRASH_DAYS, Listing, Lists, requested_name, trash_record
-from node.catalog.repository_edits import Tags
-from node.catalog.wiki_edits import WIKI_SUFFIX, Followed
-from node.common.tasks import Tasks, side_by_side
-from node.peers.catalog import live_listing
-from node.ports.errors import (
-    AccessRefused,
-    Busy,
-    NodeError,
-    ReadUnavailable,
-    RepositoryAbsent,
+from node.records.access.state import AccessState
+from node.records.catalog import repository_edits as naming
+from node.records.catalog import used_names, wiki_edits
+from node.records.catalog.index import Kind
+from node.records.catalog.owner_edits import present_name
+from node.records.catalog.repositories import (
+    TRASH_DAYS,
+    Listing,
+    Lists,
+    requested_name,
+    trash_record,
 )
-from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.change import ChangeKind
-from node.protocol.model.ids import RefName, RepoId, digest_of
-from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName
-from node.protocol.model.object_format import ObjectFormat
-from node.protocol.model.reasons import Reason
-from node.protocol.model.register import Register
-from node.replica.history import HistoryReader
-from node.replica.parts import ClusterView, Environment
+from node.records.catalog.repository_edits import Tags
+from node.records.catalog.wiki_edits import WIKI_SUFFIX, Followed
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 from node.service.records.notes import with_notes

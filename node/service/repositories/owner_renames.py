@@ -11,18 +11,18 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 
-from node.access.records import Group, RecordRefused, User
-from node.access.rules import Credential, Right
-from node.access.state import AccessState
-from node.access.terms import Term
-from node.catalog import owner_edits, repository_edits, used_names
-from node.catalog.index import Kind
-from node.catalog.repository_edits import Tags
-from node.peers.catalog import Catalog
-from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable
+from node.cluster.peers.catalog import Catalog
+from node.cluster.replica.parts import Environment
+from node.common.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
-from node.replica.parts import Environment
+from node.records.access.records import Group, RecordRefused, User
+from node.records.access.rules import Credential, Right
+from node.records.access.state import AccessState
+from node.records.access.terms import Term
+from node.records.catalog import owner_edits, repository_edits, used_names
+from node.records.catalog.index import Kind
+from node.records.catalog.repository_edits import Tags
 from node.service.access.authorizer import Access
 from node.service.records.writer import RecordWriter
 from node.service.repositories.transitions import Transitions

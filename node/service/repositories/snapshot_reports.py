@@ -4,9 +4,9 @@ Commands can import these types without importing the service."""
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from node.catalog.repositories import State
 from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
+from node.records.catalog.repositories import State
 
 LISTED = "list"
 """The value of ``SummaryPage.journal`` if the page comes from the list of repositories.

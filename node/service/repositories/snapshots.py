@@ -4,9 +4,11 @@ It holds no lock or slot while it streams, so no push waits for it."""
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import suppress
 
-from node.access.records import ACCESS_REPOSITORY
-from node.ports.errors import ReadUnavailable, RepositoryAbsent, StorageError, TransportError
-from node.ports.journal import Held
+from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.transfer.moves import Transfers
+from node.common.ports.errors import ReadUnavailable, RepositoryAbsent, StorageError, TransportError
+from node.common.ports.journal import Held
 from node.protocol.messages import (
     SUMMARY_PAGE,
     History,
@@ -19,9 +21,7 @@ from node.protocol.model.ids import ORIGIN, NodeId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import Snapshot
-from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.replicas import Replicas
-from node.replica.transfer.moves import Transfers
+from node.records.access.records import ACCESS_REPOSITORY
 from node.service.read.directory import just_before
 from node.service.read.reads import Consistency, Reads
 from node.service.repositories.snapshot_reports import LISTED, Copy, CopyPage, Signers

@@ -19,14 +19,10 @@ from math import inf
 import structlog
 from msgspec import structs
 
-from node.access.records import ACCESS_REPOSITORY, SYSTEM
-from node.access.state import AccessState
-from node.catalog import repository_edits as naming
-from node.catalog.index import Kind
-from node.catalog.repositories import Action, Event, Listing, Transition
-from node.catalog.repository_edits import DAY_MS, Tags, Unfinished
+from node.cluster.replica.history import HistoryReader
+from node.cluster.replica.parts import ClusterView, Environment
+from node.common.ports.errors import Busy, HistorySkipped, NodeError, ReadUnavailable
 from node.common.tasks import Tasks
-from node.ports.errors import Busy, HistorySkipped, NodeError, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import ChangeKind, Label, Request
@@ -36,8 +32,12 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register, preferred
 from node.protocol.model.times import AGREE_MS, UNDECIDED, Now
 from node.protocol.queries import Location
-from node.replica.history import HistoryReader
-from node.replica.parts import ClusterView, Environment
+from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.records.access.state import AccessState
+from node.records.catalog import repository_edits as naming
+from node.records.catalog.index import Kind
+from node.records.catalog.repositories import Action, Event, Listing, Transition
+from node.records.catalog.repository_edits import DAY_MS, Tags, Unfinished
 from node.service.read.reads import Reads
 from node.service.records.writer import TRIES, RecordWriter
 from node.service.write.request import Admit, WriteRequest, always

@@ -12,9 +12,9 @@ again.
 from contextlib import suppress
 from hashlib import sha256
 
-from node.catalog.repositories import Lists
+from node.common.ports.errors import NodeError
 from node.config import Issuer
-from node.ports.errors import NodeError
+from node.records.catalog.repositories import Lists
 from node.service.access.authorizer import Access
 from node.service.access.code_flow import Fields, SignInUnavailable, advertises_auth_time
 from node.service.records.writer import RecordWriter

@@ -15,16 +15,25 @@ from urllib.parse import unquote, urlsplit
 
 import structlog
 
-from node.access import mail_edits
-from node.access.credentials import links, logins
-from node.access.edit import edited
-from node.access.records import RESERVED, Group, RecordRefused
-from node.access.rules import CLUSTER, RIGHTS, SELF, Credential, Login, Right, Ruling, link_of
-from node.access.state import AccessState
+from node.common.ports.errors import AccessRefused, NodeError
 from node.config import Config, Issuer
-from node.ports.errors import AccessRefused, NodeError
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import NameRefused, check_owner
+from node.records.access import mail_edits
+from node.records.access.credentials import links, logins
+from node.records.access.edit import edited
+from node.records.access.records import RESERVED, Group, RecordRefused
+from node.records.access.rules import (
+    CLUSTER,
+    RIGHTS,
+    SELF,
+    Credential,
+    Login,
+    Right,
+    Ruling,
+    link_of,
+)
+from node.records.access.state import AccessState
 from node.service.access import code_flow
 from node.service.access.authorizer import Access
 from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavailable

@@ -2,13 +2,13 @@
 
 import asyncio
 
-from node.access.credentials import sign_outs
-from node.access.records import SYSTEM
-from node.access.state import AccessState
-from node.catalog.repositories import cluster_tag
-from node.catalog.repository_edits import Tags
 from node.common.pacing import Pacing
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
+from node.records.access.credentials import sign_outs
+from node.records.access.records import SYSTEM
+from node.records.access.state import AccessState
+from node.records.catalog.repositories import cluster_tag
+from node.records.catalog.repository_edits import Tags
 from node.service.access.authorizer import Access
 from node.service.records.writer import RecordWriter
 

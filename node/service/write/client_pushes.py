@@ -6,12 +6,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
-from node.access.rules import Credential, Decision, Right, Ruling, Who
-from node.catalog.repositories import Resolved
-from node.peers.catalog import Catalog
-from node.ports.errors import AccessRefused, HistorySkipped
-from node.ports.journal import Journal
-from node.ports.objects import Quarantine
+from node.cluster.peers.catalog import Catalog
+from node.common.ports.errors import AccessRefused, HistorySkipped
+from node.common.ports.journal import Journal
+from node.common.ports.objects import Quarantine
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.change import RefUpdate
@@ -25,6 +23,8 @@ from node.protocol.model.metadata_refs import (
 from node.protocol.model.names import RESTORED_REFS_OPTION, RepositoryName
 from node.protocol.model.reasons import Reason
 from node.protocol.model.reserved_refs import NAMES_RESERVED
+from node.records.access.rules import Credential, Decision, Right, Ruling, Who
+from node.records.catalog.repositories import Resolved
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Command, PushRequest, Refusals, Search

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 
-from node.peers.outages import current_patience
+from node.cluster.peers.outages import current_patience
 
 
 class ClientLeft(Exception):

@@ -4,8 +4,8 @@ version. ``repeat_search.py`` and ``repeats.py`` decide what they mean for a pus
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 
-from node.ports.errors import ReadUnavailable
-from node.ports.journal import Journal
+from node.common.ports.errors import ReadUnavailable
+from node.common.ports.journal import Journal
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import RefName, RepoId, TxnId

@@ -6,16 +6,16 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Protocol
 from urllib.parse import urlsplit
 
-from node.access.rules import Credential
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.transfer.availability import FileAvailability
+from node.common.ports.objects import Quarantine
 from node.config import Config
-from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import MISSING_FILES_OPTION
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.replicas import Replicas
-from node.replica.transfer.availability import FileAvailability
+from node.records.access.rules import Credential
 from node.service.write.revalidation import Revalidation
 
 OPTION = MISSING_FILES_OPTION.encode()

@@ -18,9 +18,10 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 from functools import cache
 
-from node.access.rules import Right, Who, client_of, owns_lock
-from node.ports.errors import HistorySkipped, PackRefused
-from node.ports.objects import EMPTY_PACK, FileVersion, ObjectStore, Quarantine
+from node.cluster.replica.history import PAGE_MAX, HistoryReader
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import HistorySkipped, PackRefused
+from node.common.ports.objects import EMPTY_PACK, FileVersion, ObjectStore, Quarantine
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId, TxnId
 from node.protocol.model.judged_locks import slot_of
@@ -29,8 +30,7 @@ from node.protocol.model.lock_paths import folded
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
-from node.replica.history import PAGE_MAX, HistoryReader
-from node.replica.replicas import Replicas
+from node.records.access.rules import Right, Who, client_of, owns_lock
 from node.service.access.authorizer import Access
 from node.service.write.command import Refusals
 from node.service.write.revalidation import Revalidation

@@ -12,20 +12,20 @@ which may be wrong. ``replica/transactions/settling.py`` determines the outcome.
 
 from functools import partial
 
-from node.access.records import ACCESS_REPOSITORY, Name
-from node.access.rules import SELF, Credential, Right, Ruling, client_of
+from node.cluster.replica.parts import ClusterView, Environment
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.transactions.lookup import Records, Shown
+from node.cluster.replica.transactions.recorder import first_try, from_history
+from node.cluster.replica.transactions.settling import Fate, Settling
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.ports.errors import AccessRefused
-from node.ports.journal import Journal, TransactionRecord
+from node.common.ports.errors import AccessRefused
+from node.common.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import Base, OutcomeKind
 from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, Position, TxnId, has_checksum
 from node.protocol.model.names import looks_like_txn
-from node.replica.parts import ClusterView, Environment
-from node.replica.replicas import Replicas
-from node.replica.transactions.lookup import Records, Shown
-from node.replica.transactions.recorder import first_try, from_history
-from node.replica.transactions.settling import Fate, Settling
+from node.records.access.records import ACCESS_REPOSITORY, Name
+from node.records.access.rules import SELF, Credential, Right, Ruling, client_of
 from node.service.access.authorizer import Access
 from node.service.routing import require_local
 

@@ -11,7 +11,21 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from node.access.protection.protect import (
+from node.cluster.replica.replicas import Replicas
+from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.common.platform.capacity import Capacity
+from node.common.ports.errors import AccessRefused
+from node.common.ports.journal import Journal
+from node.common.ports.objects import Quarantine
+from node.common.tasks import offloaded
+from node.config import Config
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
+from node.protocol.model.names import TEMPORARY_PREFIXES, RepositoryName
+from node.protocol.model.outpost_refs import conflict_ref, is_kept
+from node.protocol.model.reasons import Reason
+from node.protocol.model.register import Register
+from node.records.access.protection.protect import (
     Inherited,
     RequiredStatus,
     ReviewedMerge,
@@ -25,22 +39,17 @@ from node.access.protection.protect import (
     required_of_head,
     requires_pull_requests,
 )
-from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who, client_of, right_of
-from node.catalog.repositories import Outpost, Resolved
-from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.common.platform.capacity import Capacity
-from node.common.tasks import offloaded
-from node.config import Config
-from node.ports.errors import AccessRefused
-from node.ports.journal import Journal
-from node.ports.objects import Quarantine
-from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
-from node.protocol.model.names import TEMPORARY_PREFIXES, RepositoryName
-from node.protocol.model.outpost_refs import conflict_ref, is_kept
-from node.protocol.model.reasons import Reason
-from node.protocol.model.register import Register
-from node.replica.replicas import Replicas
+from node.records.access.rules import (
+    CLUSTER,
+    Credential,
+    Decision,
+    Right,
+    Ruling,
+    Who,
+    client_of,
+    right_of,
+)
+from node.records.catalog.repositories import Outpost, Resolved
 from node.service.access.authorizer import Access
 from node.service.write.command import Refusals
 from node.service.write.restores import is_from_backup

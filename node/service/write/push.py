@@ -27,10 +27,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence, Set
 from dataclasses import dataclass, replace
 from functools import partial
 
-from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import client_of
-from node.maintenance.repair.read_repair import ReadRepair
-from node.ports.errors import (
+from node.cluster.repair.read_repair import ReadRepair
+from node.cluster.replica.host import ReplicaHost
+from node.cluster.replica.parts import Environment, Storage
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.transactions.times import Stopwatch
+from node.cluster.replica.transfer.distribute import Distributor
+from node.common.ports.errors import (
     AccessRefused,
     Busy,
     DiskFailed,
@@ -39,8 +42,8 @@ from node.ports.errors import (
     PackRefused,
     QuotaExceeded,
 )
-from node.ports.objects import EMPTY_PACK, Quarantine
-from node.ports.system import Clock
+from node.common.ports.objects import EMPTY_PACK, Quarantine
+from node.common.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Digest, RefName, TxnId
@@ -52,11 +55,8 @@ from node.protocol.model.register import Register, other_format
 from node.protocol.repack import size_of
 from node.protocol.transit import carried
 from node.protocol.unset import UNSET
-from node.replica.host import ReplicaHost
-from node.replica.parts import Environment, Storage
-from node.replica.replicas import Replicas
-from node.replica.transactions.times import Stopwatch
-from node.replica.transfer.distribute import Distributor
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import client_of
 from node.service.disk import Disk
 from node.service.read.reads import Reads
 from node.service.write.command import PushRequest, Refusals

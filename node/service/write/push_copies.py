@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from node.access.rules import Ruling
-from node.catalog.repositories import has_other_end
-from node.ports.errors import (
+from node.cluster.replica.parts import ClusterView, Environment
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import (
     AccessRefused,
     Busy,
     NodeError,
@@ -24,8 +24,8 @@ from node.protocol.messages import HistoryEntry, PushQuery, PushReport
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.parts import ClusterView, Environment
-from node.replica.replicas import Replicas
+from node.records.access.rules import Ruling
+from node.records.catalog.repositories import has_other_end
 from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Arrival
 from node.service.write.identical_pushes import IdenticalPushes

@@ -10,12 +10,12 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
+from node.cluster.replica.host import ReplicaHost
+from node.common.ports.errors import NodeError
 from node.common.tasks import cancel_all
-from node.ports.errors import NodeError
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.events import Submitted
 from node.protocol.model.reasons import Reason
-from node.replica.host import ReplicaHost
 from node.service.write.request import WriteRequest
 
 RECHECK_S = 1.0

@@ -18,15 +18,15 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
 
-from node.access.records import SYSTEM, quota_of
-from node.catalog.index import Kind
+from node.cluster.replica.parts import ClusterView, Storage
+from node.common.ports.errors import QuotaExceeded, ReadUnavailable
+from node.common.ports.system import Clock
 from node.common.text.sizes import size_text
-from node.ports.errors import QuotaExceeded, ReadUnavailable
-from node.ports.system import Clock
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
-from node.replica.parts import ClusterView, Storage
+from node.records.access.records import SYSTEM, quota_of
+from node.records.catalog.index import Kind
 from node.service.access.authorizer import Access
 
 COUNT_AGE_S_MAX = 1.0

@@ -12,15 +12,15 @@ import asyncio
 from contextlib import suppress
 from dataclasses import replace
 
-from node.catalog.repositories import Listing, has_other_end, requested_name
-from node.peers.catalog import Catalog
-from node.peers.clocks import ClusterClock
-from node.ports.errors import ReadUnavailable
-from node.ports.journal import Journal, KeySearch
+from node.cluster.peers.catalog import Catalog
+from node.cluster.peers.clocks import ClusterClock
+from node.cluster.replica.host import ReplicaHost
+from node.common.ports.errors import ReadUnavailable
+from node.common.ports.journal import Journal, KeySearch
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.messages import PushReport
 from node.protocol.model.register import Register
-from node.replica.host import ReplicaHost
+from node.records.catalog.repositories import Listing, has_other_end, requested_name
 from node.service.write.command import PUSH_KEY_PREFIX, Arrival
 from node.service.write.identical_pushes import IdenticalPushes, find_identical, requests_since
 from node.service.write.push_copies import (

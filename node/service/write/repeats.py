@@ -20,20 +20,20 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 
-from node.access.rules import Credential
-from node.catalog.repositories import has_other_end, requested_name
-from node.common.timeouts import timeout_without_progress
-from node.ports.errors import (
+from node.cluster.replica.host import ReplicaHost
+from node.cluster.replica.parts import ClusterView, Environment
+from node.cluster.replica.replicas import Replicas
+from node.common.ports.errors import (
     NodeError,
 )
-from node.ports.journal import Journal
+from node.common.ports.journal import Journal
+from node.common.timeouts import timeout_without_progress
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import digest_of
 from node.protocol.model.refs import Draft
 from node.protocol.model.register import Register
-from node.replica.host import ReplicaHost
-from node.replica.parts import ClusterView, Environment
-from node.replica.replicas import Replicas
+from node.records.access.rules import Credential
+from node.records.catalog.repositories import has_other_end, requested_name
 from node.service.read.reads import Reads
 from node.service.write.command import PUSH_KEY_PREFIX, Arrival, Command, Search, select
 from node.service.write.identical_pushes import IdenticalPushes, find_identical

@@ -4,13 +4,13 @@ may be committed."""
 from collections.abc import Awaitable, Callable
 from dataclasses import KW_ONLY, dataclass, field
 
+from node.cluster.replica.transactions.times import Stopwatch
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Oid, RefName, TxnId
 from node.protocol.model.judged_locks import JudgedLocks
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
-from node.replica.transactions.times import Stopwatch
 from node.service.write.client_wait import ClientWait
 from node.service.write.command import Search
 

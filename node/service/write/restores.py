@@ -9,12 +9,12 @@ a node's key even in an open cluster, where everybody has an operator's rights.
 
 from collections.abc import Sequence
 
-from node.access.protection.protect import is_being_restored
-from node.ports.journal import Journal
+from node.common.ports.journal import Journal
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import INCOMPLETE_PREFIXES, RESTORE_KEY_PREFIX
 from node.protocol.model.register import Register
+from node.records.access.protection.protect import is_being_restored
 from node.service.write.command import Command
 
 CREATION_WITHIN = 16

@@ -11,12 +11,12 @@ from contextlib import nullcontext, suppress
 
 import structlog
 
-from node.maintenance.repair.read_repair import ReadRepair
-from node.peers.outages import current_patience
-from node.ports.errors import Busy, ReadUnavailable, RepositoryAbsent
+from node.cluster.peers.outages import current_patience
+from node.cluster.repair.read_repair import ReadRepair
+from node.cluster.replica.host import ReplicaHost
+from node.common.ports.errors import Busy, ReadUnavailable, RepositoryAbsent
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.host import ReplicaHost
 from node.service.read.reads import Consistency, Reads
 from node.service.write.client_wait import ClientWait
 

@@ -9,15 +9,15 @@ import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from node.access.rules import Credential
-from node.ports.errors import PackRefused, RepositoryAbsent
-from node.ports.objects import EMPTY_PACK
+from node.common.ports.errors import PackRefused, RepositoryAbsent
+from node.common.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.ids import TxnId
 from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
+from node.records.access.rules import Credential
 from node.service.read.inspector import Inspector
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.command import Command, PushRequest

@@ -6,17 +6,22 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
 
-from node.access.rules import Creation, Credential, Right, Who, client_of
-from node.catalog.repositories import folder_of
+from node.cluster.housekeeping.garbage_collection import obstacle_to_collection
+from node.cluster.housekeeping.gc_roots import oldest_kept, with_root
+from node.cluster.housekeeping.lfs_gc import dropping_orphans
+from node.cluster.peers.majority import VotersChanged
+from node.cluster.peers.outages import Retry
+from node.cluster.repair.read_repair import ReadRepair
+from node.cluster.replica.delegation import may_delegate
+from node.cluster.replica.host import ReplicaHost
+from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.cluster.replica.replicas import Replicas
+from node.cluster.replica.transactions.lookup import Records
+from node.cluster.replica.transactions.recorder import Transactions
+from node.cluster.replica.transactions.times import Stopwatch
 from node.common.batcher import Batcher
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.maintenance.housekeeping.garbage_collection import obstacle_to_collection
-from node.maintenance.housekeeping.gc_roots import oldest_kept, with_root
-from node.maintenance.housekeeping.lfs_gc import dropping_orphans
-from node.maintenance.repair.read_repair import ReadRepair
-from node.peers.majority import VotersChanged
-from node.peers.outages import Retry
-from node.ports.errors import (
+from node.common.ports.errors import (
     AccessRefused,
     Busy,
     HistorySkipped,
@@ -38,13 +43,8 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.protocol.unset import UNSET
-from node.replica.delegation import may_delegate
-from node.replica.host import ReplicaHost
-from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.replicas import Replicas
-from node.replica.transactions.lookup import Records
-from node.replica.transactions.recorder import Transactions
-from node.replica.transactions.times import Stopwatch
+from node.records.access.rules import Creation, Credential, Right, Who, client_of
+from node.records.catalog.repositories import folder_of
 from node.service.access.authorizer import Access
 from node.service.disk import Disk
 from node.service.read.reads import Consistency, Reads

@@ -7,7 +7,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from node.common.lru_cache import LruCache
-from node.ports.errors import RepositoryAbsent, WrongKind
+from node.common.ports.errors import RepositoryAbsent, WrongKind
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import RepoId

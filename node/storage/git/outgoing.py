@@ -12,11 +12,11 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, 
 from pathlib import Path
 from typing import IO
 
+from node.common.net.mirror_tokens import authorization, quoted
+from node.common.net.proxies import BadProxy, proxy_address
+from node.common.ports.errors import PackRefused
+from node.common.ports.mirrors import Cause, MirrorFailed, RefWrite, Remote
 from node.common.text.printable import printable
-from node.hooks.mirrors.tokens import authorization, quoted
-from node.net.proxies import BadProxy, proxy_address
-from node.ports.errors import PackRefused
-from node.ports.mirrors import Cause, MirrorFailed, RefWrite, Remote
 from node.protocol.model.ids import ZERO_OID, Digest, Oid
 from node.protocol.model.lfs import SIZES
 from node.protocol.model.names import PUSH_MIRROR_HEADER

@@ -35,10 +35,10 @@ from types import TracebackType
 from typing import IO
 
 from node.common.counts import Histogram
+from node.common.net.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES
+from node.common.net.bulk.pipes import BulkPipe
 from node.common.platform.capacity import machine_bytes
-from node.net.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES
-from node.net.bulk.pipes import BulkPipe
-from node.ports.errors import ShortOfMemory, UnsupportedEnvironment
+from node.common.ports.errors import ShortOfMemory, UnsupportedEnvironment
 from node.protocol.model.object_format import ObjectFormat
 from node.storage.errors import refusal
 from node.storage.git.memory import MemoryWatch

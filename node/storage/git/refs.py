@@ -22,9 +22,9 @@ from dulwich.objects import ObjectID
 from dulwich.refs import Ref as DulwichRef
 from dulwich.refs import write_packed_refs
 
-from node.catalog.repositories import stays_on_disk
 from node.protocol.model.ids import RefName
 from node.protocol.model.refs import Ref, RefTable
+from node.records.catalog.repositories import stays_on_disk
 from node.storage.files import rewrite_all
 
 LOOSE_UPDATES_MAX = 16

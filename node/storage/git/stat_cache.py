@@ -25,7 +25,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from node.ports.object_checker import INDEX_OVER_PACKS, Suspicion
+from node.common.ports.object_checker import INDEX_OVER_PACKS, Suspicion
 
 FILES_MAX = 50_000
 """The maximum number of cached files in total (about 10 MB).

@@ -21,9 +21,9 @@ from pathlib import Path
 
 from node.common.counts import Histogram, Load
 from node.common.platform.operator_files import RESCUED
-from node.ports.errors import StorageError
-from node.ports.objects import WriteOut, already_on_disk
-from node.ports.packing import GIT_VERSION_MIN
+from node.common.ports.errors import StorageError
+from node.common.ports.objects import WriteOut, already_on_disk
+from node.common.ports.packing import GIT_VERSION_MIN
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change, ChangeKind, Needs, PackRef
 from node.protocol.model.ids import Oid, TxnId

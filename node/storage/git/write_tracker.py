@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-from node.ports.errors import WrongKind
-from node.ports.object_checker import Suspicion
+from node.common.ports.errors import WrongKind
+from node.common.ports.object_checker import Suspicion
 from node.protocol.model.ids import Digest
 from node.storage.files import fsync
 from node.storage.git.locations import Locations

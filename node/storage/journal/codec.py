@@ -8,8 +8,8 @@ from typing import Any
 
 import msgspec
 
-from node.ports.errors import JournalRefused, StorageError
-from node.ports.journal import TransactionRecord
+from node.common.ports.errors import JournalRefused, StorageError
+from node.common.ports.journal import TransactionRecord
 from node.protocol.consensus.acceptor import Accepted
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change

@@ -13,8 +13,8 @@ Contract: the event loop adds and reads notes. The writer calls ``drain``, then 
 from dataclasses import dataclass, field
 from threading import Lock
 
-from node.ports.errors import DiskRefused
-from node.ports.journal import TransactionRecord
+from node.common.ports.errors import DiskRefused
+from node.common.ports.journal import TransactionRecord
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.ids import RepoId, TxnId
 

@@ -8,7 +8,13 @@ are for the operator.
 import re
 import sqlite3
 
-from node.ports.errors import DamagedPart, DiskFull, JournalDamaged, OutOfResources, StorageError
+from node.common.ports.errors import (
+    DamagedPart,
+    DiskFull,
+    JournalDamaged,
+    OutOfResources,
+    StorageError,
+)
 
 DAMAGE = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB})
 FATAL = DAMAGE | {

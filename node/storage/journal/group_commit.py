@@ -45,7 +45,7 @@ from threading import Lock, Thread
 from typing import Any
 
 from node.common.counts import Histogram
-from node.ports.errors import DiskRefused, JournalDamaged, StorageError
+from node.common.ports.errors import DiskRefused, JournalDamaged, StorageError
 from node.storage.journal.deferred import Deferred, Notes
 from node.storage.journal.errors import is_fatal, is_systemic, storage_error
 

@@ -34,16 +34,14 @@ from weakref import WeakValueDictionary
 
 from cachetools import FIFOCache
 
-from node.access.records import ACCESS_REPOSITORY
 from node.common.counts import Histogram
-from node.migrations.journal_formats import convert
-from node.ports.errors import (
+from node.common.ports.errors import (
     DamagedPart,
     JournalDamaged,
     OutOfResources,
     StorageError,
 )
-from node.ports.journal import (
+from node.common.ports.journal import (
     Changed,
     Committed,
     DatedPage,
@@ -53,6 +51,7 @@ from node.ports.journal import (
     Loaded,
     TransactionRecord,
 )
+from node.migrations.journal_formats import convert
 from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.consensus.set_aside import SetAside
 from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
@@ -65,6 +64,7 @@ from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
 from node.protocol.queries import LockQuery
 from node.protocol.recovery.epochs import MemberState
+from node.records.access.records import ACCESS_REPOSITORY
 from node.storage.journal import reads
 from node.storage.journal.codec import to_text
 from node.storage.journal.deferred import Deferred, Notes

@@ -12,8 +12,8 @@ are opened.
 import sqlite3
 from typing import NamedTuple
 
-from node.ports.errors import DamagedPart, JournalDamaged
-from node.ports.journal import LevelState
+from node.common.ports.errors import DamagedPart, JournalDamaged
+from node.common.ports.journal import LevelState
 from node.protocol.levels import HIGHEST, LOWEST, Levels, Recorded
 from node.storage.journal.tables.epochs import Submit
 from node.storage.journal.tables.rows import row_sum

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from queue import SimpleQueue
 
-from node.ports.errors import (
+from node.common.ports.errors import (
     DiskRefused,
     StorageError,
 )

@@ -8,13 +8,13 @@ import sqlite3
 from collections.abc import Callable, Sequence
 from contextlib import closing
 
-from node.ports.errors import (
+from node.common.ports.errors import (
     DamagedPart,
     HistorySkipped,
     JournalDamaged,
     JournalRefused,
 )
-from node.ports.journal import Changed, Committed, Held, KeySearch, Loaded, TransactionRecord
+from node.common.ports.journal import Changed, Committed, Held, KeySearch, Loaded, TransactionRecord
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.model.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, FileTable, Lock

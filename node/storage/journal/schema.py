@@ -15,16 +15,16 @@ from functools import cache, partial
 from pathlib import Path
 from uuid import uuid4
 
-from node.migrations.first_journal import NEW_FORMAT, Schema, migrate
-from node.migrations.journal_formats import OLD_FORMATS, old_schema
-from node.ports.errors import (
+from node.common.ports.errors import (
     DamagedPart,
     JournalDamaged,
     JournalRefused,
     StorageError,
     UnsupportedEnvironment,
 )
-from node.ports.journal import Identity
+from node.common.ports.journal import Identity
+from node.migrations.first_journal import NEW_FORMAT, Schema, migrate
+from node.migrations.journal_formats import OLD_FORMATS, old_schema
 from node.protocol.model.ids import NodeId
 from node.storage.files import fsync
 from node.storage.journal.errors import DAMAGE, NO_MEMORY, check_pages, primary_code, storage_error

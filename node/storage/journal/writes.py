@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from cachetools import FIFOCache
 
-from node.ports.errors import JournalDamaged, StorageError
+from node.common.ports.errors import JournalDamaged, StorageError
 from node.protocol.consensus.acceptor import (
     Accepted,
     AcceptOp,

@@ -13,8 +13,8 @@ from hashlib import sha256
 
 import aiohttp
 
+from node.common.ports.errors import BucketFailed, BucketUnavailable
 from node.config import Config
-from node.ports.errors import BucketFailed, BucketUnavailable
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 from node.storage.lfs.incoming import PIECE_BYTES

@@ -32,8 +32,8 @@ from pathlib import Path
 import msgspec
 
 from node.common.lru_cache import LruCache
-from node.ports.errors import DiskFull
-from node.ports.stored import Stored
+from node.common.ports.errors import DiskFull
+from node.common.ports.stored import Stored
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync, write_private_text

@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import IO
 
-from node.ports.errors import DiskFull, FileRefused
-from node.ports.large_files import SYNC_BYTES
-from node.ports.stored import Stored
+from node.common.ports.errors import DiskFull, FileRefused
+from node.common.ports.large_files import SYNC_BYTES
+from node.common.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync, write_all
 from node.storage.lfs.checksums import Check, write_note

@@ -14,9 +14,9 @@ from collections.abc import AsyncGenerator
 from pathlib import Path
 from typing import IO
 
-from node.net.bulk.piece_size import PieceSize
-from node.ports.errors import DiskRefused, FileRefused
-from node.ports.stored import Stored
+from node.common.net.bulk.piece_size import PieceSize
+from node.common.ports.errors import DiskRefused, FileRefused
+from node.common.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
 from node.storage.lfs.checksums import Check, read_note, write_note
 from node.storage.lfs.incoming import PIECE_BYTES

@@ -10,7 +10,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.ports.errors import FileRefused
+from node.common.ports.errors import FileRefused
 from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync, write_all
 from node.storage.lfs.checksums import Check, write_note

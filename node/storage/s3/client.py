@@ -22,9 +22,9 @@ from botocore.auth import SigV4Auth  # type: ignore[import-untyped]
 from botocore.awsrequest import AWSRequest  # type: ignore[import-untyped]
 from yarl import URL
 
-from node.net.proxies import BadProxy, proxy_options
-from node.net.tls import shared_context
-from node.ports.errors import BucketFailed, BucketUnavailable, DeliveryFailed
+from node.common.net.proxies import BadProxy, proxy_options
+from node.common.net.tls import shared_context
+from node.common.ports.errors import BucketFailed, BucketUnavailable, DeliveryFailed
 from node.storage.s3.connections import BucketConnector, while_progressing
 from node.storage.s3.credentials import BucketCredentials
 from node.storage.s3.operations import BucketAddress, Fields, Operations

@@ -13,8 +13,8 @@ from typing import Any
 
 from aiohttp.connector import Connection
 
-from node.net.connection_watch import ConnectionWatch
-from node.net.resolver import CachingConnector
+from node.common.net.connection_watch import ConnectionWatch
+from node.common.net.resolver import CachingConnector
 
 _watch: ContextVar[ConnectionWatch | None] = ContextVar("watch", default=None)
 

@@ -17,8 +17,8 @@ from typing import Any
 
 from botocore.credentials import Credentials  # type: ignore[import-untyped]
 
+from node.common.ports.errors import BucketFailed
 from node.common.text.files import InvalidFile, read_text
-from node.ports.errors import BucketFailed
 from node.storage.s3.credential_source import CredentialSource
 lazy from node.storage.s3.role import Role  # it imports much more of botocore
 

@@ -18,7 +18,7 @@ from botocore.parsers import ResponseParserError, RestXMLParser  # type: ignore[
 from botocore.serialize import RestXMLSerializer  # type: ignore[import-untyped]
 from botocore.utils import percent_encode_sequence  # type: ignore[import-untyped]
 
-from node.ports.errors import BucketFailed, BucketUnavailable
+from node.common.ports.errors import BucketFailed, BucketUnavailable
 
 Fields = dict[str, Any]
 

@@ -3,8 +3,8 @@
 import re
 from dataclasses import dataclass
 
+from node.common.ports.errors import BucketFailed, BucketRefused, BucketUnavailable, DeliveryFailed
 from node.common.text.printable import printable
-from node.ports.errors import BucketFailed, BucketRefused, BucketUnavailable, DeliveryFailed
 
 MESSAGE_LENGTH_MAX = 400
 TRANSIENT_STATUSES = (408, 429, 500, 502, 503, 504)

@@ -19,9 +19,9 @@ from botocore.utils import (  # type: ignore[import-untyped]
     InstanceMetadataFetcher,
 )
 
+from node.common.net.tls import machine_bundle
+from node.common.ports.errors import BucketFailed, BucketUnavailable
 from node.common.text.printable import printable
-from node.net.tls import machine_bundle
-from node.ports.errors import BucketFailed, BucketUnavailable
 
 TIMEOUT_S = 2
 ATTEMPTS = 2

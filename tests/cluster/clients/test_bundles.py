@@ -18,8 +18,8 @@ from unittest.mock import patch
 import pytest
 import urllib3
 
-from node.client.rest import request
-from node.deploy.local.sockets import connects, free_ports
+from node.cli.client.rest import request
+from node.cli.deploy.local.sockets import connects, free_ports
 from node.storage.git.process import version_of
 from tests import ROOT
 from tests.support.cluster.backend import _running

@@ -7,8 +7,8 @@ from contextlib import closing
 
 import pytest
 
-from node.deploy.credential_store import CredentialStore
-from node.diagnose.drill.push import ZERO, commit
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.diagnose.drill.push import ZERO, commit
 from tests.longruns.private_pages import PUBLIC, cluster_with_receiver, watch
 from tests.support.cluster.lab import Lab
 from tests.support.cluster.visitor import Browser

@@ -14,8 +14,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from node.client.errors import Exit
-from node.deploy.local.home import BrokerChoice, Cluster, Home
+from node.cli.client.errors import Exit
+from node.cli.deploy.local.home import BrokerChoice, Cluster, Home
 from tests.longruns.mirrors.proxy import relay
 from tests.support.cluster.machines import Machines
 from tests.support.fakes.canned_server import Server, answering

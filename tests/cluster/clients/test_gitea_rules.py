@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from node.importing.protection.reading import rules_at
-from node.importing.protection.source_rules import Merging, translate
-from node.importing.source import Remote
+from node.cli.importing.protection.reading import rules_at
+from node.cli.importing.protection.source_rules import Merging, translate
+from node.cli.importing.source import Remote
 from tests.support.cluster.gitea import gitea
 from tests.support.fakes.command_cluster import Recorder
 

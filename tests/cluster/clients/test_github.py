@@ -24,7 +24,7 @@ from github import (
 
 from api.github.app import ROUTES
 from api.github.settings.routes import ROUTES as SETTINGS
-from node.client.rest import request
+from node.cli.client.rest import request
 from tests import ROOT
 from tests.longruns.clients import counter
 from tests.support.cluster.harness import run

@@ -13,9 +13,9 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from node.client.errors import Exit
-from node.client.rest import request
-from node.deploy.local.home import METRICS_ABOVE
+from node.cli.client.errors import Exit
+from node.cli.client.rest import request
+from node.cli.deploy.local.home import METRICS_ABOVE
 from tests import ROOT
 from tests.support.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range
 from tests.support.waiting import wait

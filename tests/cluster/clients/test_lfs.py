@@ -9,7 +9,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from node.client.rest import request
+from node.cli.client.rest import request
 from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work, git
 from tests.support.cluster.lfs import cloned, track
 from tests.support.cluster.over_ssh import SshCluster

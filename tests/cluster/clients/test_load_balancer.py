@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node.client.rest import NodeSilent, get
+from node.cli.client.rest import NodeSilent, get
 from tests import ROOT
 from tests.support.cluster.harness import git
 from tests.support.cluster.machines import Machines

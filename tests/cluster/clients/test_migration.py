@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 import urllib3
 
-from node.client.rest import request
+from node.cli.client.rest import request
 from tests.support.cluster.gitea import Gitea, gitea
 from tests.support.cluster.harness import Cluster, Work, git, refs_of
 from tests.support.values.lfs import FILTER

@@ -9,7 +9,7 @@ import requests
 from github import Auth, Github, GithubException
 
 from api.github.app import ROUTES
-from node.client.rest import request
+from node.cli.client.rest import request
 from tests.support.cluster.harness import Work, git
 from tests.support.github import validate
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from node.client.repositories import next_page
+from node.cli.client.repositories import next_page
+from node.common.crypto.keys import Keyring, read_private
 from node.config import Config
-from node.crypto.keys import Keyring, read_private
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.ids import Ballot, Digest, NodeId, Position, RepoId
 from tests.support.cluster.harness import DEADLINE_S, NODES, Cluster, Work, timed

@@ -8,7 +8,7 @@ import sys
 import pytest
 import urllib3
 
-from node.client.rest import request
+from node.cli.client.rest import request
 from tests.support.cluster.harness import git
 from tests.support.cluster.lab import lab
 

@@ -9,9 +9,9 @@ from urllib.parse import parse_qs
 import pytest
 from githubkit.webhooks import verify
 
-from node.client.rest import request
-from node.deploy.local import git_credentials
-from node.deploy.local.home import Home
+from node.cli.client.rest import request
+from node.cli.deploy.local import git_credentials
+from node.cli.deploy.local.home import Home
 from tests import ROOT
 from tests.support.cluster.harness import UP_TIMEOUT_S, Cluster, free_port_range
 from tests.support.fakes.hooks import HttpReceiver

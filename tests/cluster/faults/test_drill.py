@@ -11,7 +11,7 @@ from contextlib import closing
 import psutil
 import pytest
 
-from node.client.errors import Exit
+from node.cli.client.errors import Exit
 from tests.support.cluster.harness import (
     NODES,
     PATIENCE_S,

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from node.client.rest import request
+from node.cli.client.rest import request
 from tests.cluster import over
 from tests.support.cluster.harness import PATIENCE_S, Cluster, Work, timed
 from tests.support.waiting import wait

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from node.command.output import Output
-from node.deploy.local.down import down
-from node.deploy.local.home import FOLDER, Home
+from node.cli.command.output import Output
+from node.cli.deploy.local.down import down
+from node.cli.deploy.local.home import FOLDER, Home
 from tests import ROOT
 from tests.support.cluster.harness import UP_TIMEOUT_S, free_port_range
 from tests.support.transcript import GITCONFIG, Shell

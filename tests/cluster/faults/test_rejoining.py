@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from node.deploy.local import processes
-from node.deploy.local.home import Home
+from node.cli.deploy.local import processes
+from node.cli.deploy.local.home import Home
 from tests.support.cluster.harness import Cluster, Work, free_port_range
 from tests.support.cluster.rejoining import REJOIN_S, data, health, incarnation, standing, whole
 from tests.support.waiting import wait

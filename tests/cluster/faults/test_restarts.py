@@ -14,14 +14,14 @@ from threading import Event
 
 import pytest
 
-from node.client import nodes
-from node.client.rest import acting_with
-from node.command.local.up import UpOptions, up
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local import git_credentials, processes, sockets
-from node.deploy.local.down import down
-from node.deploy.local.home import SSH_ABOVE, Home
-from node.deploy.local.start import wait_ready
+from node.cli.client import nodes
+from node.cli.client.rest import acting_with
+from node.cli.command.local.up import UpOptions, up
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local import git_credentials, processes, sockets
+from node.cli.deploy.local.down import down
+from node.cli.deploy.local.home import SSH_ABOVE, Home
+from node.cli.deploy.local.start import wait_ready
 from tests.support.cluster.harness import Cluster, Work, free_port_range, git
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.interruptions import killed_at_each_step

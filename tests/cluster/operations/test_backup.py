@@ -13,17 +13,17 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup.folder.backup_set import BackupSet, file_of, files_of
-from node.backup.folder.proof import saved_value
-from node.backup.source import Source
-from node.client.errors import CommandError, Exit
-from node.client.rest import acting_with, request
-from node.client.sending import pieces, ref_batches
-from node.command.backup.backup import backup
-from node.command.backup.restore import restore
-from node.command.backup.verify import verify
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local.home import Home
+from node.cli.backup.folder.backup_set import BackupSet, file_of, files_of
+from node.cli.backup.folder.proof import saved_value
+from node.cli.backup.source import Source
+from node.cli.client.errors import CommandError, Exit
+from node.cli.client.rest import acting_with, request
+from node.cli.client.sending import pieces, ref_batches
+from node.cli.command.backup.backup import backup
+from node.cli.command.backup.restore import restore
+from node.cli.command.backup.verify import verify
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local.home import Home
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.register import Register

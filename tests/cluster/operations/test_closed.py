@@ -7,10 +7,10 @@ from contextlib import closing
 
 import pytest
 
-from node.client.errors import Exit
-from node.client.rest import acting_with
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local.home import Home
+from node.cli.client.errors import Exit
+from node.cli.client.rest import acting_with
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local.home import Home
 from tests.support.cluster.harness import Cluster, Work, git
 from tests.support.waiting import wait
 

@@ -17,7 +17,7 @@ import pytest
 
 from broker.topology import OPERATOR
 from node.__main__ import main
-from node.client.errors import Exit
+from node.cli.client.errors import Exit
 from tests.support.cluster.harness import (
     NODES,
     UP_TIMEOUT_S,
@@ -362,7 +362,7 @@ def test_an_unknown_outcome_has_its_own_exit_code(
 
     # The command reads what it replaces, so the peers must stop between that and its write.
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("node.command.repo.settings.review", pause_peers)
+        patch.setattr("node.cli.command.repo.settings.review", pause_peers)
         doubtful = edit_here()
     line = told(doubtful, Exit.UNKNOWN)
     assert f"gitquorum tx show {doubtful.transaction} --repo {name} --base " in line

@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 
 from node.__main__ import main
-from node.client.errors import CommandError
-from node.client.rest import request
-from node.command.cluster.status import status
-from node.command.integrity.verify import verify
-from node.deploy.local.home import Home
-from node.membership.vouchers import FORGOTTEN
+from node.cli.client.errors import CommandError
+from node.cli.client.rest import request
+from node.cli.command.cluster.status import status
+from node.cli.command.integrity.verify import verify
+from node.cli.deploy.local.home import Home
+from node.cluster.membership.vouchers import FORGOTTEN
 from node.storage.node_list import DiskFolder, load_nodes
 from tests.support.cluster.harness import git
 from tests.support.cluster.machines import Machines

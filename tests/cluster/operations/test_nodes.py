@@ -8,13 +8,13 @@ from contextlib import ExitStack, closing
 import pytest
 
 from node.__main__ import main
-from node.client import nodes
-from node.client.rest import acting_with
-from node.client.trust import trusting
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local import sockets
-from node.deploy.local.home import Home
-from node.deploy.machines import init_machines
+from node.cli.client import nodes
+from node.cli.client.connection.trust import trusting
+from node.cli.client.rest import acting_with
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local import sockets
+from node.cli.deploy.local.home import Home
+from node.cli.deploy.machines import init_machines
 from tests.support.cluster.harness import Cluster, free_port_range
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.waiting import wait

@@ -9,10 +9,10 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from node.client.rest import LOCAL, get, request
-from node.command.output import Output
-from node.command.repo import settings
-from node.deploy.local.home import SSH_ABOVE
+from node.cli.client.rest import LOCAL, get, request
+from node.cli.command.output import Output
+from node.cli.command.repo import settings
+from node.cli.deploy.local.home import SSH_ABOVE
 from tests.longruns.regions.bounded import bounded
 from tests.longruns.regions.outposts import outposts
 from tests.longruns.regions.pairs import pairs

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from node.command.output import Output
-from node.deploy.local.down import down
-from node.deploy.local.home import FOLDER, Home
-from node.deploy.local.rabbitmq import server_script
+from node.cli.command.output import Output
+from node.cli.deploy.local.down import down
+from node.cli.deploy.local.home import FOLDER, Home
+from node.cli.deploy.local.rabbitmq import server_script
 from tests import ROOT
 from tests.support.cluster.harness import UP_TIMEOUT_S, free_port_range
 from tests.support.transcript import GITCONFIG, Comparer, Shell, steps

@@ -13,8 +13,8 @@ import pytest
 from standardwebhooks import Webhook, WebhookVerificationError
 
 from node.__main__ import main
-from node.client.errors import Exit
-from node.deploy.machines import init_machines
+from node.cli.client.errors import Exit
+from node.cli.deploy.machines import init_machines
 from tests.support.cluster.harness import free_port_range, git_environment
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.fakes.hooks import HttpReceiver

@@ -15,12 +15,12 @@ from urllib.request import urlopen
 
 import pytest
 
-from node.client.sending.local import LocalRepository
-from node.command.setup import summary
+from node.cli.client.sending.local import LocalRepository
+from node.cli.command.setup import summary
+from node.cli.deploy import join
+from node.cli.deploy.machine_node import as_owner_of
+from node.cli.deploy.setup import service, waiting
 from node.common.platform.operator_files import SAVED
-from node.deploy import join
-from node.deploy.machine_node import as_owner_of
-from node.deploy.setup import service, waiting
 from node.protocol.model.object_format import ObjectFormat
 from tests.support.backup_bucket import backup_bucket
 from tests.support.cluster.harness import git

@@ -5,8 +5,8 @@ from contextlib import closing
 
 import pytest
 
-from node.diagnose.drill.push import ZERO, Client, Fate, commit
-from node.telemetry.spans import trace_id
+from node.cli.diagnose.drill.push import ZERO, Client, Fate, commit
+from node.runtime.telemetry.spans import trace_id
 from tests.support.cluster.harness import Cluster, Work
 from tests.support.cluster.scraping import scraped
 from tests.support.fakes.otlp import attributes, receiver

@@ -22,8 +22,8 @@ from pathlib import Path
 import pytest
 
 from broker.topology import OPERATOR
-from node.deploy.local.home import FOLDER, METRICS_ABOVE, SSH_ABOVE
-from node.deploy.local.rabbitmq import server_script
+from node.cli.deploy.local.home import FOLDER, METRICS_ABOVE, SSH_ABOVE
+from node.cli.deploy.local.rabbitmq import server_script
 from tests import ROOT
 from tests.browser.chromium import CHROMIUM, MISSING
 from tests.browser.management_ui import watch

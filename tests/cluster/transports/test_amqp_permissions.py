@@ -36,7 +36,7 @@ from broker.topology import (
     routing_key,
     vhost_limits,
 )
-from node.ports.transport import TaggedMessage
+from node.common.ports.transport import TaggedMessage
 from node.protocol.messages import Refused
 from tests.support.cluster.amqp import consumer, counters
 from tests.support.cluster.brokers import ADMIN, GHOST, MEMBERS, ONE, THREE, TWO, Broker

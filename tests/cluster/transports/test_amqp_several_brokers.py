@@ -10,7 +10,7 @@ import time
 
 import pytest
 
-from node.deploy.local.sockets import free_ports
+from node.cli.deploy.local.sockets import free_ports
 from node.protocol.messages import Refused
 from tests.support.cluster.amqp import consumer, publisher
 from tests.support.cluster.brokers import ONE, TWO, Broker

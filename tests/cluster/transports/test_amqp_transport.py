@@ -26,8 +26,8 @@ from broker.topology import (
     inbox,
     routing_key,
 )
-from node.ports.errors import PeerUnreachable
-from node.ports.transport import TaggedMessage
+from node.common.ports.errors import PeerUnreachable
+from node.common.ports.transport import TaggedMessage
 from node.protocol.messages import Refused
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.recovery.epochs import JournalEpoch

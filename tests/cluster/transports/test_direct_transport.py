@@ -16,8 +16,8 @@ from broker.direct import HELD_MAX, HttpPeers
 from broker.direct_server import DirectServer
 from broker.http_peer import CONNECTIONS
 from broker.kinds import BY_MESSAGE, Kind
-from node.ports.errors import Busy, NoAnswer, PeerUnreachable
-from node.ports.transport import DirectAnswer, TaggedMessage
+from node.common.ports.errors import Busy, NoAnswer, PeerUnreachable
+from node.common.ports.transport import DirectAnswer, TaggedMessage
 from node.protocol.messages import (
     Download,
     History,

@@ -9,9 +9,9 @@ import pika
 import pytest
 
 from broker.topology import INSPECT_QUEUE, OPERATOR, definitions, inbox
-from node.client.errors import CommandError
-from node.deploy.local.docker import START_TIMEOUT_S, Container
-from node.deploy.local.sockets import free_ports, speaks_amqp
+from node.cli.client.errors import CommandError
+from node.cli.deploy.local.docker import START_TIMEOUT_S, Container
+from node.cli.deploy.local.sockets import free_ports, speaks_amqp
 from node.protocol.model.ids import NodeId
 from tests.support.cluster.sources import sources
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from node.deploy.local.rabbitmq import PrivateRabbitmq, RabbitmqRefused, server_script
+from node.cli.deploy.local.rabbitmq import PrivateRabbitmq, RabbitmqRefused, server_script
 
 pytestmark = [
     pytest.mark.cluster,
@@ -60,7 +60,7 @@ def test_another_process_can_stop_and_restart_the_broker_on_the_same_ports(
         timeout=10,
     )
     place = json.loads((server.folder / "place.json").read_text())
-    imports = "from pathlib import Path; from node.deploy.local.rabbitmq import PrivateRabbitmq"
+    imports = "from pathlib import Path; from node.cli.deploy.local.rabbitmq import PrivateRabbitmq"
     code = f"{imports}; PrivateRabbitmq(Path({str(server.folder)!r})).stop()"
     subprocess.run([sys.executable, "-c", code], check=True, timeout=60)
     assert server.endpoints() is None
@@ -80,7 +80,7 @@ def test_a_failed_broker_start_is_explained_and_leaves_no_process(
     script = tmp_path / "rabbitmq-server"
     script.write_text("#!/bin/sh\necho 'Error: invalid definitions'\nexit 3\n")
     script.chmod(0o755)
-    monkeypatch.setattr("node.deploy.local.rabbitmq.server_script", lambda: script)
+    monkeypatch.setattr("node.cli.deploy.local.rabbitmq.server_script", lambda: script)
     with pytest.raises(RabbitmqRefused, match=r"exited with status 3: Error: invalid definitions"):
         server.start(DEFINITIONS)
     assert server.endpoints() is None

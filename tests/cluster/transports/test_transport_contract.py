@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
-from node.ports.errors import PeerUnreachable
+from node.common.ports.errors import PeerUnreachable
 from node.protocol.messages import Claim, Refused, TransportReply, TransportRequest
 from node.protocol.model.ids import NodeId
 from tests.support.cluster.brokers import GHOST, ONE, THREE, TWO, Broker

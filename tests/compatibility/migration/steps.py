@@ -14,8 +14,8 @@ from pathlib import Path
 
 import structlog
 
+from node.common.ports.errors import StorageError
 from node.migrations.first_journal import COPY_NAME
-from node.ports.errors import StorageError
 from tests.compatibility.migration.sample import (
     JOURNAL,
     VOTERS,

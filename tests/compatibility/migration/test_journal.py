@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from node.common.ports.errors import JournalDamaged, JournalRefused
 from node.migrations.first_journal import COPY_NAME, stored_format
-from node.ports.errors import JournalDamaged, JournalRefused
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register

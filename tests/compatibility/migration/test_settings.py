@@ -8,14 +8,14 @@ import sys
 import pytest
 
 from api.app import create_app
-from node.checks.health import open_to_network
-from node.client.errors import CommandError
+from node.cli.client.errors import CommandError
+from node.cli.deploy.local.home import BrokerChoice, Cluster, ClusterNode
+from node.cluster.peers.partition import Isolation
+from node.common.ports.errors import JournalRefused
 from node.config import Config
-from node.deploy.local.home import BrokerChoice, Cluster, ClusterNode
 from node.migrations.first_local_cluster import missing_in_compose, prepare_migration
 from node.migrations.first_settings import STAYS_OPEN, migrate_settings
-from node.peers.partition import Isolation
-from node.ports.errors import JournalRefused
+from node.service.checks.health import open_to_network
 from tests.compatibility.migration.sample import open_journal, unpack
 from tests.support.asgi import ask
 from tests.support.fakes.command_cluster import Recorder

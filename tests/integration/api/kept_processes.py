@@ -1,8 +1,8 @@
 """Keeps the nodes' worker processes and their SSH fork server from one test to the next.
 
 Either takes over half a second of CPU time to start, which is more than most tests here need for
-everything else. A running node also uses them for many requests. ``tests/integration/workers`` and
-``tests/cluster`` start a node's own processes.
+everything else. A running node also uses them for many requests.
+``tests/integration/service/workers`` and ``tests/cluster`` start a node's own processes.
 """
 
 import asyncio
@@ -12,15 +12,15 @@ import sys
 from contextlib import suppress
 from functools import cache
 
-from node.crypto.host_keys import new_pair
-from node.ssh import fork_server, ipc
-from node.workers import pool
+from node.common.crypto.host_keys import new_pair
+from node.service.ssh import fork_server, ipc
+from node.service.workers import pool
 
 shared_host_keys = cache(new_pair)
 """Returns the content of the host key file for which the fork server is kept."""
 
 # Tests that count workers look for the module's name.
-_WORKER = "-c", "from node.workers.worker import main; main()"
+_WORKER = "-c", "from node.service.workers.worker import main; main()"
 
 _started = []
 _spare_workers = {}
@@ -115,7 +115,7 @@ class KeptWorkers(pool.Workers):
 
 @cache
 def _fork_server_line(host_keys):
-    _, line = _start(("-m", "node.ssh.process"), fork_server.ENVIRONMENT, ipc.pair())
+    _, line = _start(("-m", "node.service.ssh.process"), fork_server.ENVIRONMENT, ipc.pair())
     line.send("\0".join(host_keys).encode())
     line.setblocking(False)
     return line

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from node.access.rules import UNDECIDED_EXPIRY
-from node.checks.clocks import clocks_agree
-from node.deploy.local.home import ClusterNode
-from node.diagnose.doctor.network import identities
+from node.cli.deploy.local.home import ClusterNode
+from node.cli.diagnose.doctor.network import identities
 from node.protocol.model.times import END_MS, Now
+from node.records.access.rules import UNDECIDED_EXPIRY
 from node.service.access import authorizer
+from node.service.checks.clocks import clocks_agree
 from node.service.records.access_edits import TokenRequest
 from tests.support.asgi import ask
 from tests.support.in_process.runtime import OPERATOR, A, B, C

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from unittest.mock import Mock
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.peers.outages import Patience
+from node.cluster.peers.outages import Patience
 from tests.support.asgi import ask
 from tests.support.github import WEB, Api
 from tests.support.in_process.runtime import A, B, C

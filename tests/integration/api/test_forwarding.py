@@ -16,9 +16,9 @@ from yarl import URL
 from api.forwarding import upstream
 from api.git.pkt import FLUSH_PKT, pkt
 from api.lfs.call import MEDIA_TYPE
-from node.access.credentials import operators
-from node.diagnose.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
+from node.cli.diagnose.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 from node.protocol.messages import History
+from node.records.access.credentials import operators
 from node.service import routing
 from node.service.access import authorizer as access
 from node.service.records.access_edits import TokenRequest
@@ -330,7 +330,7 @@ async def test_a_voter_without_heartbeats_is_abandoned_only_when_its_data_stops(
         await asyncio.Future()
 
     site.faults[site.voters[0]] = send_and_freeze
-    monkeypatch.setattr("node.net.connection_watch.CHECK_S", 0.01)
+    monkeypatch.setattr("node.common.net.connection_watch.CHECK_S", 0.01)
     monkeypatch.setattr(site.cluster[site.outsider].service.routing, "silence", silence)
     answer = await call(site, "GET", f"/{WEB}/raw/main/README.md")
     assert len(periods) > 3

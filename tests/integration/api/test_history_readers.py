@@ -15,18 +15,18 @@ from urllib.parse import urlencode
 
 import pytest
 
-from node.access.records import ACCESS_REPOSITORY
-from node.client.progress import Silent
+from node.cli.client.progress import Silent
+from node.cli.diagnose.audit import audit
+from node.cli.diagnose.audit.proof import Proofs
+from node.cli.diagnose.journals import reading
+from node.cluster.peers.peers import Peers
+from node.cluster.repair import backfill
 from node.common.period import Period
-from node.diagnose.audit import audit
-from node.diagnose.audit.proof import Proofs
-from node.diagnose.journals import reading
-from node.maintenance.repair import backfill
-from node.peers.peers import Peers
-from node.ports.errors import NoAnswer
+from node.common.ports.errors import NoAnswer
 from node.protocol.messages import History, Transaction
 from node.protocol.model.names import RepositoryName
 from node.protocol.recovery import snapshot
+from node.records.access.records import ACCESS_REPOSITORY
 from node.service.archives import archiver
 from node.service.read.reads import Consistency
 from node.storage.git.process import GitLimits

@@ -1,6 +1,6 @@
 """The refs of an incomplete repository can be listed page by page."""
 
-from node.client.rest import get
+from node.cli.client.rest import get
 from node.protocol.model.names import INCOMPLETE_PREFIXES
 from tests.support.in_process.operated import operated
 

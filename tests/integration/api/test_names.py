@@ -7,7 +7,7 @@ import json
 import pytest
 
 from api.authorization import ROUTES, On
-from node.client.errors import Exit
+from node.cli.client.errors import Exit
 from tests.support.asgi import ask
 from tests.support.authorization import OK, READERS, TABLE, WRITERS
 from tests.support.in_process.git_node import git

@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 from structlog.testing import capture_logs
 
-from node.placement.moves import rebalancer
+from node.cluster.moves import rebalancer
 from node.service.cluster.nodes import NodeUpdate, PlacementUpdate
 from tests.support.asgi import ask
 from tests.support.cluster.harness import git

@@ -19,7 +19,7 @@ from api.server.connection import Connections
 from api.server.limits import Limits
 from api.server.server import listen, serve
 from node.common import logs
-from node.ports.errors import (
+from node.common.ports.errors import (
     Busy,
     DiskRefused,
     FetchFailed,
@@ -29,7 +29,7 @@ from node.ports.errors import (
     TooSlow,
     VersionNotReached,
 )
-from node.ports.objects import EMPTY_PACK
+from node.common.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Position, TxnId, digest_of
 from node.storage.git.read.upload_pack import SETTINGS

@@ -8,8 +8,8 @@ from random import Random
 import pytest
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.diagnose.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
-from node.replica.host import ReplicaHost
+from node.cli.diagnose.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
+from node.cluster.replica.host import ReplicaHost
 from node.service.write.push import Pushes
 from node.service.write.repeats import Repeats
 from node.service.write.writes import Writes

@@ -25,10 +25,10 @@ from api.server.connection import Connection
 from api.server.limits import Limits
 from api.ssh import channel
 from api.ssh.channel import Channel
-from node.net.bulk.layer import BulkLayer
-from node.net.bulk.pump_thread import PumpThread
-from node.net.bulk.tls import TlsState
-from node.net.pace import BYTES_MIN, Pace
+from node.common.net.bulk.layer import BulkLayer
+from node.common.net.bulk.pump_thread import PumpThread
+from node.common.net.bulk.tls import TlsState
+from node.common.net.pace import BYTES_MIN, Pace
 from tests.support.cluster.harness import free_port_range
 from tests.support.crawling_link import Link
 from tests.support.in_process.forwarding import forwarding_site

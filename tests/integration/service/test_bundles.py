@@ -6,8 +6,8 @@ import os
 import pytest
 from structlog.testing import capture_logs
 
-from node.access.rules import Credential
-from node.ports.errors import StorageError
+from node.common.ports.errors import StorageError
+from node.records.access.rules import Credential
 from node.service.read import bundles
 from tests.support.in_process.repacked import push
 from tests.support.in_process.runtime import A, InProcessCluster, chunks_of
@@ -50,7 +50,7 @@ async def test_an_oversized_bundle_is_not_rebuilt_for_each_clone(tmp_path):
 
 async def test_a_sweep_stops_bundle_downloads_and_frees_their_disk_space(tmp_path, monkeypatch):
     monkeypatch.setattr(bundles, "CHECK_S", 0.02)
-    monkeypatch.setattr("node.net.bulk.piece_size.BYTES_MIN", 15_000)
+    monkeypatch.setattr("node.common.net.bulk.piece_size.BYTES_MIN", 15_000)
     async with InProcessCluster((A,), disks=tmp_path) as cluster:
         cache, _ = await filled(cluster)
         await cache.for_clone(NAME.key)

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.catalog.backup_schedules import BUCKET_KEY, Plan
-from node.client.rest import acting_with
-from node.diagnose.doctor import leftovers
+from node.cli.client.rest import acting_with
+from node.cli.diagnose.doctor import leftovers
+from node.records.catalog.backup_schedules import BUCKET_KEY, Plan
 from tests.support.in_process.credential_probes import Company
 from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal

@@ -7,8 +7,8 @@ import shlex
 import pytest
 
 from node.__main__ import main
-from node.answers.expiries import WARNING_HEADER
-from node.client import git, store
+from node.cli.client import git, store
+from node.common.answers.expiries import WARNING_HEADER
 from tests.support.asgi import ask
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from node.access.rules import Credential
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Download, Prepare, Stage
 from node.protocol.model.ids import ZERO_OID, NodeId, RefName
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import Credential
 from node.service.repositories import fork as forks
 from node.service.repositories.fork import Forked
 from node.service.write.command import Command

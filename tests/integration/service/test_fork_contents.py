@@ -5,8 +5,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from node.maintenance.housekeeping import fork_search, pack_scheduler
-from node.maintenance.housekeeping.fork_cleanup import ForkCleanup
+from node.cluster.housekeeping import fork_search, pack_scheduler
+from node.cluster.housekeeping.fork_cleanup import ForkCleanup
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.repositories.fork import Forks

@@ -3,7 +3,7 @@ private."""
 
 import json
 
-from node.access.state import AccessState
+from node.records.access.state import AccessState
 from tests.support.asgi import ask
 from tests.support.github import Api, validate
 from tests.support.in_process.forwarding import forwarding_site

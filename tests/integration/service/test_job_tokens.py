@@ -5,12 +5,12 @@ import json
 
 import pytest
 
-from node.access.credentials.expiry import warning
-from node.access.protection.protect import refused
-from node.access.records import RecordRefused
-from node.access.rules import Credential, Right, Ruling, identify
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.refs import Ref
+from node.records.access.credentials.expiry import warning
+from node.records.access.protection.protect import refused
+from node.records.access.records import RecordRefused
+from node.records.access.rules import Credential, Right, Ruling, identify
 from node.service.records.access_edits import TokenRequest
 from tests.support.asgi import ask
 from tests.support.in_process.runtime import MAIN, A, oid, simulated
@@ -19,7 +19,7 @@ from tests.support.in_process.terminal import terminal
 from tests.support.values.access import NOW, access, shows, tokens
 from tests.support.values.lfs import file_of
 from tests.support.values.ssh import need, new_key
-from tests.unit.hooks.hook_cluster import BOB, HookCluster
+from tests.unit.service.delivery.hook_cluster import BOB, HookCluster
 
 
 def job(name="job", *, may=None, rotate=False, **limits):

@@ -5,10 +5,10 @@ import json
 
 import pytest
 
-from node.access.credentials.ssh_keys import fingerprint_of_line
-from node.access.rules import Credential, Right
-from node.ports.errors import StorageError
-from node.ports.uses import Coverage
+from node.common.ports.errors import StorageError
+from node.common.ports.uses import Coverage
+from node.records.access.credentials.ssh_keys import fingerprint_of_line
+from node.records.access.rules import Credential, Right
 from node.storage.uses import FILE, SqliteUses
 from tests.support.github import Api
 from tests.support.in_process.site import site

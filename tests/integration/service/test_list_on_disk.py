@@ -6,9 +6,9 @@ import subprocess
 
 import pytest
 
-from node.access.records import ACCESS_REPOSITORY
-from node.catalog.repositories import ENTRY_PREFIX, entry_tag
 from node.protocol.consensus.set_aside import Cause
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.catalog.repositories import ENTRY_PREFIX, entry_tag
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.journal.journal import SqliteJournal

@@ -3,7 +3,7 @@
 import shutil
 from contextlib import asynccontextmanager
 
-from node.maintenance.repair import read_repair
+from node.cluster.repair import read_repair
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from tests.support.github import WEB

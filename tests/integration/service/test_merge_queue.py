@@ -6,12 +6,14 @@ from types import SimpleNamespace
 import pytest
 from structlog.testing import capture_logs
 
-from node.ports.errors import AccessRefused, EditRefused, FetchFailed
+from node.common.ports.errors import AccessRefused, EditRefused, FetchFailed
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
-from node.pulls import queue
-from node.service.pulls import auto_merges, queue_runner, queue_steps
+from node.records.pulls import queue
 from node.service.pulls.merging import Merges
+from node.service.pulls.queue import auto_merges
+from node.service.pulls.queue import runner as queue_runner
+from node.service.pulls.queue import steps as queue_steps
 from node.service.pulls.reads import PullReader
 from node.service.records.access_edits import TokenRequest
 from tests.support.github import WEB, Api

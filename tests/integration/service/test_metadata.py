@@ -8,13 +8,13 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from node.access.protection.reporters import ReportedRights
-from node.ports.errors import EditRefused
+from node.common.ports.errors import EditRefused
 from node.protocol.levels import HIGHEST
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Ref
 from node.protocol.model.times import END_MS, Now
+from node.records.access.protection.reporters import ReportedRights
 from node.service.metadata import chains, retention, statuses
 from node.service.metadata.commits import LOG_FORMAT, PackBuilder, parse_commits
 from node.service.metadata.edits import Attempt

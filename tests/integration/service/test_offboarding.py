@@ -7,12 +7,12 @@ from collections import namedtuple
 
 import pytest
 
-from node.access.records import Removed
-from node.access.rules import Credential
-from node.client.rest import acting_with
-from node.diagnose.doctor.leftovers import left_behind
-from node.ports.errors import Busy
+from node.cli.client.rest import acting_with
+from node.cli.diagnose.doctor.leftovers import left_behind
+from node.common.ports.errors import Busy
 from node.protocol.model.names import RepositoryName
+from node.records.access.records import Removed
+from node.records.access.rules import Credential
 from node.service.offboarding import offboarding
 from node.service.read.reads import Consistency
 from tests.support.in_process.site import site, words

@@ -9,12 +9,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.access.credentials.tokens import sha256_of
-from node.access.rules import Credential
-from node.catalog.backup_schedules import BUCKET_KEY, Plan
-from node.client.rest import acting_with
-from node.diagnose.doctor import leftovers
+from node.cli.client.rest import acting_with
+from node.cli.diagnose.doctor import leftovers
 from node.protocol.model.names import RESTORE_KEY_PREFIX
+from node.records.access.credentials.tokens import sha256_of
+from node.records.access.rules import Credential
+from node.records.catalog.backup_schedules import BUCKET_KEY, Plan
 from node.service.records import settlement
 from node.service.records.access_edits import TokenRequest
 from tests.support.asgi import ask

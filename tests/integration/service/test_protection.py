@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import Credential
-from node.ports.errors import StorageError
+from node.common.ports.errors import StorageError
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import Commit, Message, Pong, Prepare
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import Credential
 from node.service.access.authorizer import FOLLOW_SHARE
 from node.service.read.reads import Consistency
 from node.service.write.command import Command

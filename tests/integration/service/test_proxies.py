@@ -14,9 +14,9 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from structlog.testing import capture_logs
 
-from node.hooks.receivers import HttpReceivers
-from node.net.proxies import BadProxy, proxy_options
-from node.ports.errors import BucketFailed
+from node.common.net.proxies import BadProxy, proxy_options
+from node.common.ports.errors import BucketFailed
+from node.service.delivery.receivers import HttpReceivers
 from node.storage.lfs.bucket import S3Bucket
 from tests.support.fakes.issuer import issuer
 from tests.support.fakes.s3 import bucket

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from node.maintenance.housekeeping import garbage_collection
+from node.cluster.housekeeping import garbage_collection
 from node.protocol.model.names import RepositoryName
 from node.service.pulls.store import PullStore
 from tests.support.github import WEB

@@ -5,15 +5,15 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from node.ports.errors import AccessRefused
+from node.common.ports.errors import AccessRefused
 from node.protocol.model.names import RepositoryName
-from node.pulls.errors import NotMergeable
+from node.records.pulls.errors import NotMergeable
 from node.service.access.authorizer import Access
 from node.service.pulls import merging, turns, writes
 from node.service.pulls.merging import MergeOptions
 from node.service.pulls.store import PullStore, open_ref
 from node.service.pulls.writes import Caller
-from node.workers.pulls.commits import WorkerCommits
+from node.service.workers.pulls.commits import WorkerCommits
 from tests.support.github import WEB, Api
 from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.runtime import A, B, C

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from node.ports.errors import AccessRefused, QuotaExceeded
+from node.common.ports.errors import AccessRefused, QuotaExceeded
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command
@@ -17,7 +17,7 @@ from tests.support.in_process.runtime import A, B, oid, push_to, simulated
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.lfs import file_of
-from tests.unit.hooks.hook_cluster import ADA, BOB, HookCluster
+from tests.unit.service.delivery.hook_cluster import ADA, BOB, HookCluster
 
 WEB = RepositoryName("bob", "web")
 

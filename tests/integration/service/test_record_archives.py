@@ -6,17 +6,17 @@ from unittest.mock import patch
 
 import pytest
 
-from node.access.archive import Archives, blobs_in, blocks_of, content_of
-from node.access.records import ACCESS_REPOSITORY, tag_of
-from node.backup.folder.backup_set import Outline
-from node.outposts.credentials import Credentials
-from node.outposts.ref_history import Admission
-from node.ports.errors import AccessRefused, NodeError, ReadUnavailable, StorageError
+from node.cli.backup.folder.backup_set import Outline
+from node.cluster.replica.host import ReplicaHost
+from node.common.ports.errors import AccessRefused, NodeError, ReadUnavailable, StorageError
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import preferred
-from node.replica.host import ReplicaHost
+from node.records.access.archive import Archives, blobs_in, blocks_of, content_of
+from node.records.access.records import ACCESS_REPOSITORY, tag_of
 from node.service.archives import archiver
+from node.service.outposts.credentials import Credentials
+from node.service.outposts.ref_history import Admission
 from node.service.read.reads import Consistency
 from node.service.records.access_log import LOST_RECORDS
 from node.service.records.writer import RecordWriter

@@ -12,8 +12,8 @@ import pytest
 
 from api.git.pkt import pkt
 from api.git.smart_http import SmartHttp
-from node.ports.errors import ReadUnavailable
-from node.ports.objects import EMPTY_PACK
+from node.common.ports.errors import ReadUnavailable
+from node.common.ports.objects import EMPTY_PACK
 from node.protocol.messages import Commit, Message, Pong, Prepare
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.protocol.model.names import RepositoryName
@@ -201,7 +201,7 @@ async def test_a_node_queries_its_peers_once_before_refusing_a_push_with_missing
 async def test_a_client_is_told_if_recent_pushes_are_not_yet_on_disk(
     node: Behind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.replica.host.WRITE_OUT_S", 0.05)
+    monkeypatch.setattr("node.cluster.replica.host.WRITE_OUT_S", 0.05)
     monkeypatch.setattr(
         node.cluster[C].runtime.repairs.read_repair, "failed", lambda *_: asyncio.sleep(0, False)
     )

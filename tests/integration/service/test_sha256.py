@@ -14,12 +14,12 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from node.client.sending.local import LocalRepository
+from node.cli.client.sending.local import LocalRepository
+from node.cli.diagnose import selfcheck
+from node.cluster.housekeeping import obsolete_packs, pack_scheduler
+from node.cluster.replica import syncer
 from node.common.commit_graph import is_sound
-from node.diagnose import selfcheck
-from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.protocol.model.object_format import ObjectFormat
-from node.replica import syncer
 from node.storage.git.layout import config_of
 from node.storage.git.packs import repacker
 from node.storage.git.packs.multi_pack_index import bitmap_of, named_in_index
@@ -36,7 +36,7 @@ from tests.support.in_process.ssh_listener import ssh_site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.ssh import need
 from tests.support.waiting import until
-from tests.unit.hooks.hook_cluster import TARGET, URL
+from tests.unit.service.delivery.hook_cluster import TARGET, URL
 
 WEB = "acme/web"
 ZERO = "0" * 64
@@ -87,8 +87,8 @@ def _quick_maintenance(monkeypatch):
         monkeypatch.setattr(module, name, 0.05)
     monkeypatch.setattr(obsolete_packs, "BITMAP_LATER_S", 0.05)
     monkeypatch.setattr(repacker, "NICE", 0)
-    monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
-    monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.05)
+    monkeypatch.setattr("node.service.delivery.backlog.PAUSE_S", 0.0)
+    monkeypatch.setattr("node.service.delivery.sender.ROUND_S", 0.05)
 
 
 @pytest.mark.usefixtures("_quick_maintenance")

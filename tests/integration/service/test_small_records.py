@@ -2,7 +2,7 @@
 
 from unittest.mock import patch
 
-from node.access.records import ACCESS_REPOSITORY
+from node.records.access.records import ACCESS_REPOSITORY
 from node.storage.git.read.reader import DiskReader
 from node.storage.git.receive.pack_validator import PackValidator
 from tests.support.in_process.git_node import git

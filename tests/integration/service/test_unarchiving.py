@@ -1,7 +1,7 @@
 """An import unarchives a repository and immediately writes to it.
 The node's cached records may still say "archived"."""
 
-from node.access.rules import Right, Ruling
+from node.records.access.rules import Right, Ruling
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import site
 

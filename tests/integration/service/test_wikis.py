@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from node.ports.errors import ReadUnavailable
+from node.common.ports.errors import ReadUnavailable
 from node.protocol.model.names import RepositoryName
 from tests.support.asgi import ask
 from tests.support.github import Api

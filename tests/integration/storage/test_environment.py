@@ -10,7 +10,12 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from node.ports.errors import DiskFailed, OutOfResources, PermissionDenied, UnsupportedEnvironment
+from node.common.ports.errors import (
+    DiskFailed,
+    OutOfResources,
+    PermissionDenied,
+    UnsupportedEnvironment,
+)
 from node.protocol.recovery.epochs import MemberState
 from node.storage.environment import check_environment
 from node.storage.errors import refusal
@@ -55,7 +60,7 @@ def test_no_file_is_modified_if_the_sqlite_version_is_unsupported(data, monkeypa
 
 STARVED = """
 import asyncio, os, pathlib, resource, sqlite3, sys
-from node.ports.errors import StorageError
+from node.common.ports.errors import StorageError
 from node.storage.journal.journal import SqliteJournal
 
 def memory(step):

@@ -10,8 +10,8 @@ import shutil
 import time
 from itertools import count
 
-from node.crypto.keys import public_text, read_private
-from node.deploy.local import processes
+from node.cli.deploy.local import processes
+from node.common.crypto.keys import public_text, read_private
 from node.storage.files import write_private_text
 from node.storage.node_list import DiskFolder, load_nodes
 

@@ -16,11 +16,11 @@ import typer.main
 
 from api.git.pkt import FLUSH_PKT, pkt
 from node.__main__ import main
-from node.access.packs import packed
-from node.client import rest
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local import processes
+from node.cli.client import rest
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local import processes
 from node.protocol.model.ids import ZERO_OID
+from node.records.access.packs import packed
 
 _parser = cache(typer.main.get_command)
 """Cached, because building the parser takes longer than most commands."""

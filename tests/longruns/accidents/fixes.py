@@ -4,14 +4,14 @@ Without the fix, the run of ``Fix.seed`` fails."""
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
-from node.membership import membership, recall
-from node.membership.vouchers import Vouchers
-from node.peers import identity
+from node.cluster.membership import membership, recall
+from node.cluster.membership.vouchers import Vouchers
+from node.cluster.peers import identity
 from node.protocol.recovery import founding
 from node.protocol.recovery.epochs import MemberState
 from node.protocol.unset import UNSET
-from node.quorum_loss import survey
-from node.quorum_loss.recoverer import RecoveryService
+from node.service.quorum_loss import survey
+from node.service.quorum_loss.recoverer import RecoveryService
 from node.storage import node_list
 from tests.simulation.planted.planting import Patch, replaced, rewritten
 

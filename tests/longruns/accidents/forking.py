@@ -9,8 +9,8 @@ from unittest.mock import patch
 
 import psutil
 
-from node.deploy.local import processes
-from node.serve import serve
+from node.cli.deploy.local import processes
+from node.runtime.serve import serve
 
 _context = multiprocessing.get_context("forkserver")
 _start = processes.start

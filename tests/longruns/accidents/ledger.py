@@ -9,7 +9,7 @@ import time
 from dataclasses import dataclass, field
 from itertools import count
 
-from node.access.records import ACCESS_REPOSITORY
+from node.records.access.records import ACCESS_REPOSITORY
 from tests.longruns.accidents.deployment import Refs, Violation
 
 RECONCILED_S = 30

@@ -12,19 +12,19 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 from api.request_log import RequestLog
-from node import serve
-from node.access.packs import packed
+from node.cluster.membership.recall import recall
+from node.cluster.peers.epochs import SeenEpochs
+from node.common.crypto.keys import public_text
+from node.common.ports.errors import NodeError
+from node.common.ports.hooks import HookEdges
 from node.config import Config
-from node.crypto.keys import public_text
-from node.membership.recall import recall
-from node.peers.epochs import SeenEpochs
-from node.ports.errors import NodeError
-from node.ports.hooks import HookEdges
 from node.protocol.messages import Ping
-from node.runtime import Adapters, Runtime
+from node.records.access.packs import packed
+from node.runtime import serve
+from node.runtime.runtime import Adapters, Runtime
+from node.service.workers.pulls.commits import commits_for_writes
 from node.storage.node_list import DiskFolder, load_nodes
 from node.storage.reset import reset_if_requested
-from node.workers.pulls.commits import commits_for_writes
 from tests.support.fakes.fakes import FakeObjects, FakePeers, FakeTransport, SeededEntropy
 from tests.support.fakes.hooks import KEY, FakeReceiver, FakeReceivers
 from tests.support.fakes.journal import MemoryJournal

@@ -11,12 +11,12 @@ import shutil
 from contextlib import contextmanager
 from unittest.mock import patch
 
-from node.client.errors import Exit
-from node.command.setup import setup
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local import processes
-from node.deploy.local.home import ClusterNode, Home
-from node.deploy.setup import service
+from node.cli.client.errors import Exit
+from node.cli.command.setup import setup
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local import processes
+from node.cli.deploy.local.home import ClusterNode, Home
+from node.cli.deploy.setup import service
 from tests.longruns.accidents.deployment import Deployment, Result, Violation
 
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from unittest.mock import patch
 
-from node.deploy.local.home import SSH_ABOVE, Home
+from node.cli.deploy.local.home import SSH_ABOVE, Home
 from tests.longruns.accidents.accidents import NOTICED_S, Accidents
 from tests.longruns.accidents.deployment import Deployment, Violation
 from tests.longruns.accidents.determinism import seeded_randomness

@@ -8,9 +8,9 @@ from contextlib import contextmanager
 from functools import lru_cache
 from unittest.mock import patch
 
+from node.cli.diagnose.doctor import ssh
 from node.common.text.files import read_toml
 from node.config import PATHS, Config
-from node.diagnose.doctor import ssh
 from tests.support.in_process.runtime import config_of, sharing_verifications
 
 _loads = lru_cache(64)(tomllib.loads)

@@ -25,16 +25,17 @@ from api.forwarding.upstream import Upstream
 from api.git import receive_pack
 from api.git.smart_http import SmartHttp
 from api.server import middleware
-from node.client import names, pools, rest, trust
-from node.client.patient_response import PatientResponse
-from node.command.local import up
-from node.crypto.keys import KeyRefused
-from node.deploy.local import account, link, processes, sockets, start
-from node.deploy.local.link_files import direction_name
-from node.deploy.running import waiting
-from node.diagnose.doctor import disks
-from node.diagnose.doctor import machine as machine_checks
-from node.ports.errors import NodeError, PeerUnreachable
+from node.cli.client import rest
+from node.cli.client.connection import names, pools, trust
+from node.cli.client.connection.patient_response import PatientResponse
+from node.cli.command.local import up
+from node.cli.deploy.local import account, link, processes, sockets, start
+from node.cli.deploy.local.link_files import direction_name
+from node.cli.deploy.running import waiting
+from node.cli.diagnose.doctor import disks
+from node.cli.diagnose.doctor import machine as machine_checks
+from node.common.crypto.keys import KeyRefused
+from node.common.ports.errors import NodeError, PeerUnreachable
 from tests.longruns.accidents.determinism import NumberedTask
 from tests.longruns.accidents.machine import Machine, serving
 from tests.support.asgi import ask

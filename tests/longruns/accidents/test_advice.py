@@ -8,10 +8,10 @@ from unittest.mock import patch
 
 import pytest
 
-from node.client.errors import CommandError, Exit
-from node.deploy.local import grow, processes, replace
-from node.maintenance.repair import backfill
-from node.maintenance.repair.sources import Unrepaired
+from node.cli.client.errors import CommandError, Exit
+from node.cli.deploy.local import grow, processes, replace
+from node.cluster.repair import backfill
+from node.cluster.repair.sources import Unrepaired
 from node.protocol.recovery import snapshot
 from tests.longruns.accidents.accidents import FULL, Accidents
 from tests.longruns.accidents.ledger import Ledger

@@ -7,7 +7,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from node.client.rest import request
+from node.cli.client.rest import request
 from tests.support.cluster.harness import git
 from tests.support.cluster.lab import lab
 

@@ -8,10 +8,10 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
-from node.access.records import ACCESS_REPOSITORY
-from node.ports.errors import RepositoryAbsent
+from node.common.ports.errors import RepositoryAbsent
 from node.protocol.model.ids import Ballot, RepoId, TxnId
 from node.protocol.model.register import Register
+from node.records.access.records import ACCESS_REPOSITORY
 from node.storage.git.locations import QUARANTINE, STAGE, TRASH
 from node.storage.git.packs.multi_pack_index import bitmap_of
 from tests.longruns.crash.scripts import PUSHES_MAX

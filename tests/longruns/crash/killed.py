@@ -15,10 +15,10 @@ import json
 import subprocess
 import sys
 
+from node.cli.deploy.local import processes
+from node.cli.diagnose.drill.load import Lane
+from node.cli.diagnose.selfcheck import git_environment
 from node.config import Config
-from node.deploy.local import processes
-from node.diagnose.drill.load import Lane
-from node.diagnose.selfcheck import git_environment
 from tests.support.cluster.idle_repositories import Idlers, list_idlers, name_of, seed
 from tests.support.cluster.lab import Lab, lab
 from tests.support.waiting import wait

@@ -11,10 +11,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.access.rules import Credential
-from node.maintenance.housekeeping.pack_replacement import NotReplaced
-from node.ports.errors import NodeError
-from node.ports.objects import EMPTY_PACK
+from node.cluster.housekeeping.pack_replacement import NotReplaced
+from node.common.ports.errors import NodeError
+from node.common.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import FINAL
 from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Vote, VoteKind
@@ -22,6 +21,7 @@ from node.protocol.model.change import Change
 from node.protocol.model.ids import ZERO_OID, Ballot, NodeId, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.records.access.rules import Credential
 from node.service.write.command import Command
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import NAME, A, B, C, Chain, Packed, packed

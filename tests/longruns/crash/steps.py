@@ -28,7 +28,7 @@ from typing import Any
 
 import structlog
 
-from node.ports.errors import NotAMember
+from node.common.ports.errors import NotAMember
 from node.protocol.recovery.epochs import MemberState
 from tests.longruns.crash import checks, seccomp, watch
 from tests.longruns.crash.scripts import ALONE, Script, all_scripts

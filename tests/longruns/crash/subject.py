@@ -12,13 +12,13 @@ from pathlib import Path
 
 from msgspec import structs
 
-from node.access.rules import Credential
+from node.cluster.housekeeping import obsolete_packs, pack_scheduler
+from node.cluster.peers.epochs import SeenEpochs
+from node.cluster.replica import applier, syncer
+from node.cluster.replica.host import ReplicaHost
 from node.common.backoff import Backoff
-from node.hooks.receivers import HttpReceivers
-from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
-from node.peers.epochs import SeenEpochs
-from node.ports.errors import NodeError, PeerUnreachable, RepositoryAbsent
-from node.ports.hooks import HookEdges
+from node.common.ports.errors import NodeError, PeerUnreachable, RepositoryAbsent
+from node.common.ports.hooks import HookEdges
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import (
     TINY_PACK_BYTES_MAX,
@@ -39,9 +39,9 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.snapshot import Snapshot
-from node.replica import applier, syncer
-from node.replica.host import ReplicaHost
-from node.runtime import Adapters, Runtime
+from node.records.access.rules import Credential
+from node.runtime.runtime import Adapters, Runtime
+from node.service.delivery.receivers import HttpReceivers
 from node.service.write.command import Command
 from node.storage.git.packs import repacker
 from node.storage.git.process import GitLimits

@@ -8,8 +8,8 @@ from random import Random
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from node.common.crypto.keys import Keyring, public_text
 from node.config import Config, Member
-from node.crypto.keys import Keyring, public_text
 from node.protocol.messages import InlinePack
 from node.protocol.model.certificate import Certificate, SignedVote, StatementKind
 from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request

@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import replace
 from math import inf
 
-from node.deploy.local import processes
+from node.cli.deploy.local import processes
 from node.protocol.model.metadata_refs import STATUSES_PREFIX
 from tests.longruns.farm.site import PATIENCE_S, started
 from tests.support.cluster.harness import Work, git

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import psutil
 
-from node.deploy.local import processes
+from node.cli.deploy.local import processes
 
 EVERY_S = 2.0
 MEMORY_GROWTH_MAX = 0.04

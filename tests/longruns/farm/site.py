@@ -5,7 +5,7 @@ import os
 import shlex
 from contextlib import contextmanager
 
-from node.deploy.local.home import Home
+from node.cli.deploy.local.home import Home
 from tests.support.cluster.fork_server import COMMAND
 from tests.support.cluster.harness import free_port_range, run
 

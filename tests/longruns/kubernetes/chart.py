@@ -21,7 +21,7 @@ from urllib.request import ProxyHandler, build_opener
 
 import yaml
 
-from node.deploy import authority
+from node.cli.deploy import authority
 from tests.support.fakes.command_cluster import base_port
 from tests.support.waiting import wait
 

@@ -12,7 +12,7 @@ import subprocess
 from contextlib import closing, suppress
 from http.client import HTTPSConnection
 
-from node.deploy import authority
+from node.cli.deploy import authority
 from tests.support.cluster.harness import free_port_range, run, tail
 from tests.support.waiting import wait
 

@@ -5,7 +5,7 @@ import re
 import subprocess
 from urllib.request import ProxyHandler, build_opener
 
-from node.deploy.local.sockets import connects
+from node.cli.deploy.local.sockets import connects
 from tests import ROOT
 from tests.longruns.mesh import istio
 from tests.support.waiting import wait

@@ -20,9 +20,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from broker.topology import VHOST, definitions
-from node.client.rest import NodeSilent, request
-from node.deploy.local.home import METRICS_ABOVE, SSH_ABOVE
-from node.deploy.local.rabbitmq import PrivateRabbitmq
+from node.cli.client.rest import NodeSilent, request
+from node.cli.deploy.local.home import METRICS_ABOVE, SSH_ABOVE
+from node.cli.deploy.local.rabbitmq import PrivateRabbitmq
 from tests.longruns.mesh import istio
 from tests.longruns.mesh.envoy import Envoy
 from tests.support.cluster.harness import free_port_range, run

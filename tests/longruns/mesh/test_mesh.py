@@ -5,8 +5,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from node.client.rest import request
-from node.deploy.local.rabbitmq import server_script
+from node.cli.client.rest import request
+from node.cli.deploy.local.rabbitmq import server_script
 from tests.longruns.mesh.envoy import PROGRAM
 from tests.longruns.mesh.pods import PODS, Mesh
 from tests.support.cluster.traffic import Account, Job, Traffic

@@ -8,7 +8,7 @@ from concurrent.futures import Future
 
 import psutil
 
-from node.deploy.local.home import ClusterNode
+from node.cli.deploy.local.home import ClusterNode
 from tests.longruns.mirrors.order import violations
 from tests.longruns.mirrors.project import MAIN, Host, Project
 from tests.longruns.mirrors.pusher import KINDS, Pusher

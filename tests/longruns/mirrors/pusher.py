@@ -1,8 +1,8 @@
 """Makes random pushes with stock git, and repeats each until a node acknowledges it.
 
 A lease cannot stop a dead sender's late write if the ref has returned to its old value
-(``node/hooks/mirrors/delivery.py``). So no value or name is used twice, and only the oldest refs
-are deleted.
+(``node/service/delivery/mirrors/delivery.py``). So no value or name is used twice, and only the
+oldest refs are deleted.
 """
 
 import random

@@ -13,9 +13,9 @@ from typing import Any
 
 import psutil
 
-from node.client.rest import request
-from node.deploy.local import processes
-from node.deploy.local.home import ClusterNode, Home
+from node.cli.client.rest import request
+from node.cli.deploy.local import processes
+from node.cli.deploy.local.home import ClusterNode, Home
 from tests.longruns.mirrors.order import Write
 from tests.support.cluster.fork_server import COMMAND, ForkServer
 from tests.support.cluster.harness import UP_TIMEOUT_S, Ran, free_port_range, run

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import psutil
 
-from node.hooks.mirrors.tokens import authorization
+from node.common.net.mirror_tokens import authorization
 from tests.support.processes import command_line
 
 

@@ -26,15 +26,15 @@ from urllib.parse import quote, urlsplit
 import aiohttp
 
 from broker.topology import OPERATOR, VHOST, definitions
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local import regions, shared_keys
+from node.cli.deploy.local.home import SSH_ABOVE, Cluster, ClusterNode, Home
+from node.cli.deploy.local.init import init, make_files
+from node.cli.deploy.local.processes import node_command, node_environment
+from node.cli.deploy.local.rabbitmq import PrivateRabbitmq, server_script
+from node.cli.deploy.local.settings_file import settings_toml
+from node.common.crypto.host_keys import read_host_keys
 from node.common.text.files import read_toml
-from node.crypto.host_keys import read_host_keys
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local import regions, shared_keys
-from node.deploy.local.home import SSH_ABOVE, Cluster, ClusterNode, Home
-from node.deploy.local.init import init, make_files
-from node.deploy.local.processes import node_command, node_environment
-from node.deploy.local.rabbitmq import PrivateRabbitmq, server_script
-from node.deploy.local.settings_file import settings_toml
 from node.protocol.model.ids import NodeId
 from node.storage.files import write_private_text
 from tests.longruns.nemesis.proxy import BROKER, Network

@@ -8,9 +8,9 @@ so every membership change would need thousands of handovers. That would take up
 import asyncio
 import time
 
-from node.access.records import ACCESS_REPOSITORY
 from node.config import Config
 from node.protocol.model.ids import Position
+from node.records.access.records import ACCESS_REPOSITORY
 from node.storage.journal.journal import SqliteJournal
 from tests.longruns.nemesis.faulty_cluster import PATIENCE_S, FaultyCluster
 from tests.longruns.nemesis.members import unfinished_moves

@@ -16,7 +16,7 @@ from contextlib import suppress
 from enum import Enum
 from functools import partial
 
-from node.deploy.local.relay import Direction, Relay
+from node.cli.deploy.local.relay import Direction, Relay
 
 CHUNK_BYTES = 64 * 1024
 CONNECT_TIMEOUT_S = 5.0

@@ -13,7 +13,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from node.client.trust import trusting
+from node.cli.client.connection.trust import trusting
 from tests.longruns.network import topology
 from tests.longruns.network.cases import CASES
 from tests.longruns.network.nodes import Nodes

@@ -2,7 +2,7 @@
 
 import time
 
-from node.client.rest import LOCAL
+from node.cli.client.rest import LOCAL
 from tests.longruns.network.nodes import PORT, route
 from tests.longruns.network.topology import HOSTS
 from tests.support.cluster.traffic import Job

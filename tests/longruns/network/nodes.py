@@ -5,7 +5,7 @@ import subprocess
 import sys
 from contextlib import suppress
 
-from node.client.rest import NodeSilent, request
+from node.cli.client.rest import NodeSilent, request
 from tests.longruns.network.topology import HOSTS, address, inside, name, namespace
 from tests.support.cluster.harness import run
 from tests.support.cluster.traffic import Account, Route

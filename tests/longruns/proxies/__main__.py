@@ -24,8 +24,8 @@ from pathlib import Path
 from threading import Event
 from urllib.parse import urlsplit
 
-from node.client.rest import NodeSilent, get, request
-from node.deploy.local.sockets import free_ports
+from node.cli.client.rest import NodeSilent, get, request
+from node.cli.deploy.local.sockets import free_ports
 from tests.longruns.proxies.client import PROTECTED, Client
 from tests.longruns.proxies.configurations import Site, running
 from tests.longruns.proxies.link import link_to

@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.deploy.local.sockets import connects
+from node.cli.deploy.local.sockets import connects
 from tests import ROOT
 from tests.support.cluster.backend import _running
 from tests.support.waiting import wait

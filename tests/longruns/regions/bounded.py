@@ -12,8 +12,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from node.client.rest import NodeSilent, request
-from node.deploy.local.home import ClusterNode
+from node.cli.client.rest import NodeSilent, request
+from node.cli.deploy.local.home import ClusterNode
 from tests.longruns.nemesis.history import ZERO
 from tests.longruns.regions.chain import Chain
 from tests.support.cluster.harness import PATIENCE_S

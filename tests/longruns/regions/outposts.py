@@ -11,8 +11,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from node.client.rest import get
-from node.deploy.local.home import ClusterNode
+from node.cli.client.rest import get
+from node.cli.deploy.local.home import ClusterNode
 from tests.support.cluster.harness import git
 from tests.support.regions.deployment import Deployment
 from tests.support.regions.git_session import GitSession

@@ -9,7 +9,7 @@ import asyncio
 import random
 from collections.abc import Mapping
 
-from node.deploy.local import processes
+from node.cli.deploy.local import processes
 from tests.longruns.nemesis.history import ZERO
 from tests.longruns.regions.chain import Chain
 from tests.support.cluster.lab import Lab, lab

@@ -35,7 +35,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from node.client.rest import request
+from node.cli.client.rest import request
 from tests.support.cluster.harness import NODES, Cluster, Work, git
 from tests.support.cluster.remote import Branch, Remote
 from tests.support.values.git import LARGE_BYTES

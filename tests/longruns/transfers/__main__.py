@@ -19,8 +19,8 @@ from pathlib import Path
 
 import psutil
 
-from node.deploy.authority import CA
-from node.deploy.local import processes
+from node.cli.deploy.authority import CA
+from node.cli.deploy.local import processes
 from tests.longruns.transfers.client import Behavior, Client, Failed, Route
 from tests.longruns.transfers.transfers import SIZE_BYTES, Branch, File
 from tests.longruns.transfers.usage import descriptors

@@ -23,11 +23,10 @@ from typing import NamedTuple
 
 from structlog.testing import capture_logs
 
-from node.catalog.nodes import NodeList, NodeRecord
+from node.cluster.membership import recall
+from node.cluster.peers.identity import ClusterIdentity
+from node.common.ports.identity import FoundingRecord
 from node.config import Config, Member
-from node.membership import recall
-from node.peers.identity import ClusterIdentity
-from node.ports.identity import FoundingRecord
 from node.protocol.recovery import founding as rules
 from node.protocol.recovery.epochs import (
     JournalEpoch,
@@ -36,6 +35,7 @@ from node.protocol.recovery.epochs import (
     merge_epochs,
     outdated,
 )
+from node.records.catalog.nodes import NodeList, NodeRecord
 
 NODES = ("node-1", "node-2", "node-3")
 NEW = MemberState.NEW

@@ -19,12 +19,12 @@ from itertools import product
 from types import SimpleNamespace
 from typing import NamedTuple
 
-from node.access.state import AccessState
-from node.catalog import repository_edits as naming
-from node.catalog.repositories import Listing, Resolved, Transition
-from node.peers.catalog import Catalog
-from node.ports.errors import ReadUnavailable, RepositoryAbsent
+from node.cluster.peers.catalog import Catalog
+from node.common.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.protocol.model.names import RepositoryName
+from node.records.access.state import AccessState
+from node.records.catalog import repository_edits as naming
+from node.records.catalog.repositories import Listing, Resolved, Transition
 from node.service.read.reads import Consistency, Reads
 from tests.simulation.exhaustive.founding import Broken, path_to, run_at_once
 

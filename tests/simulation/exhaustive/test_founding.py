@@ -3,7 +3,7 @@ each rule is needed."""
 
 import pytest
 
-from node.membership import recall
+from node.cluster.membership import recall
 from node.protocol.recovery import founding as rules
 from node.protocol.recovery.epochs import MemberState
 from tests.simulation.exhaustive import founding
@@ -24,8 +24,8 @@ def test_a_small_search_finds_no_violation(bound):
 def test_two_clusters_interfere_with_each_other_unless_founders_are_compared(monkeypatch):
     for module in (
         "node.protocol.recovery.founding",
-        "node.peers.identity",
-        "node.membership.recall",
+        "node.cluster.peers.identity",
+        "node.cluster.membership.recall",
     ):
         monkeypatch.setattr(f"{module}.foreign", lambda own, other: False)
     with pytest.raises(Broken, match=r"intact directory is fenced|two clusters vote"):

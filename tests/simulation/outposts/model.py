@@ -18,14 +18,14 @@ from dataclasses import dataclass
 from functools import cache
 from typing import NamedTuple
 
-from node.outposts import decisions
-from node.outposts.decisions import Ends, Receipt, Verdict
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
 from node.protocol.model.names import CONFLICTS_PREFIX
 from node.protocol.model.outpost_refs import receipt_ref
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import Ref, RefTable
 from node.protocol.model.register import Register
+from node.service.outposts import decisions
+from node.service.outposts.decisions import Ends, Receipt, Verdict
 
 BRANCH = RefName("refs/heads/topic")
 ROOT = 1

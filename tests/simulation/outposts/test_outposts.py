@@ -1,11 +1,11 @@
 """Checks the invariants of ``model.py``, and that each rule in the decision code is needed.
-``tests/integration/outposts`` tests H6 and H9 to H11."""
+``tests/integration/service/outposts`` tests H6 and H9 to H11."""
 
 import pytest
 
-from node.outposts import decisions as outposts
-from node.outposts.decisions import Ends
 from node.protocol.model.outpost_refs import common_ref
+from node.service.outposts import decisions as outposts
+from node.service.outposts.decisions import Ends
 from tests.simulation.outposts import model
 from tests.simulation.outposts.model import Bound, Broken, Explorer
 from tests.simulation.planted.planting import replaced, rewritten

@@ -4,8 +4,9 @@ adds another plausible mistake.
 Each entry is a small change to the source of one method (``planting.py``). ``search.py`` measures
 how many schedules it takes to break an invariant. If a mutation names a scenario, that scenario is
 run first. Some mutations patch the test cluster instead of the core. Their rules are enforced by
-code that ``tests/simulation/scenarios`` only simulates: the journal, ``node/replica/host.py``,
-``node/replica/reads.py``, ``node/membership/membership.py`` or ``node/membership/restore.py``.
+code that ``tests/simulation/scenarios`` only simulates: the journal,
+``node/cluster/replica/host.py``, ``node/cluster/replica/reads.py``,
+``node/cluster/membership/membership.py`` or ``node/cluster/membership/restore.py``.
 """
 
 from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, RejoinOp

@@ -1,4 +1,5 @@
-"""Serves bounded reads for a test node, like ``Reader.bounded`` in ``node/replica/reads.py``."""
+"""Serves bounded reads for a test node, like ``Reader.bounded`` in
+``node/cluster/replica/reads.py``."""
 
 from typing import TYPE_CHECKING
 

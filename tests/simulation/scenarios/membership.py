@@ -1,5 +1,6 @@
 """Decides whether a test node may answer requests, and rejoins the node after disk loss, like
-``node/membership/`` (R4). It uses the real state machine (``node/protocol/recovery/rejoin.py``).
+``node/cluster/membership/`` (R4). It uses the real state machine
+(``node/protocol/recovery/rejoin.py``).
 
 This module is active only if ``Simulator.amnesia`` is set. A starting node first asks each peer
 which state of the node's journal the peer saw last. If the node's journal is new, the answers

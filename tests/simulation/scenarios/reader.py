@@ -1,5 +1,5 @@
-"""Queries a majority and serves linearizable reads for a test node, like ``node/replica/reads.py``
-(R5).
+"""Queries a majority and serves linearizable reads for a test node, like
+``node/cluster/replica/reads.py`` (R5).
 
 Queries and answers take time over direct HTTP, and any of them may be lost. A read uses the first
 answers that form a majority, including the node's own. It waits until this node has applied the

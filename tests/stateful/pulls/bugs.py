@@ -2,16 +2,17 @@
 
 from msgspec.structs import replace
 
-from node.access.protection import protect
-from node.access.protection.shown_refs import ShownRefs
-from node.pulls import people, queue, requirements, unanswered
-from node.pulls.owners.approvals import Owners
-from node.service.pulls import former_bases, merging, pushers, reads, requests, reviews, writes
-from node.service.pulls.intent_checks import IntentChecks
-from node.service.pulls.makers import CredentialMakers
-from node.service.pulls.readings import Readings
+from node.records.access.protection import protect
+from node.records.access.protection.shown_refs import ShownRefs
+from node.records.pulls import people, queue, requirements, unanswered
+from node.records.pulls.owners.approvals import Owners
+from node.service.pulls import merging, reads, requests, reviews, writes
+from node.service.pulls.approvals import former_bases, pushers
+from node.service.pulls.approvals.makers import CredentialMakers
+from node.service.pulls.approvals.readings import Readings
+from node.service.pulls.queue.intent_checks import IntentChecks
+from node.service.workers.pulls.commits import WorkerCommits
 from node.service.write import pusher
-from node.workers.pulls.commits import WorkerCommits
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
 
 

@@ -2,7 +2,7 @@
 
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
-from node.pulls.people import present
+from node.records.pulls.people import present
 from node.service.read.reads import Consistency
 from tests.stateful.pulls.model import Token
 from tests.stateful.pulls.oracle import require

@@ -10,10 +10,10 @@ These steps have their own random numbers, so they do not change which other ste
 import random
 from typing import NamedTuple
 
-from node.ports.errors import EditRefused
+from node.common.ports.errors import EditRefused
 from node.protocol.model.names import RepositoryName
-from node.pulls.people import present
-from node.pulls.unanswered import Names
+from node.records.pulls.people import present
+from node.records.pulls.unanswered import Names
 from node.service.pulls.writes import Caller
 from node.service.read.reads import Consistency
 from tests.stateful.pulls.model import Person, Request

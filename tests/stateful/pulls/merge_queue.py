@@ -16,8 +16,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from node.protocol.model.names import RepositoryName
-from node.service.pulls.queue_runner import QueueRunner
-from node.service.pulls.queue_steps import Look
+from node.service.pulls.queue.runner import QueueRunner
+from node.service.pulls.queue.steps import Look
 from node.service.read.reads import Consistency
 from tests.simulation.planted.planting import replaced
 from tests.stateful.pulls.model import CANDIDATES, Person, Rule, Token

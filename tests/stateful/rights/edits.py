@@ -7,7 +7,7 @@ from functools import partial
 from itertools import permutations, product
 from typing import NamedTuple
 
-from node.client.errors import Exit
+from node.cli.client.errors import Exit
 from tests.longruns.accidents.deployment import Violation
 from tests.stateful.cluster import NODES
 from tests.stateful.rights import facts

@@ -2,21 +2,21 @@
 ``Mutation.scenario`` is the rule that does."""
 
 from api.rest import access as access_routes
-from node.access import log
-from node.access.hooks import hook_listing
-from node.access.offboarding.survey import Survey
-from node.access.protection import protect
-from node.access.protection.reporters import Listed, is_listed
-from node.access.state import AccessState
-from node.backup.restore.owners import Owners
-from node.backup.restore.rights import Rights
-from node.backup.save import backup
-from node.catalog import repository_edits, wiki_edits
-from node.client import records
-from node.command.access import groups, transfer, users
-from node.command.access import protect as protect_command
-from node.command.repo import names as repository_names
-from node.diagnose.audit import audit
+from node.cli.backup.restore.owners import Owners
+from node.cli.backup.restore.rights import Rights
+from node.cli.backup.save import backup
+from node.cli.client import records
+from node.cli.command.access import groups, transfer, users
+from node.cli.command.access import protect as protect_command
+from node.cli.command.repo import names as repository_names
+from node.cli.diagnose.audit import audit
+from node.records.access import log
+from node.records.access.hooks import hook_listing
+from node.records.access.offboarding.survey import Survey
+from node.records.access.protection import protect
+from node.records.access.protection.reporters import Listed, is_listed
+from node.records.access.state import AccessState
+from node.records.catalog import repository_edits, wiki_edits
 from node.service.metadata import required, retention
 from node.service.offboarding.offboarding import Offboarding
 from node.service.records import access_edits

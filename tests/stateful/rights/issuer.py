@@ -6,7 +6,7 @@ from unittest.mock import patch
 import jwt
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from node.access.credentials import logins
+from node.records.access.credentials import logins
 from node.service.access import issuers
 from tests.stateful.limits import ISSUER
 

@@ -3,7 +3,7 @@ It begins with a few accounts, groups and repositories, so that rights overlap."
 
 from copy import deepcopy
 
-from node.access.credentials.tokens import sha256_of
+from node.records.access.credentials.tokens import sha256_of
 from tests.stateful.commits import push_request
 from tests.stateful.rights import facts, issuer, probes
 from tests.stateful.rights.decisions import MAIN, NONE, caller_of

@@ -5,7 +5,7 @@ import re
 import shlex
 from copy import deepcopy
 
-from node.backup.folder.concurrency import TOMBSTONE
+from node.cli.backup.folder.concurrency import TOMBSTONE
 from tests.longruns.accidents.deployment import Violation
 from tests.stateful.model import Backups
 from tests.stateful.rules import refs, repositories, rule, situation

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from functools import partial
 from unittest.mock import patch
 
-from node.backup.stores import bucket
+from node.cli.backup.stores import bucket
 from tests.stateful.rules import backups, refs, repositories, restores, rule, situation
 from tests.stateful.scenario import NoEffect, require
 from tests.support.fakes.s3 import APPENDER

@@ -38,7 +38,9 @@ def interrupt_each_write(s):
 
     s.cluster.found_again()
     shutil.copytree(first, arrived)
-    with patch("node.client.records.CHANGED_MAX", 2):  # so that the accounts need several writes
+    with patch(
+        "node.cli.client.records.CHANGED_MAX", 2
+    ):  # so that the accounts need several writes
         edits = _restore_in_steps(s, arrived, later, saved_names)
     continued = _state(s)
 

@@ -4,8 +4,8 @@ that is already in use."""
 from contextlib import contextmanager, suppress
 from unittest.mock import patch
 
-from node.backup.restore.rebuild import Rebuild
-from node.client.errors import CommandError, Exit
+from node.cli.backup.restore.rebuild import Rebuild
+from node.cli.client.errors import CommandError, Exit
 from tests.stateful.limits import SETTINGS
 from tests.stateful.model import Backups, Model
 from tests.stateful.rules import backups, refs, repositories, restores, rule, settings

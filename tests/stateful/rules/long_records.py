@@ -3,8 +3,8 @@
 
 import time
 
-from node.access.credentials.tokens import sha256_of
-from node.access.parts import INLINE_MAX
+from node.records.access.credentials.tokens import sha256_of
+from node.records.access.parts import INLINE_MAX
 from tests.stateful.rules import rule
 
 

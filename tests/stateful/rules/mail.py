@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from functools import partial
 from unittest.mock import patch
 
-from node.ports.mail import ACCEPTED, MailReception
+from node.common.ports.mail import ACCEPTED, MailReception
 from tests.longruns.accidents import machine
 from tests.stateful.limits import SETTINGS
 from tests.stateful.rules import pulls, refs, rule

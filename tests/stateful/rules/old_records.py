@@ -1,8 +1,8 @@
 """What the cluster reclaims from ``gitquorum/access`` by itself: old records, and expired job
 tokens. The access log and the audit must lose nothing, and name what the disks have lost."""
 
-from node.access.archive import Archives
-from node.access.records import ACCESS_REPOSITORY
+from node.records.access.archive import Archives
+from node.records.access.records import ACCESS_REPOSITORY
 from node.service.archives import archiver
 from node.service.records import token_removal
 from node.storage.lfs.disk import FOLDER

@@ -5,7 +5,7 @@ import hashlib
 import time
 from unittest.mock import patch
 
-from node.maintenance.housekeeping import garbage_collection
+from node.cluster.housekeeping import garbage_collection
 from tests.stateful.commits import Commit
 from tests.stateful.model import DAY_S, Repository
 from tests.stateful.rules import refs, repositories, repository_check, rule

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from unittest.mock import patch
 
-from node.backup import BackupSet
+from node.cli.backup import BackupSet
 from tests.stateful.cluster import NODES
 from tests.stateful.model import Schedule
 from tests.stateful.rules import cluster_check, rule
@@ -67,7 +67,7 @@ def change_the_schedule(s):
     refused = s.cluster.operate("schedule-backup", folder, "--keep", 2)
     require(refused.code == 2, f"the exit code without consent is {refused.code}")
     require("numbers 2-3\n" in refused.err, f"the backups are not listed: {refused.err}")
-    with patch("node.command.schedule.schedule.deleted_by", return_value=[]):
+    with patch("node.cli.command.schedule.schedule.deleted_by", return_value=[]):
         unasked = s.cluster.operate("schedule-backup", folder, "--keep", 2)
     require("needs consent" in unasked.err, f"the node has not refused it: {unasked.err}")
     require(changed in _plans(s) and _numbers(s) == before, "a refused change has had an effect")
@@ -122,7 +122,7 @@ def schedule_what_the_node_cannot_write(s):
     s.cluster.start_node()
     folder = s.cluster.folder / f"scheduled-{next(s.numbers)}"
     failure = OSError("Read-only file system")
-    with patch("node.command.schedule.job.probe_destination", side_effect=failure):
+    with patch("node.cli.command.schedule.job.probe_destination", side_effect=failure):
         result = s.cluster.operate("schedule-backup", folder)
     require(result.code == 1, f"the exit code is {result.code}: {result.err}")
     require(str(failure) in result.err, f"the cause is not named: {result.err}")

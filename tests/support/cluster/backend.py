@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.deploy.local.sockets import connects, free_ports
-from node.diagnose.selfcheck import git_environment
+from node.cli.deploy.local.sockets import connects, free_ports
+from node.cli.diagnose.selfcheck import git_environment
 from tests.support.cluster.stock_git import git
 from tests.support.values.ssh import new_key
 from tests.support.waiting import wait

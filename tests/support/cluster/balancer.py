@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.request import urlopen
 
-from node.deploy.local.sockets import connects
+from node.cli.deploy.local.sockets import connects
 from tests.support.cluster.backend import _running
 from tests.support.cluster.harness import free_port_range
 from tests.support.cluster.lab import Lab

@@ -5,7 +5,7 @@ from base64 import b64encode
 from typing import Any
 
 from broker.topology import OPERATOR
-from node.deploy.local.home import Home
+from node.cli.deploy.local.home import Home
 from tests.support.cluster.harness import Cluster
 from tests.support.wire import Reply, call_json
 

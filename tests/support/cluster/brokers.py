@@ -18,9 +18,9 @@ from typing import Any
 from urllib.parse import quote
 
 from broker.topology import OPERATOR, VHOST, QueueType, definitions, inbox, replies
-from node.deploy.local.docker import _CONF
-from node.deploy.local.rabbitmq import PrivateRabbitmq, server_script
-from node.deploy.local.sockets import free_ports, speaks_amqp
+from node.cli.deploy.local.docker import _CONF
+from node.cli.deploy.local.rabbitmq import PrivateRabbitmq, server_script
+from node.cli.deploy.local.sockets import free_ports, speaks_amqp
 from node.protocol.model.ids import NodeId
 from tests.support.cluster.management import Management, word
 

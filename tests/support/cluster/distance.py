@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from threading import Thread
 
-from node.deploy.local.relay import Direction, Relay
+from node.cli.deploy.local.relay import Direction, Relay
 from tests.support.cluster.lab import Lab
 
 _ADDRESS = re.compile(r'^((amqp_)?url = ".*127\.0\.0\.1:)(\d+)', re.MULTILINE)

@@ -20,17 +20,17 @@ from pathlib import Path
 import msgspec
 from msgspec import structs
 
-from node.access.credentials.new_tokens import TokenRequest, new_token
-from node.access.protection.reporters import ReportedRights
-from node.access.records import ACCESS_REPOSITORY, SYSTEM, RepositoryRecord, encode, tag_of
-from node.catalog.repositories import decode_entry, entry_tag
-from node.client.disk_lists import ReadBlobs
-from node.diagnose.drill.push import commit
+from node.cli.client.disk_lists import ReadBlobs
+from node.cli.diagnose.drill.push import commit
 from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import DEFAULT_HEAD, Register
 from node.protocol.model.times import Now
+from node.records.access.credentials.new_tokens import TokenRequest, new_token
+from node.records.access.protection.reporters import ReportedRights
+from node.records.access.records import ACCESS_REPOSITORY, SYSTEM, RepositoryRecord, encode, tag_of
+from node.records.catalog.repositories import decode_entry, entry_tag
 from node.service.metadata.commits import PackBuilder
 from node.service.metadata.edits import Attempt
 from node.service.metadata.statuses import Status, adding

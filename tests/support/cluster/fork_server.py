@@ -184,13 +184,14 @@ def _start_node(address, startup, command, *, env, cwd, stdout, **options):
 def _preload(address, patches):
     from api.app import bare_app
     from api.web.page_request import templates
-    from node.deploy.local import processes
+    from node.cli.deploy.local import processes
     from tests.support.route_fields import sharing_route_fields
 
     commands = (
-        module.name for module in pkgutil.walk_packages([f"{ROOT}/node/command"], "node.command.")
+        module.name
+        for module in pkgutil.walk_packages([f"{ROOT}/node/cli/command"], "node.cli.command.")
     )
-    for module in "node.__main__", "node.serve", *commands:
+    for module in "node.__main__", "node.runtime.serve", *commands:
         import_module(module)
     templates()
     patches.enter_context(sharing_route_fields())

@@ -13,8 +13,8 @@ from typing import Any
 
 import urllib3
 
-from node.deploy.authority import CA, CERTIFICATE, KEY
-from node.deploy.local.sockets import connects, free_ports
+from node.cli.deploy.authority import CA, CERTIFICATE, KEY
+from node.cli.deploy.local.sockets import connects, free_ports
 from tests.support.waiting import wait
 
 INI = """

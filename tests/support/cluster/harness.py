@@ -30,9 +30,9 @@ from unittest.mock import patch
 
 import psutil
 
-from node.client.rest import NodeAnswer, NodeSilent, request
-from node.deploy.local import docker
-from node.deploy.local.home import METRICS_ABOVE, SSH_ABOVE
+from node.cli.client.rest import NodeAnswer, NodeSilent, request
+from node.cli.deploy.local import docker
+from node.cli.deploy.local.home import METRICS_ABOVE, SSH_ABOVE
 from tests.support.cluster.fork_server import COMMAND, ForkServer
 from tests.support.cluster.given_broker import GivenVhost
 from tests.support.cluster.sources import Source

@@ -15,8 +15,6 @@ from hashlib import file_digest, sha1
 from itertools import islice
 from pathlib import Path
 
-from node.access.credentials.tokens import sha256_of
-from node.access.records import ACCESS_REPOSITORY, tag_of
 from node.config import Config
 from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.model.change import (
@@ -29,6 +27,8 @@ from node.protocol.model.change import (
 )
 from node.protocol.model.ids import ZERO_OID, Digest, TxnId
 from node.protocol.model.object_format import ObjectFormat
+from node.records.access.credentials.tokens import sha256_of
+from node.records.access.records import ACCESS_REPOSITORY, tag_of
 from node.storage.journal.journal import SqliteJournal
 from tests.support.cluster.idle_repositories import AT_MS, OWNERS, name_of
 

@@ -23,13 +23,10 @@ from operator import xor
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from node.access.records import ACCESS_REPOSITORY
-from node.catalog.index import terms_of
-from node.catalog.repositories import ENTRY_PREFIX, Entry, Listing, entry_tag, stays_on_disk
-from node.client.rest import request
+from node.cli.client.rest import request
+from node.cli.diagnose.drill.push import ZERO, commit
+from node.common.crypto.keys import Keyring, public_text, read_private
 from node.config import Config
-from node.crypto.keys import Keyring, public_text, read_private
-from node.diagnose.drill.push import ZERO, commit
 from node.protocol.consensus.acceptor import AcceptOp, CommitOp, PromiseOp
 from node.protocol.messages import InlinePack
 from node.protocol.model.certificate import Certificate, SignedVote, StatementKind
@@ -45,6 +42,9 @@ from node.protocol.model.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oi
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import DEFAULT_HEAD, Register
 from node.protocol.model.table import MODULUS, entry_hash
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.catalog.index import terms_of
+from node.records.catalog.repositories import ENTRY_PREFIX, Entry, Listing, entry_tag, stays_on_disk
 from node.storage.git.locations import STAGE
 from node.storage.git.packs.pack_files import Sources
 from node.storage.git.repositories import Repositories

@@ -19,19 +19,19 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Literal
 
-from node.client.rest import LOCAL, NodeSilent, acting_with, request
-from node.command.local.up import UpOptions, up
-from node.command.output import Output
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local import brokers, docker, processes
-from node.deploy.local.down import down
-from node.deploy.local.home import Cluster, ClusterNode, Home
-from node.deploy.local.init import port_offset
-from node.deploy.local.start import READY_TIMEOUT_S
-from node.deploy.running.waiting import why_not_ready
-from node.diagnose.drill.doubts import NodeHistory
-from node.diagnose.drill.push import Client, Fate, Pushed
-from node.diagnose.drill.targets import Target
+from node.cli.client.rest import LOCAL, NodeSilent, acting_with, request
+from node.cli.command.local.up import UpOptions, up
+from node.cli.command.output import Output
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local import brokers, docker, processes
+from node.cli.deploy.local.down import down
+from node.cli.deploy.local.home import Cluster, ClusterNode, Home
+from node.cli.deploy.local.init import port_offset
+from node.cli.deploy.local.start import READY_TIMEOUT_S
+from node.cli.deploy.running.waiting import why_not_ready
+from node.cli.diagnose.drill.doubts import NodeHistory
+from node.cli.diagnose.drill.push import Client, Fate, Pushed
+from node.cli.diagnose.drill.targets import Target
 from tests.support.cluster.harness import free_port_range
 from tests.support.cluster.tls_cluster import TlsCluster
 from tests.support.waiting import wait

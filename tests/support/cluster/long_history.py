@@ -21,18 +21,18 @@ from itertools import islice
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from node.access.records import ACCESS_REPOSITORY
-from node.client.rest import request
-from node.command.local.up import UpOptions, up
-from node.command.output import Output
+from node.cli.client.rest import request
+from node.cli.command.local.up import UpOptions, up
+from node.cli.command.output import Output
+from node.cli.deploy.local.down import down
+from node.cli.diagnose.audit.audit import records_of
 from node.config import Config, StoredConfig
-from node.deploy.local.down import down
-from node.diagnose.audit.audit import records_of
 from node.protocol.consensus.acceptor import CommitOp, WriteVerdict
 from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Ballot, RepoId
 from node.protocol.model.quorum import VoterSet
+from node.records.access.records import ACCESS_REPOSITORY
 from node.storage.git.repositories import Repositories
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, connect_reader

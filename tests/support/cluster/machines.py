@@ -7,8 +7,8 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from node.client.rest import NodeSilent, get
-from node.deploy.machines import init_machines
+from node.cli.client.rest import NodeSilent, get
+from node.cli.deploy.machines import init_machines
 from tests.support.fakes.command_cluster import Recorder, base_port
 
 

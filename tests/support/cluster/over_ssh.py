@@ -4,8 +4,8 @@ The ``bin/ssh`` wrapper in the cluster's folder uses the admin's key."""
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from node.client.rest import request
-from node.deploy.local.home import SSH_ABOVE
+from node.cli.client.rest import request
+from node.cli.deploy.local.home import SSH_ABOVE
 from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Ran
 from tests.support.values.ssh import new_key, put_ssh, ssh_command
 from tests.support.waiting import wait

@@ -11,9 +11,9 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from node.access.credentials.tokens import Token, new_secret, sha256_of
-from node.access.records import User
-from node.client.rest import request
+from node.cli.client.rest import request
+from node.records.access.credentials.tokens import Token, new_secret, sha256_of
+from node.records.access.records import User
 from tests.support.cluster.harness import Ran, git
 from tests.support.cluster.lab import Lab
 

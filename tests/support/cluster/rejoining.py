@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Any
 
-from node.client.rest import NodeSilent, get
+from node.cli.client.rest import NodeSilent, get
 from tests.support.cluster.harness import Cluster
 from tests.support.waiting import wait
 

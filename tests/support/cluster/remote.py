@@ -10,7 +10,7 @@ from http.client import HTTPConnection
 from urllib.parse import urlsplit
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.diagnose.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
+from node.cli.diagnose.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 
 TIMEOUT_S = 120
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from botocore.session import Session
 
-from node.deploy.local.sockets import connects, free_ports
+from node.cli.deploy.local.sockets import connects, free_ports
 from tests.support.waiting import wait
 
 KEY = "gitquorum"

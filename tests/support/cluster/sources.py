@@ -10,7 +10,7 @@ too.
     GITQUORUM_TEST_BROKER_MANAGEMENT_URL   its management UI, if it is not http://host:15672
     GITQUORUM_TEST_RABBITMQ_IMAGE          the image that Docker runs
 
-``node/deploy/local/brokers.py`` runs the broker that is chosen here.
+``node/cli/deploy/local/brokers.py`` runs the broker that is chosen here.
 """
 
 import os
@@ -23,9 +23,9 @@ from urllib.error import HTTPError, URLError
 from urllib.parse import unquote, urlsplit
 from urllib.request import Request, urlopen
 
-from node.deploy.local import docker
-from node.deploy.local.rabbitmq import server_script
-from node.deploy.local.sockets import speaks_amqp
+from node.cli.deploy.local import docker
+from node.cli.deploy.local.rabbitmq import server_script
+from node.cli.deploy.local.sockets import speaks_amqp
 from tests.support.cluster.management import Management, ManagementSilent
 
 URL = "GITQUORUM_TEST_BROKER_URL"

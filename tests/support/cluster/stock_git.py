@@ -6,7 +6,7 @@ import threading
 from pathlib import Path
 from typing import IO
 
-from node.diagnose.selfcheck import git_environment
+from node.cli.diagnose.selfcheck import git_environment
 
 TIMEOUT_S = 60
 

@@ -13,9 +13,9 @@ from typing import Any
 
 import urllib3
 
-from node.deploy import authority
-from node.deploy.local import processes
-from node.deploy.local.home import SSH_ABOVE, ClusterNode
+from node.cli.deploy import authority
+from node.cli.deploy.local import processes
+from node.cli.deploy.local.home import SSH_ABOVE, ClusterNode
 from tests.support.cluster.harness import free_port_range
 from tests.support.waiting import wait
 

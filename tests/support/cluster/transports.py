@@ -16,8 +16,8 @@ from broker.codec import Codec
 from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
 from broker.topology import QueueType
-from node.deploy.local.sockets import free_ports
-from node.ports.transport import TaggedMessage, Transport
+from node.cli.deploy.local.sockets import free_ports
+from node.common.ports.transport import TaggedMessage, Transport
 from node.protocol.messages import Pong, TransportReply, TransportRequest
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import JournalEpoch

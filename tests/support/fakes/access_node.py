@@ -13,13 +13,13 @@ from urllib.parse import parse_qs, urlsplit
 
 import msgspec
 
-from node.access.credentials.tokens import Token, added, sha256_of
-from node.access.edit import edited
-from node.access.records import RecordRefused, encode, tag_of, tokens_of
-from node.access.roles import roles_of
-from node.access.state import AccessState
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import NameRefused
+from node.records.access.credentials.tokens import Token, added, sha256_of
+from node.records.access.edit import edited
+from node.records.access.records import RecordRefused, encode, tag_of, tokens_of
+from node.records.access.roles import roles_of
+from node.records.access.state import AccessState
 from tests.support.fakes.canned_server import Answer, Asked, Server
 from tests.support.values.access import NOW, access
 

@@ -4,8 +4,8 @@ The stored data survives a node restart."""
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
-from node.ports.anti_entropy import Bookmark
-from node.ports.journal import Journal
+from node.common.ports.anti_entropy import Bookmark
+from node.common.ports.journal import Journal
 from node.protocol.messages import Summary
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.hash_tree import Difference, HashTree, Subtree

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from node.command.output import Output
-from node.deploy.local import processes
-from node.deploy.local.home import ClusterNode, Home
+from node.cli.command.output import Output
+from node.cli.deploy.local import processes
+from node.cli.deploy.local.home import ClusterNode, Home
 from tests.support.cluster.harness import free_port_range
 
 FAKE = Path(__file__).with_name("node_process.py")

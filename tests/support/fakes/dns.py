@@ -3,7 +3,7 @@
 import socket
 import threading
 
-from node.net.address_cache import is_address
+from node.common.net.address_cache import is_address
 
 
 class Dns:

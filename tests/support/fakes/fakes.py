@@ -32,8 +32,8 @@ import msgspec
 from dulwich.object_format import DEFAULT_OBJECT_FORMAT
 from dulwich.pack import PackData
 
-from node.ports.epochs import Origin, Origins
-from node.ports.errors import (
+from node.common.ports.epochs import Origin, Origins
+from node.common.ports.errors import (
     DiskRefused,
     NoAnswer,
     NodeError,
@@ -44,11 +44,11 @@ from node.ports.errors import (
     RepositoryAbsent,
     TransportError,
 )
-from node.ports.object_checker import Finding, Spend, Suspicion
-from node.ports.object_reader import Export, Log, RemoteArchive
-from node.ports.objects import EMPTY_PACK, FileVersion, WriteOut, already_on_disk
-from node.ports.stored import as_bytes
-from node.ports.transport import Answers, MessageSink, TaggedMessage
+from node.common.ports.object_checker import Finding, Spend, Suspicion
+from node.common.ports.object_reader import Export, Log, RemoteArchive
+from node.common.ports.objects import EMPTY_PACK, FileVersion, WriteOut, already_on_disk
+from node.common.ports.stored import as_bytes
+from node.common.ports.transport import Answers, MessageSink, TaggedMessage
 from node.protocol.messages import (
     TINY_PACK_BYTES_MAX,
     AnyDownload,

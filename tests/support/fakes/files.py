@@ -14,7 +14,7 @@ from collections.abc import (
 from contextlib import asynccontextmanager, contextmanager
 from hashlib import sha256
 
-from node.ports.errors import FileRefused
+from node.common.ports.errors import FileRefused
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 

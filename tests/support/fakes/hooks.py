@@ -10,16 +10,16 @@ from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
 
-from node.access.edit import HookAbsent, new_hook
-from node.access.hooks.hooks import Format, Hook, hook_name
-from node.access.rules import Credential
-from node.access.state import AccessState
-from node.ports.hooks import Checkpoint, CursorKey
-from node.ports.mail import ACCEPTED, MailReception
-from node.ports.reception import Reception
+from node.common.ports.hooks import Checkpoint, CursorKey
+from node.common.ports.mail import ACCEPTED, MailReception
+from node.common.ports.reception import Reception
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import HookCursor
 from node.protocol.model.ids import TxnId
+from node.records.access.edit import HookAbsent, new_hook
+from node.records.access.hooks.hooks import Format, Hook, hook_name
+from node.records.access.rules import Credential
+from node.records.access.state import AccessState
 from node.service.hooks.webhook_states import HookState, HookStates
 from node.service.hooks.webhooks import NewHook
 

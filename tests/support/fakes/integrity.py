@@ -5,9 +5,9 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from node.ports.epochs import Epochs
-from node.ports.errors import DamagedPart, JournalDamaged
-from node.ports.integrity import HistoryPlace, NamedFiles
+from node.common.ports.epochs import Epochs
+from node.common.ports.errors import DamagedPart, JournalDamaged
+from node.common.ports.integrity import HistoryPlace, NamedFiles
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.model.change import PackRef

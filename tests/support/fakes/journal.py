@@ -14,8 +14,14 @@ from dataclasses import dataclass, replace
 from functools import partial
 from itertools import takewhile
 
-from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, StorageError
-from node.ports.journal import (
+from node.common.ports.errors import (
+    DamagedPart,
+    DiskRefused,
+    HistorySkipped,
+    JournalDamaged,
+    StorageError,
+)
+from node.common.ports.journal import (
     Changed,
     Committed,
     DatedPage,

@@ -3,12 +3,12 @@
 import asyncio
 from collections import Counter
 
-from node.access.edit import HookAbsent, new_hook
-from node.access.hooks.hooks import Hook, hook_name
-from node.access.state import AccessState
-from node.ports.mirrors import Cause, MirrorEdges, MirrorFailed
+from node.common.ports.mirrors import Cause, MirrorEdges, MirrorFailed
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, TxnId
+from node.records.access.edit import HookAbsent, new_hook
+from node.records.access.hooks.hooks import Hook, hook_name
+from node.records.access.state import AccessState
 from node.service.hooks.mirror_states import MirrorState, MirrorStates
 
 

@@ -14,19 +14,11 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from node.access.credentials.last_use import LastUse
-from node.access.credentials.tokens import Token, sha256_of
-from node.access.edit import TokenExists, edited
-from node.access.log import RecordChange
-from node.access.offboarding.effects import Effect
-from node.access.records import check_name, encode, tag_of, tokens_of
-from node.access.rules import Credential, Right, Ruling
-from node.catalog.node_edits import NodeChangeRefused
+from node.cluster.membership.upgrade import MemberLevels, UpgradeState
+from node.cluster.peers.heartbeats import PeerState
+from node.common.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
+from node.common.ports.journal import TransactionRecord
 from node.config import Config, Member
-from node.membership.upgrade import MemberLevels, UpgradeState
-from node.peers.heartbeats import PeerState
-from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
-from node.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import Base, Outcome, OutcomeKind, VoterReport
 from node.protocol.levels import FINAL
 from node.protocol.messages import HistoryEntry
@@ -38,11 +30,19 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.queries import Location
-from node.quorum_loss.reports import RecoveryRefused, Stored, StoredPage
+from node.records.access.credentials.last_use import LastUse
+from node.records.access.credentials.tokens import Token, sha256_of
+from node.records.access.edit import TokenExists, edited
+from node.records.access.log import RecordChange
+from node.records.access.offboarding.effects import Effect
+from node.records.access.records import check_name, encode, tag_of, tokens_of
+from node.records.access.rules import Credential, Right, Ruling
+from node.records.catalog.node_edits import NodeChangeRefused
 from node.service.cluster.nodes import ClusterReport
 from node.service.cluster.status import NodeState
 from node.service.offboarding.offboarding import EffectPage
 from node.service.pulls import report
+from node.service.quorum_loss.reports import RecoveryRefused, Stored, StoredPage
 from node.service.read.inspector import ReplicaView
 from node.service.read.reads import Consistency
 from node.service.records.access_edits import Edited, NewToken, TokenRequest

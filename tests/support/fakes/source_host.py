@@ -7,8 +7,8 @@ import threading
 from contextlib import asynccontextmanager
 from urllib.parse import quote
 
-from node.client.git import settings_environment
-from node.importing.hosts.api import SourceApi
+from node.cli.client.git import settings_environment
+from node.cli.importing.hosts.api import SourceApi
 from tests.support.cluster.harness import Work
 from tests.support.fakes.canned_server import Server, answering
 from tests.support.in_process.site import site

@@ -5,10 +5,10 @@ from bisect import bisect_right
 from collections import Counter
 from dataclasses import replace
 
-from node.access.records import ACCESS_REPOSITORY
-from node.catalog.repositories import stays_on_disk
 from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.catalog.repositories import stays_on_disk
 from node.storage.journal.tables.stored_refs import StoredRefs
 
 

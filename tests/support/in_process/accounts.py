@@ -2,7 +2,7 @@
 
 from contextlib import asynccontextmanager
 
-from node.access.rules import Credential
+from node.records.access.rules import Credential
 from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster

@@ -14,7 +14,7 @@ from api.server.connection import Connections
 from api.server.server import listen, serve
 from api.ssh.call import SshContext
 from api.web.app import Web
-from node.crypto.tls import ServerCertificate
+from node.common.crypto.tls import ServerCertificate
 from node.protocol.model.names import RepositoryName
 from tests.support.fakes.service import make_config
 from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster

@@ -13,7 +13,7 @@ from api.app import create_app
 from api.server.connection import Connections
 from api.server.limits import Limits
 from api.server.server import listen, serve
-from node.crypto.tls import ServerCertificate
+from node.common.crypto.tls import ServerCertificate
 from tests.support.fakes.service import FakeService, make_config
 from tests.support.in_process.stalls import ignore_stalls
 from tests.support.values.certificates import certify

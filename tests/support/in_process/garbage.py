@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from node.access.rules import Credential
+from node.cluster.housekeeping import pack_scheduler
+from node.cluster.replica import syncer
 from node.common.backoff import Backoff
-from node.maintenance.housekeeping import pack_scheduler
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, NodeId, RefName
-from node.replica import syncer
+from node.records.access.rules import Credential
 from node.service.write.command import Command
 from node.storage.git.packs import repacker
 from tests.support.in_process.repacked import files_of, pack_files, push

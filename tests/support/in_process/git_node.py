@@ -10,13 +10,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import Credential
 from node.config import Config
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, Position, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import Credential
 from node.service.read.reads import Consistency
 from node.service.read.shared_answer import Waiting
 from node.service.read.upload_pack import UploadPackRequest

@@ -22,7 +22,7 @@ from api.git.smart_http import SmartHttp
 from api.server.server import listen
 from api.server.server import serve as front_end
 from node.protocol.model.names import HIDDEN_PREFIX
-from node.workers.pool import Workers
+from node.service.workers.pool import Workers
 from tests.support.in_process.git_node import GitNode, git_node
 from tests.support.in_process.runtime import A
 

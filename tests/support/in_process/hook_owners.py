@@ -3,7 +3,7 @@
 import json
 
 from node.protocol.model.names import RepositoryName
-from tests.unit.hooks.hook_cluster import ADA
+from tests.unit.service.delivery.hook_cluster import ADA
 
 
 async def listed(world, by, **options):

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
-from node.replica import syncer
+from node.cluster.housekeeping import obsolete_packs, pack_scheduler
+from node.cluster.replica import syncer
 from node.storage.git.packs import repacker
 from node.storage.git.packs.commit_graph import graph_version
 from node.storage.git.packs.multi_pack_index import beside_index, bitmap_of, named_in_index

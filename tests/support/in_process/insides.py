@@ -11,18 +11,18 @@ import sqlite3
 from collections.abc import Callable, Iterable, MutableMapping, Sized
 from typing import Any
 
+from node.cluster.housekeeping.garbage_collection import GarbageCollector
+from node.cluster.housekeeping.obsolete_packs import ObsoletePackRemoval
+from node.cluster.housekeeping.pack_scheduler import PackScheduler
+from node.cluster.housekeeping.repack import RepackJob
+from node.cluster.peers.breaker import Breakers
+from node.cluster.peers.peers import Peers
+from node.cluster.repair.repairer import Repair
+from node.cluster.replica.host import ReplicaHost
+from node.cluster.replica.replicas import Replicas
 from node.common.lru_cache import LruCache
-from node.maintenance.housekeeping.garbage_collection import GarbageCollector
-from node.maintenance.housekeeping.obsolete_packs import ObsoletePackRemoval
-from node.maintenance.housekeeping.pack_scheduler import PackScheduler
-from node.maintenance.housekeeping.repack import RepackJob
-from node.maintenance.repair.repairer import Repair
-from node.peers.breaker import Breakers
-from node.peers.peers import Peers
 from node.protocol.model.ids import RepoId, TxnId
-from node.replica.host import ReplicaHost
-from node.replica.replicas import Replicas
-from node.runtime import Runtime
+from node.runtime.runtime import Runtime
 from node.storage.git.receive.index_pack import IndexPack
 from node.storage.git.store import DiskObjects
 from node.storage.journal.group_commit import GroupCommit

@@ -3,8 +3,8 @@
 from contextlib import asynccontextmanager
 from datetime import date, timedelta
 
-from node.access.rules import SELF, Credential, Right
-from node.ports.errors import StorageError
+from node.common.ports.errors import StorageError
+from node.records.access.rules import SELF, Credential, Right
 from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster
 from tests.support.values.access import user
 

@@ -4,7 +4,7 @@ They create a repository in a simulated cluster, and read scrub results."""
 from contextlib import asynccontextmanager
 from typing import Any
 
-from node.maintenance.repair.scrub import ScrubState
+from node.cluster.repair.scrub import ScrubState
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import NodeId
 from tests.support.in_process.runtime import NAME, A, B, InProcessCluster

@@ -3,10 +3,10 @@
 import asyncio
 from itertools import count
 
-from node.ports.transport import TaggedMessage
+from node.common.ports.transport import TaggedMessage
 from node.protocol.messages import TransportReply, TransportRequest
 from node.protocol.model.ids import NodeId
-from node.runtime import Runtime
+from node.runtime.runtime import Runtime
 
 _numbers = count(1)
 

@@ -9,10 +9,10 @@ from collections import Counter
 
 from structlog.testing import capture_logs
 
-from node.access.rules import Right
-from node.catalog.repository_edits import NameTaken
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import Right
+from node.records.catalog.repository_edits import NameTaken
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.in_process.runtime import (

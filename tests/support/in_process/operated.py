@@ -3,8 +3,8 @@
 import asyncio
 from contextlib import contextmanager
 
-from node.access.credentials import operators
-from node.client.rest import acting_with, request
+from node.cli.client.rest import acting_with, request
+from node.records.access.credentials import operators
 from tests.support.consent import reusing
 from tests.support.in_process.git_server import serve
 from tests.support.in_process.runtime import A

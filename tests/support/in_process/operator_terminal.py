@@ -3,8 +3,8 @@ The commands connect to a ``ForwardingSite``."""
 
 from unittest.mock import patch
 
-from node.access.credentials import operators
-from node.deploy.credential_store import CredentialStore
+from node.cli.deploy.credential_store import CredentialStore
+from node.records.access.credentials import operators
 from tests.support.in_process.terminal import Terminal
 
 

@@ -3,11 +3,11 @@
 import asyncio
 from collections.abc import Callable
 
-from node.access.rules import Credential
-from node.ports.journal import TransactionRecord
+from node.common.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import Message
 from node.protocol.model.ids import NodeId, TxnId
+from node.records.access.rules import Credential
 from tests.support.in_process.runtime import InProcessCluster
 
 COMMITTED = OutcomeKind.COMMITTED

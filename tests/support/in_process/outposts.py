@@ -8,12 +8,12 @@ from unittest.mock import patch
 from structlog.testing import capture_logs
 
 from node.common.backoff import Backoff
-from node.outposts import scheduler
-from node.outposts.reconciler import Reconciler
-from node.ports.errors import ReadUnavailable
+from node.common.ports.errors import ReadUnavailable
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import is_receipt, is_unsent, subject_of, visible
 from node.service.cluster.nodes import NodeUpdate, PlacementUpdate
+from node.service.outposts import scheduler
+from node.service.outposts.reconciler import Reconciler
 from tests.support.asgi import ask
 from tests.support.cluster.harness import git
 from tests.support.in_process.forwarding import forwarding_site

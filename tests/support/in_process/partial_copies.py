@@ -8,7 +8,7 @@ from node.service.write.command import Command
 from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, oid, push_to, stream
 from tests.support.values.access import user
 from tests.support.waiting import until
-from tests.unit.hooks.hook_cluster import ADA, TARGET
+from tests.unit.service.delivery.hook_cluster import ADA, TARGET
 
 parse = RepositoryName.parse
 

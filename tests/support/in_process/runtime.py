@@ -24,31 +24,31 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from nacl.signing import VerifyKey
 from pydantic import BaseModel
 
-from node.access.rules import Credential
-from node.catalog.nodes import NodeRecord
+from node.cluster.membership.recall import recall
+from node.cluster.peers.epochs import SeenEpochs
+from node.cluster.replica.host import ReplicaHost
+from node.common.crypto.keys import Keyring, public_text
+from node.common.crypto.tls import ServerCertificate
+from node.common.ports.errors import StorageError
+from node.common.ports.hooks import HookEdges
+from node.common.ports.mirrors import MirrorEdges
 from node.config import Config, Member
-from node.crypto.keys import Keyring, public_text
-from node.crypto.tls import ServerCertificate
-from node.hooks.mail.mailer import mail_server
-from node.hooks.mirrors.targets import HttpTargets
-from node.membership.recall import recall
-from node.peers.epochs import SeenEpochs
-from node.ports.errors import StorageError
-from node.ports.hooks import HookEdges
-from node.ports.mirrors import MirrorEdges
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.host import ReplicaHost
-from node.runtime import Adapters, Runtime
+from node.records.access.rules import Credential
+from node.records.catalog.nodes import NodeRecord
+from node.runtime.runtime import Adapters, Runtime
 from node.service.cluster.nodes import NodeUpdate
+from node.service.delivery.mail.mailer import mail_server
+from node.service.delivery.mirrors.targets import HttpTargets
 from node.service.read.reads import Consistency
+from node.service.workers.pulls.commits import commits_for_writes
 from node.service.write.command import Command, PushRequest
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.lfs.bucket import S3Bucket
-from node.workers.pulls.commits import commits_for_writes
 from tests.support.fakes.fakes import (
     FakeObjects,
     FakePeers,

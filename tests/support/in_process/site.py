@@ -12,17 +12,17 @@ from urllib.parse import urlencode
 from api.app import create_app
 from api.git.smart_http import SmartHttp
 from api.web.app import Web
-from node.access.rules import Credential
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid
 from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import Credential
 from node.service.read.reads import Consistency
 from node.service.records.access_edits import TokenRequest
+from node.service.workers.pool import Workers
 from node.service.write.command import Command
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
-from node.workers.pool import Workers
 from tests.support.asgi import Answer, ask
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, push_to

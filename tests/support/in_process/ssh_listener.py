@@ -16,7 +16,7 @@ from api.git.smart_http import SmartHttp
 from api.request_log import RequestLog
 from api.ssh.call import SshContext
 from api.ssh.listener import SshListener
-from node.crypto.host_keys import HostKeys, new_pair
+from node.common.crypto.host_keys import HostKeys, new_pair
 from node.service.cluster.readiness import SshState
 from tests.support.cluster.harness import Ran, free_port_range, git
 from tests.support.in_process.runtime import A
@@ -37,7 +37,7 @@ def children() -> list[psutil.Process]:
     found = []
     for each in psutil.Process().children():
         with suppress(psutil.Error):
-            found += each.children() if "node.ssh.process" in each.cmdline() else []
+            found += each.children() if "node.service.ssh.process" in each.cmdline() else []
     return found
 
 

@@ -3,7 +3,7 @@
 from contextlib import asynccontextmanager
 
 from api.ssh.listener import SshListener
-from node.crypto.host_keys import HostKeys
+from node.common.crypto.host_keys import HostKeys
 from tests.integration.api.kept_processes import shared_host_keys
 from tests.support.values.ssh import new_key
 from tests.support.waiting import until

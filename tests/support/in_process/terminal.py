@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 from api.server.server import listen, serve
 from node.__main__ import main
-from node.client.rest import request
+from node.cli.client.rest import request
 from tests.support.in_process.runtime import A
 
 

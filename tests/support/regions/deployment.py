@@ -12,15 +12,15 @@ from itertools import count
 from pathlib import Path
 from unittest.mock import patch
 
-from node.client.rest import acting_with, get, request
-from node.command.local import link
-from node.command.local.up import UpOptions, up
-from node.command.output import Output
-from node.deploy.credential_store import CredentialStore
-from node.deploy.local import git_credentials, processes
-from node.deploy.local.down import down
-from node.deploy.local.home import ClusterNode, Home
-from node.deploy.local.init import init
+from node.cli.client.rest import acting_with, get, request
+from node.cli.command.local import link
+from node.cli.command.local.up import UpOptions, up
+from node.cli.command.output import Output
+from node.cli.deploy.credential_store import CredentialStore
+from node.cli.deploy.local import git_credentials, processes
+from node.cli.deploy.local.down import down
+from node.cli.deploy.local.home import ClusterNode, Home
+from node.cli.deploy.local.init import init
 from tests.support.cluster.harness import PATIENCE_S, UP_TIMEOUT_S, Ran, free_port_range, run
 from tests.support.cluster.lab import Lab
 from tests.support.cluster.wall_clock import WALL_CLOCK, compiler

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from node.crypto.keys import public_text
+from node.common.crypto.keys import public_text
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.certificate import Certificate, SignedVote, StatementKind
 from node.protocol.model.change import Change, ChangeKind, Request

@@ -7,9 +7,9 @@ from typing import Any
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from broker.codec import Codec
-from node.crypto.keys import Keyring, public_text
-from node.peers.epochs import SeenEpochs
-from node.ports.transport import TaggedMessage
+from node.cluster.peers.epochs import SeenEpochs
+from node.common.crypto.keys import Keyring, public_text
+from node.common.ports.transport import TaggedMessage
 from node.protocol.consensus.acceptor import Accepted
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import (

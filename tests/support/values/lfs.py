@@ -4,12 +4,12 @@ real git-lfs."""
 from hashlib import sha256
 from typing import Any
 
-from node.access.rules import Credential
-from node.ports.stored import as_bytes
+from node.common.ports.stored import as_bytes
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import Credential
 from tests.support.in_process.runtime import NAME, InProcessCluster, chunks_of, stream
 
 FILTER = {

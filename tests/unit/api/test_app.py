@@ -13,7 +13,7 @@ from api.replicate import POSTED_BYTES_MAX
 from api.request_log import RequestLog
 from api.rest.idempotency import Content, KeyMemory
 from api.server.middleware import RequestMiddleware
-from node.ports.transport import DirectAnswer
+from node.common.ports.transport import DirectAnswer
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RepoId
 from tests import ROOT

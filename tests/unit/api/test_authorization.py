@@ -19,10 +19,10 @@ from api.app import create_app
 from api.authorization import GIT, ROUTES
 from api.git.pkt import FLUSH_PKT, pkt
 from api.git.smart_http import SmartHttp
-from node.access.log import RecordChange
-from node.access.records import check_name
-from node.access.rules import ANONYMOUS, Credential, Decision, Ruling
 from node.protocol.model.names import RepositoryName
+from node.records.access.log import RecordChange
+from node.records.access.records import check_name
+from node.records.access.rules import ANONYMOUS, Credential, Decision, Ruling
 from tests.support.asgi import ask
 from tests.support.authorization import (
     COLUMNS,

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from broker.codec import MESSAGES_BYTES_MAX, MESSAGES_MAX, Codec, EnvelopeRefused, Sealed
 from broker.kinds import BY_MESSAGE, DECODED_BYTES_MAX, KINDS, TRANSPORT_REPLIES, TRANSPORT_REQUESTS
-from node.ports.journal import LevelState
-from node.ports.transport import TaggedMessage
+from node.common.ports.journal import LevelState
+from node.common.ports.transport import TaggedMessage
 from node.protocol.messages import (
     InlineFile,
     InlinePack,

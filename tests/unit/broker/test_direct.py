@@ -9,8 +9,8 @@ from aiohttp import web
 from broker import http_peer
 from broker.codec import Opened, Sealed
 from broker.direct import HELD_MAX, HOLD_S, STOP_S, DirectTransport, HttpPeers
-from node.ports.errors import PeerUnreachable
-from node.ports.transport import TaggedMessage
+from node.common.ports.errors import PeerUnreachable
+from node.common.ports.transport import TaggedMessage
 from node.protocol.messages import Download
 from node.protocol.model.ids import NodeId
 from tests.support.in_process.runtime import simulated

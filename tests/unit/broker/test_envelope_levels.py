@@ -5,7 +5,7 @@ import json
 import pytest
 
 from broker.codec import EnvelopeRefused
-from node.ports.journal import LevelState
+from node.common.ports.journal import LevelState
 from node.protocol.levels import FINAL, HIGHEST, INITIAL, Levels
 from node.protocol.messages import Ping
 from tests.support.values.broker import claim, codec, keyrings, tag_all

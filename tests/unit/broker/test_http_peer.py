@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from broker.http_peer import CONNECTIONS, REFUSAL_BYTES_MAX, Dropped, HttpPeer
-from node.crypto.tls import ServerCertificate
-from node.net.dialer import Dialer
-from node.net.tls import peer_context
-from node.ports.errors import NoAnswer, PeerUnreachable
+from node.common.crypto.tls import ServerCertificate
+from node.common.net.dialer import Dialer
+from node.common.net.tls import peer_context
+from node.common.ports.errors import NoAnswer, PeerUnreachable
 from tests.support.in_process.stalls import ignore_stalls
 from tests.support.values.certificates import certify
 from tests.support.waiting import until

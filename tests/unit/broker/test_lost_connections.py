@@ -8,9 +8,9 @@ from aiohttp import web
 
 from broker import direct, http_peer
 from broker.direct import HttpPeers
-from node.net import connection_watch
-from node.net.dialer import Dialer
-from node.ports.errors import NoAnswer, PeerUnreachable
+from node.common.net import connection_watch
+from node.common.net.dialer import Dialer
+from node.common.ports.errors import NoAnswer, PeerUnreachable
 from node.protocol.messages import Download
 from tests.support.firewall import forget, restore
 from tests.support.in_process.stalls import ignore_stalls

@@ -12,13 +12,14 @@ from aiohttp import web
 
 from broker.connection import _address_records
 from broker.http_peer import HttpPeer
-from node.client import names, rest
-from node.client.errors import CommandError
-from node.net import address_cache, lookups, resolver
-from node.net.address_cache import AddressCache
-from node.net.lookups import Lookups
-from node.net.tls import peer_context
-from node.ports.errors import PeerUnreachable
+from node.cli.client import rest
+from node.cli.client.connection import names
+from node.cli.client.errors import CommandError
+from node.common.net import address_cache, lookups, resolver
+from node.common.net.address_cache import AddressCache
+from node.common.net.lookups import Lookups
+from node.common.net.tls import peer_context
+from node.common.ports.errors import PeerUnreachable
 from node.service.access.issuer_http import client_session
 from node.storage.address_file import FILE, stored_in
 from tests.support.fakes.dns import Dns

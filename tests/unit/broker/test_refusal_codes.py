@@ -7,7 +7,7 @@ import pytest
 from broker.codec import EnvelopeRefused
 from broker.direct_server import DirectServer
 from broker.http_peer import _refusal
-from node.ports.errors import NotAMember, NotOnPeer, PeerRefused
+from node.common.ports.errors import NotAMember, NotOnPeer, PeerRefused
 from node.protocol.model.reasons import Reason, reason_of
 from tests.support.in_process.runtime import simulated
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from node.command.output import Output
-from node.deploy.machines import init_machines
+from node.cli.command.output import Output
+from node.cli.deploy.machines import init_machines
 from node.migrations.rolling_upgrade import obstacle
 from node.protocol.levels import HIGHEST
 from node.storage.journal.schema import open_database

@@ -9,12 +9,11 @@ from unittest.mock import patch
 import pytest
 
 from api.app import create_app
-from node.catalog.repositories import COMPLETE
-from node.maintenance.repair.anti_entropy import AntiEntropy
-from node.maintenance.repair.lag_detector import LagDetector
+from node.cluster.repair.anti_entropy import AntiEntropy
+from node.cluster.repair.lag_detector import LagDetector
+from node.common.ports.errors import ReadUnavailable
 from node.migrations import lists
 from node.migrations.lists import ListBuilder
-from node.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import FINAL, INITIAL, WITHHELD
 from node.protocol.messages import Commit, Prepare
@@ -22,6 +21,7 @@ from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
+from node.records.catalog.repositories import COMPLETE
 from node.service.records.writer import RecordWriter
 from node.service.write.request import WriteRequest, always
 from tests.support.asgi import ask

@@ -2,9 +2,9 @@
 
 import pytest
 
-from node.access.records import SYSTEM
-from node.access.rules import Credential
-from node.catalog.repositories import TRASH_DAYS
+from node.records.access.records import SYSTEM
+from node.records.access.rules import Credential
+from node.records.catalog.repositories import TRASH_DAYS
 from tests.support.in_process.runtime import A, InProcessCluster, simulated
 
 

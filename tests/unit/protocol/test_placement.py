@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from node.placement.voter_choice import Candidate, place
+from node.cluster.voter_choice import Candidate, place
 
 KEYS = [f"acme/r{number}" for number in range(2000)]
 

@@ -12,12 +12,7 @@ import jwt
 import pytest
 from structlog.testing import capture_logs
 
-from node.access import parts
-from node.access.credentials import operators
-from node.access.records import ACCESS_REPOSITORY, RecordRefused, User
-from node.access.rules import CLUSTER, Credential, Right, Ruling
-from node.config import Issuer
-from node.ports.errors import (
+from node.common.ports.errors import (
     AccessRefused,
     Busy,
     DiskFull,
@@ -25,11 +20,16 @@ from node.ports.errors import (
     ReadUnavailable,
     RepositoryAbsent,
 )
+from node.config import Issuer
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
+from node.records.access import parts
+from node.records.access.credentials import operators
+from node.records.access.records import ACCESS_REPOSITORY, RecordRefused, User
+from node.records.access.rules import CLUSTER, Credential, Right, Ruling
 from node.service.access.authorizer import FOLLOW_SHARE, QUERY_TIMEOUT_S
 from node.service.read.reads import Consistency
 from node.service.records.access_edits import TokenRequest

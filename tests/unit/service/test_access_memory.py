@@ -3,12 +3,12 @@
 import asyncio
 import gc
 
-from node.access.records import tag_of
-from node.access.terms import Stored
+from node.records.access.records import tag_of
+from node.records.access.terms import Stored
 from node.service.records.access_edits import TokenRequest
 from node.storage.journal.tables.stored_refs import StoredRefs
 from tests.support.in_process.runtime import OPERATOR, simulated
-from tests.unit.hooks.hook_cluster import HookCluster
+from tests.unit.service.delivery.hook_cluster import HookCluster
 
 
 def alive(kind):

@@ -10,9 +10,12 @@ from unittest.mock import patch
 
 import pytest
 
-from node.access.basis import BasisChanged
-from node.catalog import restoration
-from node.catalog.backup_schedules import (
+from node.common.crypto.hook_keys import encrypt_secret, new_hook_key, write_hook_keys
+from node.common.crypto.keys import KeyRefused
+from node.common.ports.backups import BackupResult
+from node.records.access.basis import BasisChanged
+from node.records.catalog import restoration
+from node.records.catalog.backup_schedules import (
     BUCKET_KEY,
     DAY_MS,
     HOUR_MS,
@@ -26,9 +29,6 @@ from node.catalog.backup_schedules import (
     due,
     folder_key,
 )
-from node.crypto.hook_keys import encrypt_secret, new_hook_key, write_hook_keys
-from node.crypto.keys import KeyRefused
-from node.ports.backups import BackupResult
 from node.service.backups.report import report
 from node.service.backups.scheduler import ABSENT_S
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated

@@ -5,9 +5,9 @@ import asyncio
 
 import pytest
 
+from node.cluster.peers.retry_budget import FLOOR_PER_S, RATIO, TOKENS_MAX, RetryBudget
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.peers.retry_budget import FLOOR_PER_S, RATIO, TOKENS_MAX, RetryBudget
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
 from node.protocol.model.ids import RepoId
 from tests.support.fakes.fakes import LoopClock
 from tests.support.in_process.runtime import simulated

@@ -6,12 +6,12 @@ import asyncio
 import pytest
 
 from api.rest.repositories import _listed
-from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import Credential
-from node.catalog.node_edits import NodeChangeRefused
-from node.ports.errors import ReadUnavailable
+from node.common.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import Credential
+from node.records.catalog.node_edits import NodeChangeRefused
 from node.service.cluster import nodes
 from node.service.read import directory
 from node.service.routing import Elsewhere, RoutedRequest, require_local

@@ -4,8 +4,8 @@ from calendar import timegm
 
 import pytest
 
-from node.access.credentials.expiry import last_admin_token
-from node.access.credentials.tokens import sha256_of
+from node.records.access.credentials.expiry import last_admin_token
+from node.records.access.credentials.tokens import sha256_of
 from node.service.access import expiries
 from node.service.access.expiries import IN_USE_DAYS, REFRESH_S
 from node.service.records.access_edits import TokenRequest

@@ -9,21 +9,21 @@ from unittest.mock import AsyncMock, MagicMock
 import pytest
 
 from api.git.budget import BYTES_MAX, SMALL_BYTES, Budget, Share
+from node.cluster.replica import old_records
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.fair_shares import FairShares
 from node.common.platform.capacity import Capacity
 from node.common.tasks import cancel_all
-from node.hooks import sender
-from node.replica import old_records
 from node.service.access import last_uses
+from node.service.delivery import sender
 from node.service.lfs import missing
 from node.service.read.shared_fetches import Turns
-from node.workers.lanes import Lanes
+from node.service.workers.lanes import Lanes
 from tests.support.fakes.fakes import FakeObjects, LoopClock
 from tests.support.fakes.hooks import HANGS
 from tests.support.in_process.runtime import simulated
 from tests.support.in_process.site import site
-from tests.unit.hooks.hook_cluster import BOB, EVE, TARGET, HookCluster
+from tests.unit.service.delivery.hook_cluster import BOB, EVE, TARGET, HookCluster
 
 
 async def slots_of_greedy(turn, requests):

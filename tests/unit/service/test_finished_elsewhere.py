@@ -3,11 +3,11 @@ node has finished the transition."""
 
 import pytest
 
-from node.access.rules import Credential
-from node.ports.errors import ReadUnavailable
+from node.common.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import Credential
 from tests.support.in_process.moves import Placed
 from tests.support.in_process.runtime import NAME, simulated
 

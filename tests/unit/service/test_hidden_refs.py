@@ -3,9 +3,9 @@ short name."""
 
 import pytest
 
-from node.access.protection.short_names import refs_hiding
-from node.access.rules import Credential
 from node.protocol.model.ids import ZERO_OID
+from node.records.access.protection.short_names import refs_hiding
+from node.records.access.rules import Credential
 from node.service.write.command import Command
 from tests.support.in_process.runtime import (
     MAIN,

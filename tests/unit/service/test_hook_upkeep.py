@@ -3,8 +3,8 @@
 import asyncio
 from unittest.mock import AsyncMock, Mock
 
+from node.common.ports.errors import ReadUnavailable
 from node.common.tasks import cancel_all
-from node.ports.errors import ReadUnavailable
 from node.service.hooks.upkeep import EXPIRY_ROUNDS, ROUND_S, HookUpkeep
 from tests.support.in_process.runtime import A, simulated
 

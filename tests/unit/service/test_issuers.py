@@ -13,11 +13,11 @@ from aiohttp import web
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from node.access.rules import Credential, Right, Ruling, decide
 from node.common.tasks import Tasks
 from node.config import Issuer
 from node.protocol.model.ids import OwnerId
 from node.protocol.model.times import Now
+from node.records.access.rules import Credential, Right, Ruling, decide
 from node.service.access.issuers import AGAIN_S, KEPT_S, REFRESH_S, Issuers
 from tests.support.fakes.issuer import KEY, NOW_S, FakeIssuer, issuer, jwk, other_key
 from tests.support.values.access import NOW, access, user

@@ -6,14 +6,14 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from node.access.rules import Credential
-from node.ports.errors import DiskFull, FileRefused, FileTooLarge, ReadUnavailable
+from node.cluster.replica.transfer import relay
+from node.common.ports.errors import DiskFull, FileRefused, FileTooLarge, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Commit, DownloadFile, Prepare, StageFile, Vote
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
-from node.replica.transfer import relay
+from node.records.access.rules import Credential
 from tests.support.in_process.runtime import (
     NAME,
     A,

@@ -5,9 +5,9 @@ from datetime import date
 
 import pytest
 
-from node.access.credentials.last_use import KEPT_DAYS, LastUse, combined
-from node.access.rules import Credential
 from node.protocol.queries import UseReport
+from node.records.access.credentials.last_use import KEPT_DAYS, LastUse, combined
+from node.records.access.rules import Credential
 from node.service.access import recent_uses
 from node.service.access.last_uses import SAVE_AFTER_S
 from tests.support.in_process.last_uses import (

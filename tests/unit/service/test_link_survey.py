@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from node.answers.links import LOOKUP_S_MAX, SURVEY_S_MAX
+from node.common.answers.links import LOOKUP_S_MAX, SURVEY_S_MAX
 from node.protocol.messages import LinkProbe
 from node.protocol.model.ids import NodeId
 from node.service.cluster import link_survey

@@ -3,13 +3,13 @@
 import pytest
 
 from api.rest.repositories import RepositoryRoutes
-from node.access.records import ACCESS_REPOSITORY
-from node.catalog.repositories import entry_tag
-from node.crypto.certificates import AUTHORITY_NAME
-from node.deploy import authority
-from node.membership.welcome import welcome
-from node.ports.errors import AccessRefused
+from node.cli.deploy import authority
+from node.cluster.membership.welcome import welcome
+from node.common.crypto.certificates import AUTHORITY_NAME
+from node.common.ports.errors import AccessRefused
 from node.protocol.model.ids import ZERO_OID
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.catalog.repositories import entry_tag
 from node.service.access.authorizer import EVERYBODY
 from node.service.write.command import Command
 from tests.support.in_process.accounts import TARGET, WEB, account, with_web
@@ -51,7 +51,7 @@ async def test_a_hook_follows_a_transfer_only_if_access_is_kept(keep_access, sho
 async def test_an_invitation_includes_the_ca_key_only_if_the_cluster_created_the_ca(
     tmp_path, monkeypatch, issuer, shared
 ):
-    monkeypatch.setattr("node.crypto.authority.AUTHORITY_NAME", issuer)
+    monkeypatch.setattr("node.common.crypto.authority.AUTHORITY_NAME", issuer)
     authority.create(tmp_path)
     authority.issue(tmp_path, ["localhost"])
     async with InProcessCluster((A,)) as cluster:

@@ -3,13 +3,13 @@
 import pytest
 
 from api.rest.transactions import find
-from node.access.rules import Credential
 from node.common.platform.system import SystemEntropy
-from node.ports.errors import ReadUnavailable
+from node.common.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import Base
 from node.protocol.messages import Transaction
 from node.protocol.model.ids import TxnId, as_forwarded, has_checksum, is_forwarded, with_checksum
 from node.protocol.model.names import looks_like_txn
+from node.records.access.rules import Credential
 from tests.support.fakes.fakes import SeededEntropy
 from tests.support.in_process.levels import unfinalized
 from tests.support.in_process.outcomes import ABORTED, COMMITTED, UNKNOWN, lose

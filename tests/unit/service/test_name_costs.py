@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from node.access.rules import Credential, Right
+from node.records.access.rules import Credential, Right
 from node.service.access import authorizer
 from node.service.read.reads import Consistency
 from tests.support.fakes.fakes import LATENCY_S

@@ -6,11 +6,11 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from node.access.records import RecordRefused, Removed
-from node.access.rules import Credential
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
+from node.records.access.records import RecordRefused, Removed
+from node.records.access.rules import Credential
 from node.service.offboarding import cleanup
 from node.service.offboarding.offboarding import OffboardingRequest
 from node.service.offboarding.patches import write_in_steps

@@ -6,19 +6,19 @@ from itertools import cycle, product
 
 import pytest
 
-from node.access import parts
-from node.access.protection.protect import refused
-from node.access.reach import Reach
-from node.access.records import RecordRefused, Removed
-from node.access.rules import Credential, Right, decide, identify, right_of
-from node.catalog import owner_edits
-from node.catalog.repository_edits import NameTaken
 from node.protocol.model.change import RefUpdate
+from node.records.access import parts
+from node.records.access.protection.protect import refused
+from node.records.access.reach import Reach
+from node.records.access.records import RecordRefused, Removed
+from node.records.access.rules import Credential, Right, decide, identify, right_of
+from node.records.catalog import owner_edits
+from node.records.catalog.repository_edits import NameTaken
 from node.service.repositories import owner_renames
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.runtime import OPERATOR, A, oid, simulated
 from tests.support.values.access import NOW, group, shows, tokens, user
-from tests.unit.hooks.hook_cluster import BOB, HookCluster
+from tests.unit.service.delivery.hook_cluster import BOB, HookCluster
 
 REPOSITORIES = ("acme/api", "acme/web", "bob/notes", "eve/shared", "acme/gone")
 SECRETS = ("bob-all", "eve-all", "kim-all", "lea-all", "acme/web-write")

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.ports.errors import QuotaExceeded, ReadUnavailable
+from node.common.ports.errors import QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.lfs import LfsUpdate
@@ -17,7 +17,7 @@ from node.service.write.request import WriteRequest, always
 from tests.support.in_process.partial_copies import Placed
 from tests.support.in_process.runtime import A, simulated
 from tests.support.values.lfs import file_of
-from tests.unit.hooks.hook_cluster import ADA, BOB, URL
+from tests.unit.service.delivery.hook_cluster import ADA, BOB, URL
 
 
 @pytest.mark.slow
@@ -200,5 +200,5 @@ async def test_the_bucket_sweep_keeps_a_file_that_moves_between_repositories(mon
             monkeypatch.context() as patch,
             pytest.raises(ReadUnavailable, match="still restoring"),
         ):
-            patch.setattr("node.peers.fencing.Fence.restoring", 1)
+            patch.setattr("node.cluster.peers.fencing.Fence.restoring", 1)
             await in_bucket.unneeded(*sweep)

@@ -6,21 +6,21 @@ from collections import Counter
 
 import pytest
 
-from node.access.credentials.tokens import sha256_of
-from node.access.edit import TokenExists
-from node.access.entries import PART_PREFIX
-from node.access.log import concerns
-from node.access.records import ACCESS_REPOSITORY, RecordRefused, for_logs
-from node.access.rules import Credential, Right, Ruling
-from node.diagnose.audit.rights import Rights
-from node.ports.errors import AccessRefused, Busy
+from node.cli.diagnose.audit.rights import Rights
+from node.common.ports.errors import AccessRefused, Busy
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
+from node.records.access.credentials.tokens import sha256_of
+from node.records.access.edit import TokenExists
+from node.records.access.entries import PART_PREFIX
+from node.records.access.log import concerns
+from node.records.access.records import ACCESS_REPOSITORY, RecordRefused, for_logs
+from node.records.access.rules import Credential, Right, Ruling
 from node.service.read.reads import Consistency
 from node.service.records import access_edits, part_removal
 from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.runtime import OPERATOR, A, B, C, simulated
-from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, HookCluster
+from tests.unit.service.delivery.hook_cluster import ADA, BOB, EVE, HookCluster
 
 WEB = "bob/web"
 PEOPLE = [f"p{number}" for number in range(110)]

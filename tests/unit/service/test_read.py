@@ -5,7 +5,7 @@ import asyncio
 
 import pytest
 
-from node.ports.errors import ReadUnavailable, RepositoryAbsent
+from node.common.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import Query

@@ -7,15 +7,15 @@ from functools import partial
 
 import pytest
 
-from node.access.rules import ANONYMOUS, Credential
-from node.catalog.repositories import Resolved
-from node.maintenance.repair.backfill import Backfill
-from node.ports.errors import Busy, PreReceiveFailed, ReadUnavailable
+from node.cluster.repair.backfill import Backfill
+from node.cluster.replica import advertisements
+from node.common.ports.errors import Busy, PreReceiveFailed, ReadUnavailable
 from node.protocol.consensus import recent_keys
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Abort, Commit, Prepare, PushQuery, Vote
 from node.protocol.recovery import snapshot
-from node.replica import advertisements
+from node.records.access.rules import ANONYMOUS, Credential
+from node.records.catalog.repositories import Resolved
 from node.service.read.reads import Consistency
 from node.service.write import identical_pushes, push_copies
 from node.service.write.command import Arrival, Command

@@ -6,8 +6,8 @@ from collections.abc import AsyncGenerator, Callable, Hashable
 
 import pytest
 
-from node.net.bulk.piece_size import unsent_bytes
-from node.ports.errors import Busy, DiskFull, FetchFailed
+from node.common.net.bulk.piece_size import unsent_bytes
+from node.common.ports.errors import Busy, DiskFull, FetchFailed
 from node.service.read import shared_fetches
 from node.service.read.shared_answer import (
     GRACE_S,

@@ -6,8 +6,8 @@ from itertools import pairwise
 
 import pytest
 
-from node.peers.outages import Patience
-from node.ports.errors import NodeError, PeerRefused, ReadUnavailable
+from node.cluster.peers.outages import Patience
+from node.common.ports.errors import NodeError, PeerRefused, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import PROBE_BYTES_MAX, Delegate, LinkProbe, LinkReport, Prepare
 from node.protocol.model.ids import NodeId

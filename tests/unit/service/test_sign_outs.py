@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from node.access.credentials import sign_outs
-from node.access.credentials.sign_outs import LISTED_MAX, Session
-from node.access.rules import SELF, Credential, Right, Ruling
-from node.catalog.repositories import Lists
-from node.ports.errors import Busy, NodeError
+from node.common.ports.errors import Busy, NodeError
+from node.records.access.credentials import sign_outs
+from node.records.access.credentials.sign_outs import LISTED_MAX, Session
+from node.records.access.rules import SELF, Credential, Right, Ruling
+from node.records.catalog.repositories import Lists
 from node.service.records.access_edits import TokenRequest
 from node.service.sign_in.sign_outs import BURST
 from tests.support.in_process.levels import unfinalized

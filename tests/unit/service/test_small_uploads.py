@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from node.access.rules import Credential
-from node.ports.errors import DiskFull, FileRefused
+from node.common.ports.errors import DiskFull, FileRefused
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import DownloadFile, StageFile, StoreFiles
+from node.records.access.rules import Credential
 from node.service.lfs.small_uploads import GROUP_BYTES_MAX, SMALL_BYTES_MAX
 from tests.support.in_process.runtime import A, B, C, one_repository, simulated, stream
 from tests.support.values.lfs import download, file_of, upload

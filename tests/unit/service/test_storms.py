@@ -7,8 +7,8 @@ from collections import Counter
 
 import pytest
 
-from node.peers.retry_budget import FLOOR_PER_S, RATIO, TOKENS_MAX
-from node.ports.errors import Busy, NotAMember
+from node.cluster.peers.retry_budget import FLOOR_PER_S, RATIO, TOKENS_MAX
+from node.common.ports.errors import Busy, NotAMember
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.events import Submitted
 from node.protocol.messages import Claim, Message, Prepare, Refused

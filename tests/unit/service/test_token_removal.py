@@ -5,11 +5,11 @@ import weakref
 
 import pytest
 
-from node.access import parts
-from node.access.entries import PART_PREFIX
-from node.access.records import tokens_of
-from node.access.rules import Credential
-from node.catalog.repository_edits import DAY_MS
+from node.records.access import parts
+from node.records.access.entries import PART_PREFIX
+from node.records.access.records import tokens_of
+from node.records.access.rules import Credential
+from node.records.catalog.repository_edits import DAY_MS
 from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.accounts import WEB
 from tests.support.in_process.names import Client, committed

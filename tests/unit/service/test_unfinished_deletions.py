@@ -5,10 +5,10 @@ import asyncio
 
 import pytest
 
-from node.access.rules import Credential
-from node.peers.outages import Outages
-from node.ports.errors import ReadUnavailable, RepositoryAbsent
+from node.cluster.peers.outages import Outages
+from node.common.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
+from node.records.access.rules import Credential
 from node.service.read.reads import Consistency
 from tests.support.in_process.moves import Placed
 from tests.support.in_process.runtime import NAME, simulated

@@ -10,8 +10,7 @@ from typing import Any
 
 import pytest
 
-from node.access.rules import Credential
-from node.ports.errors import DiskFailed, DiskFull, DiskRefused, StorageError
+from node.common.ports.errors import DiskFailed, DiskFull, DiskRefused, StorageError
 from node.protocol.consensus.acceptor import AcceptOp, CommitOp, PromiseOp
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.events import Committed, Event, Written
@@ -19,6 +18,7 @@ from node.protocol.messages import Commit, Message, Prepare, Promise, Vote
 from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
+from node.records.access.rules import Credential
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.in_process.insides import rows, unanswered

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 from structlog.testing import capture_logs
 
-from node.hooks.cursors import Cursors, key_of
-from node.ports.hooks import Checkpoint
+from node.common.ports.hooks import Checkpoint
 from node.protocol.messages import HookCursor
 from node.protocol.model.ids import RepoId
+from node.service.delivery.cursors import Cursors, key_of
 from node.storage.hook_cursors import FILE, SqliteCursors
 
 WEB = HookCursor("hook:ci@1", RepoId("acme/web"), 3, 4)
@@ -40,7 +40,7 @@ async def test_cursors_do_not_outlast_their_journal(tmp_path: Path) -> None:
 async def test_the_cursors_of_removed_hooks_are_pruned_page_by_page(
     tmp_path: Path, monkeypatch
 ) -> None:
-    monkeypatch.setattr("node.hooks.cursors.PRUNED_MAX", 2)
+    monkeypatch.setattr("node.service.delivery.cursors.PRUNED_MAX", 2)
     file = SqliteCursors(tmp_path)
     cursors = Cursors(file)
     await file.save(

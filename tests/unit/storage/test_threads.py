@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.ports.errors import DiskFull, DiskRefused
+from node.common.ports.errors import DiskFull, DiskRefused
 from node.storage.threads import Threads
 
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from node.common.commit_graph import CHAIN, GRAPHS, SINGLE_FILE, is_intact, is_sound, layers_of
-from node.ports.errors import PackRefused
+from node.common.ports.errors import PackRefused
 from node.protocol.model.ids import Oid
 from node.storage.files import fsync
 from node.storage.git.packs.scratch_repository import ScratchRepository

@@ -16,7 +16,7 @@ from collections.abc import Set as AbstractSet
 from pathlib import Path
 from typing import IO
 
-from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
+from node.common.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.storage.git.process import Git
 

@@ -26,9 +26,9 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from weakref import WeakValueDictionary
 
-from node.ports.errors import PackRefused
-from node.ports.object_checker import INDEX_OVER_PACKS
-from node.ports.packing import PackFiles
+from node.common.ports.errors import PackRefused
+from node.common.ports.object_checker import INDEX_OVER_PACKS
+from node.common.ports.packing import PackFiles
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.register import Register
 from node.storage.files import fsync

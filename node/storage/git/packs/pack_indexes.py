@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from node.common.commit_graph import GRAPHS
-from node.ports.object_checker import INDEX_OVER_PACKS
+from node.common.ports.object_checker import INDEX_OVER_PACKS
 from node.protocol.model.change import PackRef
 from node.storage.files import fsync
 from node.storage.git.locations import Locations

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from node.common.lru_cache import LruCache
-from node.ports.errors import PackRefused
+from node.common.ports.errors import PackRefused
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest
 from node.protocol.model.object_format import ObjectFormat

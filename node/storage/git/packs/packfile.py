@@ -30,7 +30,7 @@ from pathlib import Path
 from dulwich.errors import ApplyDeltaError
 from dulwich.pack import apply_delta
 
-from node.ports.errors import PackRefused
+from node.common.ports.errors import PackRefused
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Oid

@@ -12,7 +12,7 @@ from itertools import chain
 from pathlib import Path
 from typing import IO
 
-from node.ports.packing import NextPiece
+from node.common.ports.packing import NextPiece
 from node.protocol.model.ids import Oid
 from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.packs.packfile import Pack

@@ -11,7 +11,7 @@ from itertools import chain, pairwise
 from pathlib import Path
 from typing import IO
 
-from node.ports.packing import Surplus
+from node.common.ports.packing import Surplus
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Oid
 from node.storage.git.packs.pack_files import pack_base

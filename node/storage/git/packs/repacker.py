@@ -15,9 +15,9 @@ from hashlib import file_digest
 from itertools import product
 from pathlib import Path
 
-from node.ports.errors import PackRefused
-from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
-from node.ports.packing import NextPiece, Reach, Surplus
+from node.common.ports.errors import PackRefused
+from node.common.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
+from node.common.ports.packing import NextPiece, Reach, Surplus
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.metadata_refs import PULLS_PREFIX

@@ -10,7 +10,7 @@ from pathlib import Path
 from subprocess import Popen
 from typing import IO, cast
 
-from node.ports.errors import DiskFull, DiskRefused, PackRefused
+from node.common.ports.errors import DiskFull, DiskRefused, PackRefused
 from node.protocol.messages import InlinePack
 from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.process import Git, Spawned, error_line, pack_bytes_in

@@ -36,7 +36,7 @@ from pathlib import Path
 
 import structlog
 
-from node.ports.errors import Busy, DiskFull, PackRefused
+from node.common.ports.errors import Busy, DiskFull, PackRefused
 from node.protocol.messages import TINY_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import Change, Needs, PackRef
 from node.protocol.model.ids import Digest, RepoId
@@ -60,7 +60,7 @@ REAP_S = 1.0
 """Packs that become due for removal within this interval are removed together."""
 UNCLAIMED_S = 2 * 3600.0
 """How long a pack that no change holds is kept after it was last requested. A peer may take half
-this time to download a pack (see ``node.replica.transfer.distribute``)."""
+this time to download a pack (see ``node.cluster.replica.transfer.distribute``)."""
 UNPROPOSED_S = 600.0
 """How long to keep partial downloads, and packs that no client awaits. They must expire soon after
 a garbage collection (K3)."""

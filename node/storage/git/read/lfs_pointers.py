@@ -5,7 +5,7 @@ from io import BytesIO
 from itertools import islice
 from typing import IO
 
-from node.ports.errors import PackRefused
+from node.common.ports.errors import PackRefused
 from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.lfs import SIZES, file_named_by
 from node.protocol.model.object_format import ObjectFormat

@@ -7,8 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
-from node.net.bulk.piece_size import PieceSize
-from node.ports.object_reader import CommitList, Export, Log, RemoteArchive
+from node.common.net.bulk.piece_size import PieceSize
+from node.common.ports.object_reader import CommitList, Export, Log, RemoteArchive
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Oid

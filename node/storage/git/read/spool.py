@@ -10,8 +10,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import IO
 
-from node.ports.errors import DiskRefused
-from node.ports.stored import Stored
+from node.common.ports.errors import DiskRefused
+from node.common.ports.stored import Stored
 from node.storage.errors import refusal
 from node.storage.files import write_all
 from node.storage.page_cache import LOAD_BYTES, is_cached, load

@@ -17,8 +17,8 @@ from functools import partial
 from pathlib import Path
 
 from node.common.commit_graph import is_sound
-from node.ports.errors import FetchFailed, FetchRefused
-from node.ports.object_reader import CommitList, Export, Log, RemoteArchive
+from node.common.ports.errors import FetchFailed, FetchRefused
+from node.common.ports.object_reader import CommitList, Export, Log, RemoteArchive
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.storage.git.packs.pack_reuse import may_reuse

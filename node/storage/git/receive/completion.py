@@ -10,7 +10,7 @@ from collections.abc import Collection
 from itertools import chain
 from pathlib import Path
 
-from node.ports.errors import DiskRefused
+from node.common.ports.errors import DiskRefused
 from node.protocol.messages import InlinePack
 from node.protocol.model.ids import Oid
 from node.protocol.model.refs import RefTable

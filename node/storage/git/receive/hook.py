@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from node.ports.errors import PreReceiveFailed
+from node.common.ports.errors import PreReceiveFailed
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.process import Git, GitProcess, Spawned

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO
 
-from node.ports.errors import DiskFull, DiskRefused, PackRefused, PackTooLarge
+from node.common.ports.errors import DiskFull, DiskRefused, PackRefused, PackTooLarge
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import structlog
 
+from node.common.ports.errors import DiskRefused, PackRefused
 from node.common.tasks import Tasks
-from node.ports.errors import DiskRefused, PackRefused
 from node.protocol.model.ids import TxnId
 from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.packs.packfile import scan

@@ -6,8 +6,8 @@ from contextlib import suppress
 from functools import partial
 from typing import IO
 
-from node.ports.errors import PackRefused
-from node.ports.objects import FileVersion
+from node.common.ports.errors import PackRefused
+from node.common.ports.objects import FileVersion
 from node.protocol.model.ids import Oid
 from node.storage.git.packs.scratch_repository import ScratchRepository
 from node.storage.git.process import READ_BYTES

@@ -21,8 +21,8 @@ from typing import IO
 
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.common.counts import Load
-from node.ports.errors import Busy, DiskFull, PackRefused, PackTooLarge, ShortOfMemory
-from node.ports.objects import EMPTY_PACK, FileVersion, WriteOut
+from node.common.ports.errors import Busy, DiskFull, PackRefused, PackTooLarge, ShortOfMemory
+from node.common.ports.objects import EMPTY_PACK, FileVersion, WriteOut
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef, RefUpdate
 from node.protocol.model.ids import Digest, Oid, RefName, TxnId

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from node.ports.errors import DiskFailed, WrongKind
-from node.ports.object_checker import Finding, Spend, Suspicion
+from node.common.ports.errors import DiskFailed, WrongKind
+from node.common.ports.object_checker import Finding, Spend, Suspicion
 from node.protocol.model.change import PackRef
 from node.protocol.model.register import Register
 from node.storage.git.packs.obsolete_packs import DiskObsoletePacks

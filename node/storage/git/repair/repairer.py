@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from node.ports.errors import DiskFailed, StorageError
+from node.common.ports.errors import DiskFailed, StorageError
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.register import Register

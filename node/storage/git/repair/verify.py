@@ -18,8 +18,8 @@ from contextlib import closing, suppress
 from hashlib import sha256
 from pathlib import Path
 
-from node.ports.errors import RepositoryAbsent, StorageError
-from node.ports.object_checker import INDEX_OVER_PACKS, PART_GRAPH, PART_INDEX, Finding
+from node.common.ports.errors import RepositoryAbsent, StorageError
+from node.common.ports.object_checker import INDEX_OVER_PACKS, PART_GRAPH, PART_INDEX, Finding
 from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Oid, RefName

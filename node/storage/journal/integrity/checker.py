@@ -12,8 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from node.ports.errors import DamagedPart, JournalDamaged, StorageError
-from node.ports.integrity import HistoryPlace, NamedFiles
+from node.common.ports.errors import DamagedPart, JournalDamaged, StorageError
+from node.common.ports.integrity import HistoryPlace, NamedFiles
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.model.change import PackRef

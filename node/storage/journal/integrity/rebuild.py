@@ -16,7 +16,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from node.ports.errors import DamagedPart, JournalDamaged
+from node.common.ports.errors import DamagedPart, JournalDamaged
 from node.storage.journal.integrity import repair
 from node.storage.journal.integrity.verify import verify_database
 from node.storage.journal.schema import connect_reader, has_its_tables

@@ -10,13 +10,13 @@ record is damaged is not repaired, because the node has lost its promises and mu
 import sqlite3
 from collections.abc import Iterator
 
-from node.access.records import ACCESS_REPOSITORY
-from node.ports.errors import DamagedPart, JournalDamaged
+from node.common.ports.errors import DamagedPart, JournalDamaged
 from node.protocol.consensus.set_aside import Cause, SetAside, harder
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.model.change import Change, PackRef
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
+from node.records.access.records import ACCESS_REPOSITORY
 from node.storage.journal.codec import read_accepted, read_change, to_text
 from node.storage.journal.tables import versions
 from node.storage.journal.tables.rows import (

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import msgspec
 
-from node.ports.errors import StorageError
-from node.ports.integrity import HistoryPlace
+from node.common.ports.errors import StorageError
+from node.common.ports.integrity import HistoryPlace
 from node.storage.files import fsync, write_private_text
 from node.storage.journal.tables.rows import row_sum
 

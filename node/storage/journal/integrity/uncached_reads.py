@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from node.ports.errors import DamagedPart, JournalDamaged, StorageError
+from node.common.ports.errors import DamagedPart, JournalDamaged, StorageError
 from node.storage.journal.errors import NO_TEXT, storage_error
 from node.storage.journal.schema import connect_reader
 

@@ -11,7 +11,7 @@ import sqlite3
 import time
 from collections.abc import Iterator, Sequence
 
-from node.ports.errors import DamagedPart, JournalDamaged, JournalRefused
+from node.common.ports.errors import DamagedPart, JournalDamaged, JournalRefused
 from node.protocol.consensus.set_aside import Cause
 from node.protocol.model.change import Change
 from node.protocol.model.ids import ORIGIN, Digest, Position, RepoId

@@ -27,7 +27,7 @@ import struct
 from pathlib import Path
 from typing import NamedTuple
 
-from node.ports.errors import StorageError
+from node.common.ports.errors import StorageError
 from node.storage.journal.errors import is_full
 from node.storage.journal.integrity.path_guard import identity, open_files
 from node.storage.journal.startup import file_check

@@ -28,7 +28,7 @@ import secrets
 import sqlite3
 from pathlib import Path
 
-from node.ports.errors import DamagedPart, JournalDamaged
+from node.common.ports.errors import DamagedPart, JournalDamaged
 from node.storage.files import fsync
 from node.storage.journal.errors import is_full
 

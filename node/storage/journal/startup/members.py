@@ -6,7 +6,7 @@ every release stored voters.
 
 import sqlite3
 
-from node.ports.errors import JournalDamaged, MembersChanged
+from node.common.ports.errors import JournalDamaged, MembersChanged
 from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import VoterSet
 from node.storage.journal.codec import read_voters

@@ -25,8 +25,13 @@ from pathlib import Path
 
 import structlog
 
-from node.ports.errors import DamagedPart, JournalDamaged, StorageError, UnsupportedEnvironment
-from node.ports.journal import Identity
+from node.common.ports.errors import (
+    DamagedPart,
+    JournalDamaged,
+    StorageError,
+    UnsupportedEnvironment,
+)
+from node.common.ports.journal import Identity
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.incarnations import FIRST

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import structlog
 
-from node.ports.errors import StorageError
+from node.common.ports.errors import StorageError
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal.journal import SqliteJournal
 

@@ -8,7 +8,7 @@ import sqlite3
 from contextlib import closing
 from typing import NamedTuple
 
-from node.ports.errors import StorageError
+from node.common.ports.errors import StorageError
 from node.protocol.model.ids import RepoId
 from node.storage.journal.tables import blocks, versions
 from node.storage.journal.tables.blocks import Block

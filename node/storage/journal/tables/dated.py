@@ -2,7 +2,7 @@
 
 import sqlite3
 
-from node.ports.journal import DatedPage
+from node.common.ports.journal import DatedPage
 
 PAGE = 50_000
 """How many entries of the index one query reads."""

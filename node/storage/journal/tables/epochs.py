@@ -21,7 +21,7 @@ from typing import Any
 
 import msgspec
 
-from node.ports.errors import JournalDamaged, StorageError
+from node.common.ports.errors import JournalDamaged, StorageError
 from node.protocol.messages import Enrolment, HeldRecord
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet

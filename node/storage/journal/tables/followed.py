@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Sequence
 
-from node.ports.anti_entropy import Bookmark
+from node.common.ports.anti_entropy import Bookmark
 from node.protocol.messages import Summary
 from node.protocol.model.ids import NodeId
 from node.storage.journal.tables.epochs import Run, Submit

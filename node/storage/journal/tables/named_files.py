@@ -4,8 +4,8 @@ The node removes all unreferenced files."""
 import sqlite3
 from collections import Counter
 
-from node.ports.errors import DamagedPart, JournalDamaged
-from node.ports.integrity import NamedFiles
+from node.common.ports.errors import DamagedPart, JournalDamaged
+from node.common.ports.integrity import NamedFiles
 from node.protocol.model.lfs import LargeFile
 from node.storage.journal.codec import read_accepted
 from node.storage.journal.tables.rows import row_sum

@@ -14,12 +14,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from tempfile import mkstemp
 
-from node.access.records import ACCESS_REPOSITORY
-from node.ports.errors import ListUnreadable
+from node.common.ports.errors import ListUnreadable
 from node.protocol.consensus.acceptor import Op, SnapshotOp
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.names import check_stored_ref
 from node.protocol.model.refs import Ref, RefTable
+from node.records.access.records import ACCESS_REPOSITORY
 from node.storage.journal.tables.rows import row_sum
 from node.storage.journal.tables.stored_list import Moment, StoredList, Totals
 from node.storage.journal.tables.stored_refs import StoredRefs

@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from node.ports.errors import DamagedPart, JournalDamaged
+from node.common.ports.errors import DamagedPart, JournalDamaged
 from node.protocol.consensus.acceptor import Accepted, AcceptorRecord
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.model.ids import ORIGIN, Ballot, Digest, NodeId, Position, RepoId

@@ -7,7 +7,7 @@ some versions within it may have rows, which may be compressed.
 import sqlite3
 from collections.abc import Sequence
 
-from node.ports.errors import JournalDamaged
+from node.common.ports.errors import JournalDamaged
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.ids import RepoId
 from node.storage.journal.tables import versions

@@ -23,14 +23,14 @@ from contextlib import contextmanager
 from threading import Lock
 from typing import Any, NamedTuple
 
-from node.access.records import ACCESS_REPOSITORY
-from node.catalog.repositories import ON_DISK_AFTER, ON_DISK_BEFORE, stays_on_disk
-from node.ports.errors import DamagedPart, JournalDamaged, ListUnreadable
+from node.common.ports.errors import DamagedPart, JournalDamaged, ListUnreadable
 from node.protocol.consensus.acceptor import CommitOp, Op, SnapshotOp
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import Oid, RefName, RepoId
 from node.protocol.model.refs import EMPTY, Ref, RefTable
 from node.protocol.model.table import MODULUS, entry_hash
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.catalog.repositories import ON_DISK_AFTER, ON_DISK_BEFORE, stays_on_disk
 from node.storage.journal.errors import storage_error
 from node.storage.journal.tables.rows import RegisterRow, row_sum
 from node.storage.journal.tables.stored_refs import StoredRefs

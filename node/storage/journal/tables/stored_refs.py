@@ -13,11 +13,11 @@ from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, Protocol, Self
 
-from node.catalog.repositories import ON_DISK_AFTER, stays_on_disk
-from node.ports.errors import ListUnreadable
+from node.common.ports.errors import ListUnreadable
 from node.protocol.model.ids import RefName
 from node.protocol.model.refs import Ref, RefTable
 from node.protocol.model.table import MODULUS, Table, entry_hash
+from node.records.catalog.repositories import ON_DISK_AFTER, stays_on_disk
 
 REMEMBERED_MAX = 20_000
 PAUSED_MAX = 32

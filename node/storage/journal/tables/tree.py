@@ -12,8 +12,8 @@ keys.
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from node.ports.errors import StorageError
-from node.ports.journal import Held
+from node.common.ports.errors import StorageError
+from node.common.ports.journal import Held
 from node.protocol.model.ids import Digest, NodeId, Position, RepoId
 from node.protocol.recovery.hash_tree import Difference, HashTree, Subtree, Sum
 from node.storage.journal import reads

@@ -7,7 +7,7 @@ import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Set
 from typing import Any
 
-from node.ports.errors import StorageError
+from node.common.ports.errors import StorageError
 from node.protocol.model.ids import RepoId
 from node.storage.journal.tables.rows import AMONG, among, row_sum
 

@@ -9,7 +9,7 @@ import sqlite3
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from node.ports.errors import DamagedPart, JournalDamaged
+from node.common.ports.errors import DamagedPart, JournalDamaged
 from node.protocol.model.change import ADMINISTRATIVE, LFS, Change, ChangeKind, PackRef
 from node.protocol.model.ids import ORIGIN, Digest, RepoId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, FileTable, LargeFile, ListedFile, Lock

@@ -12,7 +12,7 @@ from collections.abc import Generator
 from contextlib import closing
 from operator import attrgetter
 
-from node.ports.errors import DamagedPart, JournalDamaged
+from node.common.ports.errors import DamagedPart, JournalDamaged
 from node.protocol.model.ids import RepoId
 from node.storage.journal.tables import blocks
 from node.storage.journal.tables.blocks import Block

@@ -9,8 +9,8 @@ from contextlib import closing
 
 import pytest
 
-from node.client.errors import Exit
-from node.command.platforms import runs_on
+from node.cli.client.errors import Exit
+from node.cli.command.platforms import runs_on
 from tests.cluster.clients.windows.wine import ROOT, Laptop
 from tests.support.cluster.machines import Machines
 from tests.support.commands import entries

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.errors import Busy, ReadUnavailable
+from node.common.ports.errors import Busy, ReadUnavailable
 from node.service.read.reads import Consistency
 from node.storage.git.process import Git
 from tests.support.in_process.git_server import Ran, Server, serve

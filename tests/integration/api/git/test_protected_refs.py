@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from node.access.rules import Credential
+from node.records.access.rules import Credential
 from tests.support.in_process.git_server import Server, serve
 from tests.support.in_process.runtime import A
 from tests.support.values.access import user

@@ -16,8 +16,7 @@ import pytest
 from api.git import advertise, budget, side_band
 from api.git.pkt import packets, pkt
 from api.git.smart_http import SmartHttp
-from node.access.rules import Credential
-from node.ports.errors import (
+from node.common.ports.errors import (
     Busy,
     DiskRefused,
     PackRefused,
@@ -25,12 +24,13 @@ from node.ports.errors import (
     RepositoryAbsent,
     StorageError,
 )
-from node.ports.objects import EMPTY_PACK
+from node.common.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Position, RefName, TxnId, digest_of
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
+from node.records.access.rules import Credential
 from node.service.read.reads import Consistency
 from node.service.write.command import PushRequest
 from tests.support.asgi import Answer, ask

@@ -17,7 +17,7 @@ from api.git.pkt import FLUSH_PKT, pkt
 from api.git.smart_http import SmartHttp
 from api.problems import problem
 from api.ssh.listener import SshListener
-from node.crypto.host_keys import HostKeys, new_pair
+from node.common.crypto.host_keys import HostKeys, new_pair
 from tests.support.asgi import ask
 from tests.support.cluster.harness import free_port_range, git
 from tests.support.in_process.forwarding import forwarding_site

@@ -6,8 +6,8 @@ import tarfile
 
 import pytest
 
-from node.access.protection.short_names import HIDING_PREFIXES
 from node.protocol.model.names import INCOMPLETE_PREFIXES, RepositoryName
+from node.records.access.protection.short_names import HIDING_PREFIXES
 from node.service.read.reads import Consistency
 from tests.support.github import WEB, Api
 from tests.support.in_process import outposts

@@ -8,9 +8,9 @@ from unittest.mock import patch
 import pytest
 from githubkit.webhooks import parse
 
-from node.access.hooks.hooks import Hook
-from node.hooks.mirrors.history import selection_of
 from node.protocol.model.candidate_refs import CANDIDATE_PREFIX
+from node.records.access.hooks.hooks import Hook
+from node.service.delivery.mirrors.history import selection_of
 from tests import ROOT
 from tests.support.github import WEB, file
 from tests.support.in_process.git_node import git
@@ -20,7 +20,7 @@ from tests.support.in_process.terminal import terminal
 from tests.support.merge_queue import STRICT, Queue
 from tests.support.pulls import team
 from tests.support.waiting import until
-from tests.unit.hooks.hook_cluster import TARGET
+from tests.unit.service.delivery.hook_cluster import TARGET
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("unpaced_queries")]
 
@@ -198,8 +198,8 @@ async def test_an_older_branch_that_is_in_the_way_is_named_and_can_be_deleted(tm
 
 @pytest.mark.long
 async def test_hooks_get_push_and_merge_group(tmp_path, monkeypatch):
-    monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
-    monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.05)
+    monkeypatch.setattr("node.service.delivery.backlog.PAUSE_S", 0.0)
+    monkeypatch.setattr("node.service.delivery.sender.ROUND_S", 0.05)
 
     async def add(name, format_, event, **fields):
         url = f"{TARGET}/{name}"

@@ -6,9 +6,9 @@ from functools import partial
 import msgspec
 import pytest
 
-from node.pulls import notes
-from node.pulls.edits import Edited
-from node.pulls.records import Pull
+from node.records.pulls import notes
+from node.records.pulls.edits import Edited
+from node.records.pulls.records import Pull
 from tests import ROOT
 from tests.integration.api.web.pull_helpers import browser
 from tests.support.code_owners import asked, furnish

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from node.pulls.owners.file import BYTES_MAX
-from node.service.pulls import owner_requests
+from node.records.pulls.owners.file import BYTES_MAX
+from node.service.pulls.attention import owner_requests
 from tests.integration.api.web.pull_helpers import browser
 from tests.support.code_owners import FILE, OWNERS, asked, furnish
 from tests.support.github import WEB, Api, validate

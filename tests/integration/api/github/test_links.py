@@ -31,8 +31,8 @@ NOT_OFFERED = re.compile(
 
 @pytest.mark.long
 async def test_every_link_works_unless_its_feature_is_unsupported(tmp_path, monkeypatch):
-    monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
-    monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
+    monkeypatch.setattr("node.service.delivery.backlog.PAUSE_S", 0.0)
+    monkeypatch.setattr("node.service.delivery.sender.ROUND_S", 0.02)
     async with site(tmp_path, hook_targets=(TARGET,), public_url=SITE) as here:
         ada = await here.account("ada", admin=True)
         await here.edit({"acme": {"kind": "group", "members": {"ada": "admin"}}})

@@ -1,6 +1,6 @@
 """``merge_methods`` and ``mergeable_state`` say what a merge then does."""
 
-from node.pulls.commits import REBASED_MAX
+from node.records.pulls.commits import REBASED_MAX
 from tests.support.github import WEB
 from tests.support.page_forms import visit
 from tests.support.pulls import team, text

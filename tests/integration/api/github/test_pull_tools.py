@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from node.workers.git import OUTPUT_BYTES_MAX
-from node.workers.pulls.credits import with_co_authors
-from node.workers.pulls.descendants import NEAREST_MAX
+from node.service.workers.git import OUTPUT_BYTES_MAX
+from node.service.workers.pulls.credits import with_co_authors
+from node.service.workers.pulls.descendants import NEAREST_MAX
 from tests.support.github import WEB, Api, file, files, validate
 from tests.support.github_links import SITE, expanded, links_in
 from tests.support.in_process.git_node import git
@@ -145,8 +145,8 @@ async def test_a_diff_that_grows_too_large_outdates_only_its_own_comments(tmp_pa
 
 @pytest.mark.long
 async def test_a_comment_about_a_file_lasts_while_the_diff_has_that_file(tmp_path, monkeypatch):
-    monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
-    monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
+    monkeypatch.setattr("node.service.delivery.backlog.PAUSE_S", 0.0)
+    monkeypatch.setattr("node.service.delivery.sender.ROUND_S", 0.02)
     async with team(tmp_path, hook_targets=(TARGET,)) as t:
         await t.propose("topic", "text", text(l5="ours"))
         await t.write("topic", "image", "\0")

@@ -6,8 +6,9 @@ import pytest
 
 from node.protocol.model.metadata_refs import OPEN_PULLS_PREFIX, PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
-from node.pulls import edits
-from node.service.pulls import pushers, requests
+from node.records.pulls import edits
+from node.service.pulls import requests
+from node.service.pulls.approvals import pushers
 from node.service.read.reads import Consistency
 from node.service.records.access_edits import TokenRequest
 from tests.support.github import WEB, Api

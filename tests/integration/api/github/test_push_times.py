@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.github import pulls as shapes
+from node.service.github import pulls as shapes
 from tests.support.graphql_calls import ON_WEB, data, pull
 from tests.support.pulls import team
 

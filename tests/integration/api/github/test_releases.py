@@ -11,14 +11,19 @@ import pytest
 from structlog.testing import capture_logs
 
 from api.server.middleware import as_problem
-from node.maintenance.housekeeping import pack_scheduler
-from node.membership.upgrade import UpgradeRefused
-from node.placement.moves import rebalancer
-from node.ports.errors import ArchiveRefused, EditRefused, QuotaExceeded, RepositoryIncomplete
+from node.cluster.housekeeping import pack_scheduler
+from node.cluster.membership.upgrade import UpgradeRefused
+from node.cluster.moves import rebalancer
+from node.cluster.replica import syncer
+from node.common.ports.errors import (
+    ArchiveRefused,
+    EditRefused,
+    QuotaExceeded,
+    RepositoryIncomplete,
+)
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.metadata_refs import RELEASES_REF, is_metadata
 from node.protocol.model.names import RepositoryName
-from node.replica import syncer
 from node.service.metadata import chains, releases, trees
 from node.service.read.reads import Consistency
 from node.storage.git.packs import repacker
@@ -287,7 +292,7 @@ async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothin
         await api("POST", "/api/v3/orgs/acme/repos", {"name": "hooked", "auto_init": True}, 422)
         await here.edit({"acme": {"quota_bytes": 1}})
         await api("POST", "/api/v3/orgs/acme/repos", {"name": "full", "auto_init": True}, 413)
-        with patch("node.access.edit.RECORD_BYTES_MAX", 0):
+        with patch("node.records.access.edit.RECORD_BYTES_MAX", 0):
             await api(
                 "POST",
                 "/api/v3/orgs/acme/repos",

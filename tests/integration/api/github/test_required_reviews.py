@@ -7,12 +7,12 @@ import json
 
 import pytest
 
-from node.access.protection.protect import refused
-from node.access.records import Protection, RecordRefused, decode
-from node.access.rules import identify
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.refs import Ref
+from node.records.access.protection.protect import refused
+from node.records.access.records import Protection, RecordRefused, decode
+from node.records.access.rules import identify
 from node.service.write.client_pushes import ClientPushes
 from tests.simulation.scenarios.values import oid
 from tests.support.github import NATIVE, WEB, Api, file, files
@@ -24,7 +24,7 @@ from tests.support.in_process.terminal import terminal
 from tests.support.values.access import NOW, access, group, shows, user
 from tests.support.values.git import git
 from tests.support.waiting import until
-from tests.unit.hooks.hook_cluster import TARGET, URL
+from tests.unit.service.delivery.hook_cluster import TARGET, URL
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
@@ -260,8 +260,8 @@ async def test_home_refuses_what_an_outpost_accepted_before_the_rule(tmp_path):
 
 
 async def test_a_merge_is_a_push_by_the_person_who_merges(tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
-    monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
+    monkeypatch.setattr("node.service.delivery.backlog.PAUSE_S", 0.0)
+    monkeypatch.setattr("node.service.delivery.sender.ROUND_S", 0.02)
     seen = tmp_path / "seen"
     closed = tmp_path / "closed"
     program = tmp_path / "program"

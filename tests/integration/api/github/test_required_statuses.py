@@ -7,12 +7,12 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from node.access.protection import reporters
-from node.access.rules import Credential
-from node.ports.errors import FetchFailed
-from node.ports.objects import EMPTY_PACK
+from node.common.ports.errors import FetchFailed
+from node.common.ports.objects import EMPTY_PACK
 from node.protocol.messages import Commit, Pong, Prepare
 from node.protocol.model.names import RepositoryName
+from node.records.access.protection import reporters
+from node.records.access.rules import Credential
 from node.service.metadata import statuses
 from node.service.metadata.required import RequiredStatuses
 from node.service.read.reads import Consistency

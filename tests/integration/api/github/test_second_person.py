@@ -3,10 +3,10 @@ a way to merge."""
 
 import pytest
 
-from node.access.rules import Credential
 from node.protocol.model.names import RepositoryName
-from node.pulls import edits
-from node.service.pulls import makers
+from node.records.access.rules import Credential
+from node.records.pulls import edits
+from node.service.pulls.approvals import makers
 from node.service.pulls.reads import PullReader
 from node.service.read.reads import Consistency
 from node.service.records.access_edits import TokenRequest

@@ -12,11 +12,11 @@ from githubkit.webhooks import parse, verify
 from starlette.routing import compile_path
 
 from api.github.settings.routes import ROUTES
-from node.access.hooks.hooks import Hook
-from node.access.records import decode, encode
-from node.access.rules import Credential
-from node.crypto.hook_keys import new_hook_key
-from node.ports.errors import AccessRefused
+from node.common.crypto.hook_keys import new_hook_key
+from node.common.ports.errors import AccessRefused
+from node.records.access.hooks.hooks import Hook
+from node.records.access.records import decode, encode
+from node.records.access.rules import Credential
 from tests.support.fakes.hooks import KEY
 from tests.support.github import WEB, Api, file, validate
 from tests.support.in_process.runtime import A
@@ -24,7 +24,7 @@ from tests.support.in_process.site import site
 from tests.support.values.access import group, user
 from tests.support.values.ssh import public_line
 from tests.support.waiting import until
-from tests.unit.hooks.hook_cluster import TARGET, URL
+from tests.unit.service.delivery.hook_cluster import TARGET, URL
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
@@ -77,8 +77,8 @@ class Client(Api):
 
 @pytest.mark.long
 async def test_every_setting_can_be_changed_and_read_back(tmp_path, monkeypatch):
-    monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
-    monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
+    monkeypatch.setattr("node.service.delivery.backlog.PAUSE_S", 0.0)
+    monkeypatch.setattr("node.service.delivery.sender.ROUND_S", 0.02)
     unused = {(method, path, compile_path(path)[0]) for method, path, _, _ in ROUTES}
     async with site(tmp_path, hook_targets=(TARGET,)) as here:
         accounts = {

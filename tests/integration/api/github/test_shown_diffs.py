@@ -2,9 +2,9 @@
 
 import pytest
 
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
 from node.protocol.features import Feature
-from node.service.pulls.readings import Readings
+from node.service.pulls.approvals.readings import Readings
 from tests.integration.api.web.pull_helpers import browser
 from tests.support.asgi import ask
 from tests.support.github import WEB

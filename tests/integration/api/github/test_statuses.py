@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from node.ports.errors import AccessRefused
-from node.ports.objects import EMPTY_PACK
+from node.common.ports.errors import AccessRefused
+from node.common.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID

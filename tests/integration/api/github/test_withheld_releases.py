@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from node.ports.errors import DiskFull
+from node.common.ports.errors import DiskFull
 from node.protocol.model.names import RepositoryName
 from node.service.metadata.commits import pointer_to
 from node.service.records.access_edits import TokenRequest

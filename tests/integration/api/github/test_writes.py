@@ -9,12 +9,12 @@ from unittest.mock import AsyncMock
 import pytest
 
 from api.github.request import BODY_BYTES_MAX
-from node.diagnose.audit import audit
-from node.maintenance.housekeeping import pack_scheduler
+from node.cli.diagnose.audit import audit
+from node.cluster.housekeeping import pack_scheduler
+from node.cluster.replica import syncer
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
-from node.replica import syncer
 from node.service.read.reads import Consistency
 from node.service.records.access_edits import TokenRequest
 from node.storage.git.packs import repacker

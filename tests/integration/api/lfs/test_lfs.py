@@ -12,8 +12,8 @@ import pytest
 from api.app import create_app
 from api.git.smart_http import SmartHttp
 from api.lfs.app import ROUTES
-from node.access.credentials import tickets
-from node.access.rules import Credential
+from node.records.access.credentials import tickets
+from node.records.access.rules import Credential
 from node.service.records.access_edits import TokenRequest
 from node.storage.lfs import outgoing
 from tests.support.asgi import Answer, ask

@@ -4,8 +4,8 @@ import asyncio
 import json
 from pathlib import Path
 
-from node.access.rules import Credential
 from node.protocol.consensus.outcome import OutcomeKind
+from node.records.access.rules import Credential
 from tests.support.asgi import Answer, ask
 from tests.support.in_process.runtime import NAME, A, B, C, one_repository, simulated
 from tests.support.in_process.site import site

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from node.ports.errors import ReadUnavailable
+from node.common.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Commit, Pong, Prepare
 from node.protocol.model.ids import ZERO_OID

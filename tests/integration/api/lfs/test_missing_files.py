@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from node.access.records import LOST_FILES_MAX
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.records.access.records import LOST_FILES_MAX
 from node.service.lfs.missing import MissingFiles, _missing
 from node.service.read.reads import Consistency
 from tests import ROOT

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
 from node.service.read import checked_ranges
 from node.service.read.checked_ranges import BLOCK_BYTES, PASSES_MAX, STALL_S, CheckedRanges
 from tests.support.github import WEB

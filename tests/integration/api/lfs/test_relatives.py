@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from node.access.credentials.tokens import RANDOM_BYTES, new_secret, sha256_of
-from node.access.rules import Credential
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
+from node.records.access.credentials.tokens import RANDOM_BYTES, new_secret, sha256_of
+from node.records.access.rules import Credential
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.asgi import ask

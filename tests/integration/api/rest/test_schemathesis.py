@@ -26,8 +26,8 @@ from schemathesis.specs.openapi.checks import (
 )
 
 from api.app import create_app
-from node.access.rules import Credential
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import Credential
 from tests.support.fakes.service import FakeService, make_config
 
 load_all_checks()

@@ -14,9 +14,9 @@ from typing import IO, Any
 import pytest
 
 from api.streams import ByteStream
-from node.net.bulk import file_range
-from node.net.bulk import threads as transfer_threads
-from node.ports.stored import Stored, as_bytes
+from node.common.net.bulk import file_range
+from node.common.net.bulk import threads as transfer_threads
+from node.common.ports.stored import Stored, as_bytes
 from node.storage.git.read.spool import DiskSpool
 from node.storage.threads import Threads
 from tests.support.crawling_link import Link

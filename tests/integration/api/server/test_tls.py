@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from api.server.tls import TlsLayer
-from node.crypto.tls import POLL_S, ServerCertificate
-from node.net.bulk import tls
+from node.common.crypto.tls import POLL_S, ServerCertificate
+from node.common.net.bulk import tls
 from tests.support.in_process.front_end import QUICK, Client, serving
 from tests.support.values.certificates import certify
 

@@ -21,12 +21,12 @@ import pytest
 from api.ranges import part_of
 from api.ssh.channel import Channel
 from api.streams import ByteStream, body_message
-from node.net.bulk import piece_size, threads
-from node.net.bulk.pipes import BulkPipe
-from node.net.bulk.tls import TlsState
-from node.net.dialer import Dialer
-from node.ports.large_files import truncated_on_error
-from node.ports.stored import Stored
+from node.common.net.bulk import piece_size, threads
+from node.common.net.bulk.pipes import BulkPipe
+from node.common.net.bulk.tls import TlsState
+from node.common.net.dialer import Dialer
+from node.common.ports.large_files import truncated_on_error
+from node.common.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
 from node.storage.lfs.disk import DiskFiles
 from tests.support.fakes.service import make_config

@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.ports.object_reader import Export, RemoteArchive
+from node.common.ports.object_reader import Export, RemoteArchive
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import common_ref
 from node.protocol.model.refs import RefTable

@@ -24,8 +24,8 @@ from api.ssh import listener, negotiation
 from api.ssh.connection_limiter import ConnectionLimiter
 from node.common.text.hosts import network_of
 from node.protocol.model.ids import ZERO_OID, NodeId
-from node.ssh import ipc
-from node.ssh.fork_server import ForkServer
+from node.service.ssh import ipc
+from node.service.ssh.fork_server import ForkServer
 from tests.support.in_process.ssh_listener import (
     WEB,
     SshSite,

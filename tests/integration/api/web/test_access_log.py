@@ -10,12 +10,12 @@ from unittest.mock import AsyncMock
 import pytest
 
 from api.web.admin import log
-from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import Credential
-from node.client.repositories import next_page
-from node.ports.errors import HistorySkipped
+from node.cli.client.repositories import next_page
+from node.cluster.replica import history as history_module
+from node.common.ports.errors import HistorySkipped
 from node.protocol.model.names import RepositoryName
-from node.replica import history as history_module
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import Credential
 from node.service.read.reads import Consistency
 from node.service.records import access_log
 from tests.support.asgi import ask

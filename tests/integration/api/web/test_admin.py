@@ -10,7 +10,7 @@ import pytest
 
 from api.web import page_request
 from api.web.admin import owners
-from node.access.records import Removed
+from node.records.access.records import Removed
 from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.admin_pages import (
     ACCOUNTS,

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from api.web import addresses
-from node.access.credentials import sessions
-from node.access.rules import Credential
 from node.protocol.model.names import RepositoryName
+from node.records.access.credentials import sessions
+from node.records.access.rules import Credential
 from tests.support.asgi import Answer, ask
 from tests.support.github import Api
 from tests.support.in_process.runtime import OPERATOR, A, B, C

@@ -11,12 +11,12 @@ from structlog.testing import capture_logs
 
 from api.web import authorization, cluster
 from api.web.pushes import push_rows, pushes
-from node.access.rules import Credential
-from node.catalog.backup_schedules import Plan
-from node.ports.errors import BeingRepaired, ReadUnavailable, StorageError
+from node.common.ports.errors import BeingRepaired, ReadUnavailable, StorageError
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import Oid, with_checksum
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import Credential
+from node.records.catalog.backup_schedules import Plan
 from node.service.write.command import Command
 from node.service.write.request import always
 from tests.support.in_process.git_node import git

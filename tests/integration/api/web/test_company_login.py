@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from node.access.credentials import sessions
-from node.access.records import RecordRefused
+from node.cli.deploy.local.settings_file import settings_toml
 from node.config import Issuer
-from node.deploy.local.settings_file import settings_toml
 from node.protocol.model.names import RepositoryName
+from node.records.access.credentials import sessions
+from node.records.access.records import RecordRefused
 from node.service.access import code_flow
 from node.service.read.reads import Consistency
 from node.service.sign_in import sign_ins

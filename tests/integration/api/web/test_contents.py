@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from node.workers.html import diffs
-from node.workers.html.rows import CR_MARKER
+from node.service.workers.html import diffs
+from node.service.workers.html.rows import CR_MARKER
 from tests.support.asgi import ask
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import A

@@ -1,6 +1,6 @@
 """No advice asks people to wait for somebody who has left."""
 
-from node.service.pulls import pushers
+from node.service.pulls.approvals import pushers
 from tests.support.github import WEB
 from tests.support.page_forms import visit
 from tests.support.pulls import team

@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 
 from api.web.downloads import _attachment
-from node.workers import pool
+from node.service.workers import pool
 from tests.support.asgi import ask
 from tests.support.github import WEB, Api
 from tests.support.in_process.forwarding import forwarding_site

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from node.catalog.backup_schedules import Plan
-from node.catalog.restoration import Restoration
+from node.records.catalog.backup_schedules import Plan
+from node.records.catalog.restoration import Restoration
 from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from node.access.credentials import operators
-from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import Credential
 from node.protocol.model.names import RepositoryName
+from node.records.access.credentials import operators
+from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import Credential
 from node.service.read.reads import Consistency
 from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.runtime import OPERATOR, A, B, C

@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 from api.web import downloads, repositories
 from api.web.page_request import PageRequest
-from node.ports.journal import Changed
+from node.common.ports.journal import Changed
 from tests.support.in_process.git_node import git
 from tests.support.in_process.site import site
 

@@ -9,8 +9,8 @@ from structlog.testing import capture_logs
 
 from node.protocol.messages import Commit, History, Prepare, SnapshotWanted
 from node.protocol.model.names import RepositoryName
-from node.pulls import inbox as matching
-from node.service.pulls import inbox, open_pulls
+from node.records.pulls import inbox as matching
+from node.service.pulls.attention import inbox, open_pulls
 from tests.support.github import WEB
 from tests.support.in_process.forwarding import forwarding_site, switch_off
 from tests.support.in_process.runtime import A

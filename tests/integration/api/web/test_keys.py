@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from node.crypto.host_keys import new_pair
+from node.common.crypto.host_keys import new_pair
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site, words
 from tests.support.values.ssh import public_line

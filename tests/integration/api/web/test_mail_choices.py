@@ -7,12 +7,12 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from node.access import mail_edits, mail_limit
-from node.access.mail import UNSUBSCRIBE_S, unsubscribe_url
+from node.common.ports.mail import ACCEPTED, REJECTED, MailReception
 from node.config import Issuer
-from node.ports.mail import ACCEPTED, REJECTED, MailReception
 from node.protocol.model.names import RepositoryName
-from node.pulls.muting import has_muted, key_of
+from node.records.access import mail_edits, mail_limit
+from node.records.access.mail import UNSUBSCRIBE_S, unsubscribe_url
+from node.records.pulls.muting import has_muted, key_of
 from node.service.read.reads import Consistency
 from tests.integration.api.web.pull_helpers import PULL, browser
 from tests.support.asgi import ask
@@ -150,7 +150,7 @@ async def test_a_link_needs_a_mail_server_and_expires(tmp_path):
 
 
 async def test_a_link_works_although_the_mail_server_was_slow_to_confirm_it(tmp_path, monkeypatch):
-    monkeypatch.setattr("node.hooks.mail.mailer.CLIENT_WAIT_S", 0.01)
+    monkeypatch.setattr("node.service.delivery.mail.mailer.CLIENT_WAIT_S", 0.01)
     async with site(tmp_path, mail_from="git@example.org") as here:
         bob = await here.account("bob")
         server = MailServer(here)

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from node.access.merge_settings import MergeSettings, settings_in
-from node.access.records import Protection
+from node.records.access.merge_settings import MergeSettings, settings_in
+from node.records.access.records import Protection
 from tests.support.github import WEB
 from tests.support.in_process.terminal import terminal
 from tests.support.page_forms import FormPage, visit

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from node.workers.git import Git
-from node.workers.html import file_history
+from node.service.workers.git import Git
+from node.service.workers.html import file_history
 from tests.support.asgi import ask
 from tests.support.in_process.git_node import git
 from tests.support.in_process.site import HOST, WebSite, site

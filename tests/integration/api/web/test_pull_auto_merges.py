@@ -1,7 +1,7 @@
 """The merge box asks for an automatic merge, and the page shows what becomes of it."""
 
-from node.checks.merge_queues import candidates_built
-from node.pulls import queue as rules
+from node.records.pulls import queue as rules
+from node.service.checks.merge_queues import candidates_built
 from tests.support.github import WEB
 from tests.support.merge_queue import STRICT, Queue
 from tests.support.page_forms import visit

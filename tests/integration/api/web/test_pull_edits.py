@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.pulls.stale import fingerprint
+from node.records.pulls.stale import fingerprint
 from tests.integration.api.web.pull_helpers import PULL, browser, comments
 from tests.support.in_process.site import words
 from tests.support.pulls import team

@@ -4,9 +4,9 @@ import re
 
 import pytest
 
-from node.ports.errors import HistorySkipped
-from node.pulls import events as timelines
-from node.replica.history import HistoryReader
+from node.cluster.replica.history import HistoryReader
+from node.common.ports.errors import HistorySkipped
+from node.records.pulls import events as timelines
 from node.service.pulls import events as searches
 from tests.integration.api.web.pull_helpers import PULL, browser
 from tests.support.github import WEB

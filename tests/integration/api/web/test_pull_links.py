@@ -5,8 +5,8 @@ import re
 import pytest
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.diagnose.drill.push import ZERO
-from node.ports.objects import EMPTY_PACK
+from node.cli.diagnose.drill.push import ZERO
+from node.common.ports.objects import EMPTY_PACK
 from tests.support.asgi import ask
 from tests.support.github import WEB
 from tests.support.pulls import team

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
 from node.service.pulls.reads import PullReader
 from tests.support.github import WEB
 from tests.support.page_forms import visit

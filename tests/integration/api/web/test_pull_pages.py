@@ -7,7 +7,7 @@ import pytest
 from api.web.pulls import choices, listing, texts
 from node.protocol.model.names import RepositoryName
 from node.service.pulls import search
-from node.workers.html import proposals
+from node.service.workers.html import proposals
 from tests.support.github import WEB
 from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
 from tests.support.in_process.git_node import git

@@ -4,10 +4,10 @@ from unittest.mock import patch
 
 import pytest
 
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
 from node.protocol.model.names import RepositoryName
-from node.workers.html import diffs
-from node.workers.pulls.commits import WorkerCommits
+from node.service.workers.html import diffs
+from node.service.workers.pulls.commits import WorkerCommits
 from tests.support.github import WEB
 from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
 from tests.support.in_process.git_node import git

@@ -3,8 +3,8 @@
 import pytest
 
 from node.protocol.model.object_format import ObjectFormat
-from node.workers.charsets import revealed
-from node.workers.html import diffs
+from node.service.workers.charsets import revealed
+from node.service.workers.html import diffs
 from tests.support.github import WEB
 from tests.support.page_forms import visit
 from tests.support.pulls import team, text

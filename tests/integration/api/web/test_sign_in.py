@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from node.access.credentials import operators, sessions
-from node.access.rules import Credential
 from node.protocol.features import Feature
 from node.protocol.model.times import Now
+from node.records.access.credentials import operators, sessions
+from node.records.access.rules import Credential
 from tests.support.asgi import ask
 from tests.support.in_process.runtime import A, B, C
 from tests.support.in_process.site import HOST, Visitor, WebSite, site, words

@@ -9,7 +9,7 @@ from html.parser import HTMLParser
 import pytest
 
 from api.web import streaming
-from node.workers import pool
+from node.service.workers import pool
 from tests.support.asgi import ask
 from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.runtime import A

@@ -7,7 +7,7 @@ import pytest
 
 from node.protocol.model.names import RepositoryName
 from node.service.metadata.statuses import of_commits
-from node.workers.pool import Workers
+from node.service.workers.pool import Workers
 from tests.support.github import WEB
 from tests.support.merge_queue import Queue
 from tests.support.page_forms import visit

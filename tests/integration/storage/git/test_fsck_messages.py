@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.errors import PackRefused
+from node.common.ports.errors import PackRefused
 from node.storage.git.process import GitLimits
 from node.storage.git.receive.index_pack import IGNORED
 from node.storage.git.store import DiskObjects

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.objects import ObjectStore
+from node.common.ports.objects import ObjectStore
 from node.protocol.model.names import RepositoryName
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects

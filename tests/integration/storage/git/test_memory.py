@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.errors import ShortOfMemory
+from node.common.ports.errors import ShortOfMemory
 from node.protocol.model.ids import TxnId
 from node.storage.git import memory
 from node.storage.git.process import Git, GitLimits, Spawned

@@ -11,8 +11,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from node.ports.object_checker import INDEX_OVER_PACKS
-from node.ports.object_reader import Export
+from node.common.ports.object_checker import INDEX_OVER_PACKS
+from node.common.ports.object_reader import Export
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.storage.git.packs import obsolete_packs

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from dulwich.protocol import pkt_line
 
-from node.ports.errors import DiskRefused, FetchFailed, RepositoryAbsent, StorageError
+from node.common.ports.errors import DiskRefused, FetchFailed, RepositoryAbsent, StorageError
 from node.storage.git import store as store_module
 from node.storage.git.process import Git, GitLimits, Spawned, error_line
 from node.storage.git.read.upload_pack import HELD_BYTES, safe_protocol

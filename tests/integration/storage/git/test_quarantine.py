@@ -15,7 +15,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from node.ports.errors import Busy, DiskFull, PackRefused, PreReceiveFailed
+from node.common.ports.errors import Busy, DiskFull, PackRefused, PreReceiveFailed
 from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.errors import PackRefused
+from node.common.ports.errors import PackRefused
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from node.ports.errors import DiskRefused, RepositoryAbsent, StorageError
+from node.common.ports.errors import DiskRefused, RepositoryAbsent, StorageError
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change, PackRef
 from node.protocol.model.ids import Oid, RefName

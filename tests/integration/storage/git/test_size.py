@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from dulwich.protocol import pkt_line
 
-from node.ports.errors import PackRefused
+from node.common.ports.errors import PackRefused
 from node.protocol.model.ids import Oid
 from node.storage.git.packs.multi_pack_index import write_index
 from node.storage.git.process import GitLimits

@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from node.ports.errors import Busy, DiskRefused, NoAnswer, PackRefused
+from node.cluster.replica.rewrite import write_register
+from node.common.ports.errors import Busy, DiskRefused, NoAnswer, PackRefused
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.names import RepositoryName
-from node.replica.rewrite import write_register
 from node.storage.git.packs import stage as stage_module
 from node.storage.git.packs.packfile import describe_small
 from node.storage.git.packs.stage import SmallPacks

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.object_checker import INDEX_OVER_PACKS, Suspicion
+from node.common.ports.object_checker import INDEX_OVER_PACKS, Suspicion
 from node.storage.git.process import GitLimits
 from node.storage.git.stat_cache import FOREIGN, StatCache
 from node.storage.git.store import DiskObjects

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.errors import PackRefused
-from node.ports.object_checker import Finding
+from node.common.ports.errors import PackRefused
+from node.common.ports.object_checker import Finding
 from node.protocol.model.change import PackRef
 from node.protocol.model.register import Register
 from node.storage.git.store import DiskObjects

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.errors import DiskFull, DiskRefused, StorageError
+from node.common.ports.errors import DiskFull, DiskRefused, StorageError
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal.integrity import wal_guard

@@ -11,12 +11,12 @@ import pytest
 
 from api.app import create_app
 from api.git.smart_http import SmartHttp
-from node.access.rules import Credential
-from node.catalog.restoration import Restoration
-from node.ports.errors import BucketFailed, FileRefused, ReadUnavailable
+from node.cluster.replica.transfer import bucket_copies
+from node.common.ports.errors import BucketFailed, FileRefused, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
-from node.replica.transfer import bucket_copies
+from node.records.access.rules import Credential
+from node.records.catalog.restoration import Restoration
 from node.storage.s3.client import Retries
 from tests.support.asgi import ask
 from tests.support.fakes.s3 import Bucket, bucket

@@ -31,9 +31,9 @@ from itertools import compress, count, cycle
 from pathlib import Path
 from typing import Any
 
-from node.client.rest import NodeSilent
-from node.diagnose.drill.load import Lane
-from node.diagnose.drill.push import ZERO, Client, Fate, Pushed, commit
+from node.cli.client.rest import NodeSilent
+from node.cli.diagnose.drill.load import Lane
+from node.cli.diagnose.drill.push import ZERO, Client, Fate, Pushed, commit
 from tests.support.cluster.harness import NODES, Cluster, git
 from tests.support.waiting import wait
 

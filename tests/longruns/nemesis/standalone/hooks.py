@@ -27,12 +27,12 @@ from typing import Any
 
 from standardwebhooks import Webhook, WebhookVerificationError
 
-from node.client.rest import NodeSilent, request
-from node.diagnose.drill.push import ZERO, Fate, commit
-from node.hooks.receivers import ANSWER_S
+from node.cli.client.rest import NodeSilent, request
+from node.cli.diagnose.drill.push import ZERO, Fate, commit
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
+from node.service.delivery.receivers import ANSWER_S
 from tests.longruns.nemesis.standalone.ref_order import RefOrder
 from tests.longruns.nemesis.standalone.request_order import RequestOrder
 from tests.support.cluster.lab import Lab, lab

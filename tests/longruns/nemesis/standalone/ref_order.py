@@ -12,8 +12,8 @@ from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 
-from node.client.rest import NodeSilent, request
-from node.diagnose.drill.push import ZERO, commit
+from node.cli.client.rest import NodeSilent, request
+from node.cli.diagnose.drill.push import ZERO, commit
 from tests.support.waiting import wait
 
 NAMES = [f"acme-ci/web-{number}" for number in range(6)]

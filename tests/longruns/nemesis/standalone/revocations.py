@@ -23,9 +23,9 @@ from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPException
 from typing import Any
 
-from node.client.rest import NodeSilent, request
-from node.deploy.local import processes
-from node.diagnose.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
+from node.cli.client.rest import NodeSilent, request
+from node.cli.deploy.local import processes
+from node.cli.diagnose.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 from tests.support.cluster.lab import Lab, lab
 
 PROMISED_S = 10.0

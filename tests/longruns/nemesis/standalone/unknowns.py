@@ -26,8 +26,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import count, cycle
 
-from node.client.rest import get
-from node.diagnose.drill.push import ZERO, Fate, Pushed, commit
+from node.cli.client.rest import get
+from node.cli.diagnose.drill.push import ZERO, Fate, Pushed, commit
 from tests.support.cluster.lab import Lab, lab
 from tests.support.waiting import wait
 

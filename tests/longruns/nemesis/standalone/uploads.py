@@ -26,7 +26,7 @@ from contextlib import ExitStack, closing, suppress
 from hashlib import sha256
 from itertools import cycle, repeat
 
-from node.client.rest import Connection, NodeSilent
+from node.cli.client.rest import Connection, NodeSilent
 from node.protocol.model.lfs import LargeFile
 from node.service.lfs.small_uploads import SMALL_BYTES_MAX
 from tests.support.cluster.lab import Lab, lab

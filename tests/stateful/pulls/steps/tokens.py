@@ -1,6 +1,6 @@
 """Steps with a token of the repository, and with an account's token that has a limit."""
 
-from node.access.rules import Credential
+from node.records.access.rules import Credential
 from node.service.records.access_edits import TokenRequest
 from tests.stateful.pulls.model import Person, Token
 from tests.stateful.pulls.steps.actions import edited, give_verdict, step, try_to_merge, write

@@ -6,7 +6,7 @@ from copy import deepcopy
 from dataclasses import replace
 from unittest.mock import patch
 
-from node.backup import BackupRun, writing
+from node.cli.backup import BackupRun, writing
 from tests.stateful.cluster import NODES
 from tests.stateful.rights import commands
 from tests.stateful.rights.decisions import Request, allows

@@ -3,7 +3,7 @@ no answer has its token. A mirror lasts for one step, in which the rights change
 
 from urllib.parse import urlencode
 
-from node.hooks.mirrors.tokens import authorization
+from node.common.net.mirror_tokens import authorization
 from tests.stateful.cluster import NODES
 from tests.stateful.rights.decisions import ADMIN, READ, WRITE, caller_of, rank_of
 from tests.stateful.rights.edits import perform

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from api.git.budget import BYTES_MAX, SMALL_BYTES, WAIT_S, Budget, Share
-from node.ports.errors import Busy
+from node.common.ports.errors import Busy
 from tests.support.in_process.runtime import simulated
 
 LARGE = 2 * SMALL_BYTES

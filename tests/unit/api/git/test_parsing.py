@@ -18,7 +18,7 @@ from api.git.push_parser import (
     PushRequestParser,
 )
 from api.git.report_status import remark, report
-from node.ports.errors import Busy, NodeError, PackRefused
+from node.common.ports.errors import Busy, NodeError, PackRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId
 from node.service.write.command import Command, select

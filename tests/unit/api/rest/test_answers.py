@@ -9,12 +9,12 @@ from typing import get_args
 import pytest
 
 from api.rest.answers import time_text
-from node.access.credentials.ssh_keys import Key
-from node.access.credentials.tokens import Token
-from node.access.hooks.hooks import Deleted
-from node.access.records import NOT_EXPORTED, Job, Protection, Record
-from node.access.unfinished import UnfinishedRun
-from node.answers import records
+from node.common.answers import records
+from node.records.access.credentials.ssh_keys import Key
+from node.records.access.credentials.tokens import Token
+from node.records.access.hooks.hooks import Deleted
+from node.records.access.records import NOT_EXPORTED, Job, Protection, Record
+from node.records.access.unfinished import UnfinishedRun
 from tests import ROOT
 
 READER = """from typing import NotRequired, TypedDict

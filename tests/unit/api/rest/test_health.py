@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from api.app import create_app
+from node.cluster.peers.heartbeats import PeerState
 from node.common.platform.machine import Sampler, read_sample
-from node.peers.heartbeats import PeerState
 from tests.support.asgi import ask
 from tests.support.fakes.service import SECOND, FakeService, make_config
 

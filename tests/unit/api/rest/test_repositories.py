@@ -8,14 +8,14 @@ import pytest
 
 from api.addresses import transaction_path
 from api.app import create_app
-from node.access.rules import Credential
 from node.common import timeline
-from node.ports.errors import Busy, DiskRefused
-from node.ports.journal import TransactionRecord
+from node.common.ports.errors import Busy, DiskRefused
+from node.common.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import Base, Outcome, OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import Credential
 from tests.support.asgi import ask
 from tests.support.fakes.service import FakeService, make_config
 

@@ -8,8 +8,8 @@ import pytest
 
 from api.app import bare_app, create_app
 from api.rest import openapi
-from node.access.rules import Credential
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import Credential
 from tests.support.asgi import Answer, ask
 from tests.support.fakes.service import FakeService, make_config
 from tests.support.values.access import FakeAccess, access, user

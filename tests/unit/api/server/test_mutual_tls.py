@@ -10,10 +10,10 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 from api.server.tls import TlsLayer
-from node.crypto import peer_tls
-from node.crypto.keys import public_text
-from node.crypto.peer_tls import ALPN, PeerTls
-from node.crypto.tls import ServerCertificate
+from node.common.crypto import peer_tls
+from node.common.crypto.keys import public_text
+from node.common.crypto.peer_tls import ALPN, PeerTls
+from node.common.crypto.tls import ServerCertificate
 from tests.support.values.certificates import certify
 
 

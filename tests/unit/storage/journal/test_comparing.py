@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.anti_entropy import Bookmark
-from node.ports.errors import DamagedPart, JournalDamaged, StorageError
+from node.common.ports.anti_entropy import Bookmark
+from node.common.ports.errors import DamagedPart, JournalDamaged, StorageError
 from node.protocol.messages import Summary
 from node.protocol.model.ids import Digest, Position, RepoId
 from node.protocol.recovery.hash_tree import HashTree, Leaf

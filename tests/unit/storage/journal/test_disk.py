@@ -15,14 +15,14 @@ from typing import Any
 
 import pytest
 
-from node.ports.errors import (
+from node.common.ports.errors import (
     DataDirectoryInUse,
     DiskFull,
     DiskRefused,
     JournalRefused,
     StorageError,
 )
-from node.ports.journal import TransactionRecord
+from node.common.ports.journal import TransactionRecord
 from node.protocol.consensus.acceptor import WriteVerdict
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import NodeId, RepoId, TxnId

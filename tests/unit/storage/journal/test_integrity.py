@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.ports.errors import DamagedPart
+from node.common.ports.errors import DamagedPart
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import Change

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.errors import StorageError
-from node.ports.journal import Loaded, TransactionRecord
+from node.common.ports.errors import StorageError
+from node.common.ports.journal import Loaded, TransactionRecord
 from node.protocol.consensus.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.consensus.outcome import OutcomeKind, VoterReport
 from node.protocol.consensus.set_aside import Cause, SetAside, harder

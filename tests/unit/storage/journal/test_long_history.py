@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager, closing
 
 import pytest
 
-from node.ports.errors import DamagedPart, JournalDamaged
-from node.ports.integrity import HistoryPlace
+from node.common.ports.errors import DamagedPart, JournalDamaged
+from node.common.ports.integrity import HistoryPlace
 from node.protocol.messages import Moved
 from node.protocol.model.ids import RepoId, TxnId
 from node.protocol.recovery.epochs import MemberState

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from node.ports.errors import DamagedPart, JournalDamaged
+from node.common.ports.errors import DamagedPart, JournalDamaged
 from node.protocol.consensus.acceptor import SnapshotOp, WriteVerdict
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import Change

@@ -10,7 +10,7 @@ from threading import Event
 
 import pytest
 
-from node.ports.errors import DiskRefused, JournalDamaged, StorageError
+from node.common.ports.errors import DiskRefused, JournalDamaged, StorageError
 from node.protocol.model.ids import RepoId
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal import group_commit

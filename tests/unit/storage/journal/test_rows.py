@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from node.ports.errors import DamagedPart, JournalDamaged
-from node.ports.journal import TransactionRecord
+from node.common.ports.errors import DamagedPart, JournalDamaged
+from node.common.ports.journal import TransactionRecord
 from node.protocol.consensus.acceptor import WriteVerdict
 from node.protocol.model.ids import RepoId, TxnId
 from node.protocol.recovery.epochs import MemberState

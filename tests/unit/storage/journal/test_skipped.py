@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.errors import HistorySkipped
-from node.ports.journal import Journal
+from node.common.ports.errors import HistorySkipped
+from node.common.ports.journal import Journal
 from node.protocol.consensus.acceptor import SnapshotOp, WriteVerdict
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.ids import TxnId

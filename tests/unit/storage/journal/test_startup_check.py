@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from node.ports.errors import StorageError
+from node.common.ports.errors import StorageError
 from node.protocol.consensus.acceptor import WriteVerdict
 from node.protocol.model.ids import RepoId
 from node.protocol.recovery.epochs import MemberState

@@ -14,8 +14,17 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from node.access.credentials.tokens import Token
-from node.access.records import (
+from node.cluster.peers.catalog import Catalog
+from node.cluster.replica.damage_signs import DamageSigns
+from node.common.ports.errors import DamagedPart, ListUnreadable
+from node.protocol.consensus.acceptor import SnapshotOp
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.refs import Draft, Ref
+from node.protocol.model.register import Register
+from node.protocol.recovery.snapshot import Snapshot
+from node.records.access.credentials.tokens import Token
+from node.records.access.records import (
     ACCESS_REPOSITORY,
     KEYS_TAG,
     Group,
@@ -24,18 +33,9 @@ from node.access.records import (
     encode,
     tag_of,
 )
-from node.access.state import AccessState as Rights
-from node.catalog.index import Kind, changes_between
-from node.catalog.repositories import Entry, Listing, Lists, Outpost, entry_tag, key_of
-from node.peers.catalog import Catalog
-from node.ports.errors import DamagedPart, ListUnreadable
-from node.protocol.consensus.acceptor import SnapshotOp
-from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID
-from node.protocol.model.refs import Draft, Ref
-from node.protocol.model.register import Register
-from node.protocol.recovery.snapshot import Snapshot
-from node.replica.damage_signs import DamageSigns
+from node.records.access.state import AccessState as Rights
+from node.records.catalog.index import Kind, changes_between
+from node.records.catalog.repositories import Entry, Listing, Lists, Outpost, entry_tag, key_of
 from node.service.access.list_follower import ListFollower, _is_indexed
 from node.storage.journal.journal import SqliteJournal
 from node.storage.list_index import FOLDER, SqliteIndexFile, SqliteIndexFolder

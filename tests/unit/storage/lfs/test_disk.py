@@ -11,8 +11,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from node.ports.errors import DiskFailed, DiskFull, DiskRefused, FileRefused
-from node.ports.stored import as_bytes
+from node.common.ports.errors import DiskFailed, DiskFull, DiskRefused, FileRefused
+from node.common.ports.stored import as_bytes
 from node.storage import page_cache
 from node.storage.lfs import checksums, incoming, outgoing
 from node.storage.lfs.disk import DiskFiles
@@ -34,7 +34,7 @@ def small_steps(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
     """The file is read in three steps of several pieces, which are in the page cache or are not."""
     for name, size in (("STEP_BYTES", 250_000), ("PIECE_BYTES", 30_000)):
         monkeypatch.setattr(outgoing, name, size)
-    monkeypatch.setattr("node.net.bulk.piece_size.BYTES_MIN", 70_000)
+    monkeypatch.setattr("node.common.net.bulk.piece_size.BYTES_MIN", 70_000)
     for module in (incoming, outgoing):
         monkeypatch.setattr(module, "is_cached", lambda *_: request.param == "cached")
 

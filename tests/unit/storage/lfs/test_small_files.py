@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.errors import DiskFailed, FileRefused
-from node.ports.stored import as_bytes
+from node.common.ports.errors import DiskFailed, FileRefused
+from node.common.ports.stored import as_bytes
 from node.storage.lfs.disk import DiskFiles
 from tests.support.in_process.runtime import chunks_of
 from tests.support.values.lfs import file_of

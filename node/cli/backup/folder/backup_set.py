@@ -1,0 +1,530 @@
+"""The backup folder: its layout and manifests. It is a directory, or a prefix in a bucket. This
+module does not communicate with nodes.
+
+    gitquorum-backups-1          an empty file that marks the folder, and in a directory is its lock
+    backups/000007.json          one backup: the public keys, and the snapshot of each repository
+    backups/000005.given-up      a file in place of a protected backup that an operator has removed
+    files/3f/3f9a….snapshot      a repository's value, last change and certificate
+    files/c0/c04e….pack, .idx    as git reads them
+    files/9d/9d41….lfs           a large file
+    files/52/52b7….table         from format 3, the snapshots or the names of a backup with many
+                                 repositories
+    keys.json, files/….keys      with ``--with-keys``: the settings and keys that all nodes share
+    partial/                     files that are being written, and the records of ``notes.py``,
+                                 ``damage.py`` and ``concurrency.py``
+
+An encrypted folder has another marker, and ``secret-check``. Its other names end in ``.age``.
+
+Everything in ``files`` is named by its SHA-256, and gets that name only when it is complete and
+synced. The backup's manifest is written last, so an interrupted backup is never listed, and the
+next one reuses its files.
+
+Each backup has its own format version. An older program refuses a folder's newer backups, but can
+still restore the earlier ones. It ignores fields that it does not know, so an optional field needs
+no new format.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from dataclasses import dataclass, field, replace
+from hashlib import sha256
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+
+from node.cli.backup.destination import Destination
+from node.cli.backup.folder.concurrency import TOMBSTONE, Concurrency, Overtaken
+from node.cli.backup.folder.damage import DamageNotes
+from node.cli.backup.folder.files import Files
+from node.cli.backup.folder.files import file_of as file_of
+from node.cli.backup.folder.records import Damaged as Damaged
+from node.cli.backup.folder.records import Records, reading_errors
+from node.cli.backup.stores.directory import FOLDERS, DirectoryStore
+from node.cli.backup.stores.encryption import Encrypted, Plain
+from node.cli.backup.stores.store import ENCRYPTED_MARKER, MARKER, MARKERS, Store
+from node.cli.client.disk_map import DiskMap
+from node.cli.client.errors import CommandError
+from node.common.ports.errors import BucketUnavailable
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import ORIGIN, Digest, Position, RepoId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.register import Register
+from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.service.read.incomplete import unfinished_command
+from node.service.repositories.snapshot_reports import Signers
+from node.storage import gitignore
+lazy from node.cli.backup.stores.bucket import (
+    BucketStore,  # importing botocore costs time and memory
+)
+
+KEYS = "keys.json"
+SECRET_CHECK = "secret-check"
+OWN_NAMES = (*MARKERS, *FOLDERS, KEYS, SECRET_CHECK + Encrypted.suffix, gitignore.NAME)
+"""All that a backup folder may contain at its top level."""
+FORMAT_MAX = 7
+INLINE_MAX = 5000
+"""A backup with more repositories lists them in tables, and not in its manifest."""
+READS_AT_ONCE = 8
+
+_MANIFEST = re.compile(r"backups/([0-9]{6}|[1-9][0-9]{6,})\.json")
+"""Each number has only one spelling, so no other name can take a manifest's place."""
+
+
+class NewerFormat(Damaged):
+    """A later version of gitquorum has made the backup."""
+
+
+@dataclass(frozen=True, slots=True)
+class Creation:
+    """What the change that created a repository says about its origin."""
+
+    digest: str
+    """The start of the change's digest. It distinguishes repositories that have had the same ID."""
+    restored_from: str = ""
+    """The digest of the saved position from which a restore created the repository."""
+    parent: str = ""
+    """The ID of the repository that was forked or recovered."""
+
+
+@dataclass(frozen=True, slots=True)
+class Outline:
+    """What later runs and pruning need to know about a snapshot."""
+
+    packs: dict[str, int]
+    """The files of the packs and their indexes, with their sizes."""
+    large_files: dict[str, int]
+    unfinished: str = ""
+    """The command that had not finished writing the repository."""
+    never_uploaded: dict[Digest, str] | None = None
+    """``None`` if the packs have not been searched for pointers."""
+
+    @staticmethod
+    def of(register: Register) -> Outline:
+        packs = (files_of(each.pack) for each in register.packs.values())
+        return Outline(
+            {file: size for files in packs for file, size in files.items()},
+            {file_of(file.sha256, "lfs"): file.size_bytes for file in large_files_of(register)},
+            unfinished_command(register) or "",
+        )
+
+    @property
+    def files(self) -> dict[str, int]:
+        return self.packs | self.large_files
+
+
+def large_files_of(register: Register) -> list[LargeFile]:
+    """A backup has no history, so it omits the archives of old access records (K11)."""
+    if register.repository == ACCESS_REPOSITORY.key:
+        return []
+    return [each.file for each in register.files.values()]
+
+
+@dataclass(frozen=True, slots=True)
+class Saved:
+    """One repository in a backup."""
+
+    position: Position
+    snapshot: str
+    """The SHA-256 of the snapshot file."""
+    pointers_listed: bool = False
+    """True if every LFS pointer in the packs refers to an uploaded file.
+    The next backup need not search these packs again."""
+    creation: Creation | None = None
+    """``None`` in the backups of 0.4.0 and earlier, and if the node lacked that part of the
+    history."""
+    outline: Outline | None = None
+    """It saves a request for each repository, so a plain directory does without it."""
+
+
+Reason = Literal["behind", "diverged", "missing", "unfinished", "large files", "unverified"]
+
+
+@dataclass(frozen=True, slots=True)
+class OnlyCopy:
+    """A repository in an earlier backup that has something which the cluster lacks, and which no
+    user has deleted."""
+
+    number: int
+    repository: RepoId
+    name: RepoId
+    position: Position
+    reason: Reason
+    superseded: bool = False
+    """Whether the entry stands for a whole backup that a takeover has left behind."""
+
+    @staticmethod
+    def of_superseded(number: int) -> OnlyCopy:
+        """With this reason, no restore of any release takes anything from the backup unasked."""
+        key = ACCESS_REPOSITORY.key
+        return OnlyCopy(number, key, key, ORIGIN, "unverified", superseded=True)
+
+
+@dataclass(frozen=True, slots=True)
+class Lineage:
+    """How a cluster has taken over a folder (``succession.py``)."""
+
+    predecessors: tuple[str, ...] = ()
+    """The IDs of the clusters that wrote there before."""
+    restored: int = 0
+    """The number of the backup that the cluster was restored from, or 0 if that was not there."""
+    taken_over_at: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Backup:
+    """The result of one backup run."""
+
+    at: str
+    signers: Signers
+    repositories: Mapping[RepoId, Saved]
+    """The saved repositories by id."""
+    missed: dict[RepoId, str]
+    """Maps each unreadable repository to its error.
+    Any earlier snapshot of the repository stays in ``repositories``."""
+    unsure: tuple[RepoId, ...]
+    """Repositories whose saved record may belong to another repository of the same ID. A restore
+    takes only the settings that grant no access. Up to 0.7.0, any record that kept changing during
+    the run was listed."""
+    names: Mapping[RepoId, str] = field(default_factory=dict)
+    """The repository names by id.
+    Empty if the cluster had no list of repositories; each id is then also the name."""
+    outposts: dict[RepoId, tuple[RepoId, str]] = field(default_factory=dict)
+    """Maps each saved outpost to its home repository's id and the outpost's region."""
+    tables: tuple[str, str] | None = None
+    """The SHA-256 digests of the two table files that store the ``repositories`` and ``names``
+    fields, one row per line. ``None`` if both fields are stored in the backup's JSON file."""
+    cluster_id: str = ""
+    lineage: Lineage | None = None
+    only_copies: tuple[OnlyCopy, ...] | None = None
+    """What pruning must keep (``losses.py``).
+    ``None`` if the earlier backups were not compared with the cluster's history."""
+    with_keys: bool = False
+    keys_file: str = ""
+    """The SHA-256 of the saved keys, unless they are in ``keys.json``."""
+    scheduled: bool | None = None
+    """Whether a schedule has made the backup. ``None`` in the backups of 0.9.0 and earlier."""
+    counted: tuple[int, str] | None = field(default=None, compare=False)
+    """The number of repositories and ``contents``, so that a listing need not read the tables."""
+
+    @property
+    def repository_count(self) -> int:
+        """The number of repositories, which is known even if the tables were not read."""
+        if self.counted is None:
+            return len(self.repositories)
+        count, _ = self.counted
+        return count
+
+    @property
+    def contents(self) -> str:
+        """A human-readable summary of the backup's contents."""
+        names = (self.key_of(each) for each in self.repositories if each not in self.outposts)
+        count = sum(not name.startswith(f"{SYSTEM}/") for name in names)
+        summary = "1 repository" if count == 1 else f"{count} repositories"
+        if ACCESS_REPOSITORY.key in self.repositories:
+            summary += " and the accounts"
+        return summary
+
+    @property
+    def unconfirmed(self) -> list[RepoId]:
+        """The names of the repositories that are unsure although they were not missed."""
+        return sorted(self.key_of(key) for key in self.unsure if key not in self.missed)
+
+    def key_of(self, repository: RepoId) -> RepoId:
+        """Returns the repository's name in lower case."""
+        return RepoId(self.names.get(repository, repository).lower())
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """One line in the list of backups."""
+
+    number: int
+    at: str
+    repositories: int
+    contents: str
+    missed: Mapping[RepoId, str]
+    unconfirmed_rights: list[RepoId]
+    cluster_id: str
+    with_keys: bool
+    scheduled: bool | None = None
+
+    @property
+    def is_complete(self) -> bool:
+        return not (self.missed or self.unconfirmed_rights)
+
+
+class _Sealed(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+    sha256: str
+    backup: msgspec.Raw
+    format: int = 1
+
+
+def marker_of(destination: Destination) -> str:
+    return ENCRYPTED_MARKER if destination.secret else MARKER
+
+
+def files_of(pack: PackRef) -> dict[str, int]:
+    """The pack and its index, with their sizes."""
+    return {
+        file_of(pack.sha256, "pack"): pack.size_bytes,
+        file_of(pack.index_sha256, "idx"): pack.index_size_bytes,
+    }
+
+
+def backup_file(number: int) -> str:
+    return f"backups/{number:06}.json"
+
+
+def given_up_file(number: int) -> str:
+    """Returns the record whose existence shows that a backup was removed on purpose."""
+    return f"backups/{number:06}.given-up"
+
+
+class BackupSet:
+    """An open backup folder, for use within ``writing`` or ``reading``.
+    File names are relative to it."""
+
+    def __init__(self, where: Path | Destination) -> None:
+        self.destination = Destination.of(where)
+        secret = self.destination.secret
+        self.plain_path = None if secret else self.destination.path
+        """The directory, if its files are not encrypted. Reading those costs next to nothing."""
+        self.store = _store_of(self.destination)
+        self.encryption = Encrypted(secret) if secret else Plain()
+        self.records = Records(self.store, self.encryption)
+        self.stored = Files(self.store, self.encryption, self.plain_path)
+        self.others = Concurrency(self.store, self.records, self.stored)
+        self.damage = DamageNotes(self.store, self.records, self.stored)
+        self._next_number: int | None = None
+
+    def close(self) -> None:
+        with closing(self.store):
+            self.stored.close()
+
+    def __str__(self) -> str:
+        return str(self.destination)
+
+    @property
+    def quoted(self) -> str:
+        """The folder as arguments of a printed command."""
+        return self.destination.quoted
+
+    def numbers(self) -> list[int]:
+        """Returns the numbers of the backups, oldest first."""
+        return [number for number, written_at in self.slots().items() if written_at is not None]
+
+    def slots(self) -> dict[int, float | None]:
+        """Maps the numbers that are taken, in order, to when the store received their manifests.
+        A tombstone has no time."""
+        found = {
+            int(match[1]): None if entry.size_bytes == len(TOMBSTONE) else entry.modified_at
+            for entry in self.records.entries("backups")
+            if (match := _MANIFEST.fullmatch(entry.name))
+        }
+        return dict(sorted(found.items()))
+
+    def newest_first(self, below: int | None = None) -> Iterator[tuple[int, Backup]]:
+        """Yields the backups that can be read, with their numbers."""
+        for number in reversed(self.numbers()):
+            if below is None or number < below:
+                with suppress(Damaged):
+                    yield number, self.backup(number)
+
+    def only_copies(self, backup: Backup) -> Iterator[OnlyCopy]:
+        """Yields the only copies that ``backup`` lists, except those that were given up. If the
+        file of a listed backup has disappeared, the newest earlier backup of the repository takes
+        its place."""
+        if not backup.only_copies:
+            return
+        numbers = self.numbers()
+        given_up = self.given_up()
+        for copy in backup.only_copies:
+            if copy.number in numbers:
+                yield copy
+            elif not copy.superseded and given_up_file(copy.number) not in given_up:
+                for number, earlier in self.newest_first(copy.number):
+                    saved = earlier.repositories.get(copy.repository)
+                    if saved:
+                        name = earlier.key_of(copy.repository)
+                        yield replace(copy, number=number, name=name, position=saved.position)
+                        break
+
+    def given_up(self) -> set[str]:
+        """Returns those results of ``given_up_file`` that exist."""
+        names = (each.name for each in self.records.entries("backups"))
+        return {name for name in names if name.endswith(".given-up")}
+
+    def summaries(self, damaged: dict[int, Damaged] | None = None) -> list[Summary]:
+        """Returns the backups that can be read, oldest first. The others go to ``damaged``."""
+        found = []
+        threads = ThreadPoolExecutor(READS_AT_ONCE)
+        try:
+            reads = {
+                each: threads.submit(self.manifest, backup_file(each)) for each in self.numbers()
+            }
+            for number in list(reads):
+                try:
+                    found.append(self._summary(number, reads.pop(number).result()))
+                except Damaged as error:
+                    if damaged is not None and number in self.numbers():
+                        damaged[number] = error
+        finally:
+            threads.shutdown(cancel_futures=True)
+        return found
+
+    def _summary(self, number: int, manifest: Backup) -> Summary:
+        count, contents = manifest.counted or _counted(self.with_tables(manifest))
+        named = manifest
+        if manifest.unconfirmed:
+            with suppress(Damaged):  # the IDs will do
+                named = self.with_tables(manifest)
+        return Summary(
+            number=number,
+            at=manifest.at,
+            repositories=count,
+            contents=contents,
+            missed=manifest.missed,
+            unconfirmed_rights=named.unconfirmed,
+            cluster_id=manifest.cluster_id,
+            with_keys=manifest.with_keys,
+            scheduled=manifest.scheduled,
+        )
+
+    def backup(self, number: int) -> Backup:
+        """Raises ``Damaged``."""
+        return self.with_tables(self.manifest(backup_file(number)))
+
+    def manifest(self, record: str) -> Backup:
+        """Returns a backup without what its tables have. Raises ``Damaged``."""
+        file = self.records.stored_name(record)
+        try:
+            sealed = msgspec.json.decode(self.records.read(record), type=_Sealed)
+            if sealed.format > FORMAT_MAX:
+                raise NewerFormat(
+                    file, f"has format {sealed.format}, which needs a newer version of gitquorum"
+                )
+            if sha256(sealed.backup).hexdigest() == sealed.sha256:
+                return msgspec.json.decode(sealed.backup, type=Backup)
+        except (msgspec.DecodeError, UnicodeError) as error:
+            raise Damaged(file, f"cannot be read: {error}") from error
+        raise Damaged(file, "does not match its checksum")
+
+    def with_tables(self, manifest: Backup) -> Backup:
+        """Raises ``Damaged``."""
+        if not manifest.tables:
+            return manifest
+        repositories, names = manifest.tables
+        return replace(
+            manifest, repositories=self._table(repositories, Saved), names=self._table(names, str)
+        )
+
+    def _table[Value](self, digest: str, kind: type[Value]) -> Mapping[RepoId, Value]:
+        file = file_of(digest, "table")
+        rows = map(msgspec.json.Decoder(tuple[RepoId, kind]).decode, self.lines(file))  # type: ignore[valid-type]
+        try:
+            return DiskMap(kind, rows)
+        except (msgspec.DecodeError, UnicodeError) as error:
+            raise Damaged(self.stored.stored_name(file), f"cannot be read: {error}") from error
+
+    def _put_table(self, table: Mapping[RepoId, object]) -> str:
+        return self.put((msgspec.json.encode(row) + b"\n" for row in table.items()), "table")
+
+    def files(self) -> Iterator[str]:
+        """Yields the stored names of all files that could belong to a backup."""
+        return (each.name for each in self.stored.entries())
+
+    def has(self, wanted: PackRef | LargeFile) -> bool:
+        """Whether the files exist with the expected sizes. Only suspected ones are read."""
+        return all(self.stored.has(file, size) for file, size in _sizes(wanted).items())
+
+    def can_reuse(self, wanted: PackRef | LargeFile) -> bool:
+        """Like ``has``, for a new backup that will then refer to the files."""
+        return all(self.stored.can_reuse(file, size) for file, size in _sizes(wanted).items())
+
+    def lines(self, file: str) -> Iterator[bytes]:
+        """Verifies a file's checksum, and then yields its lines. Raises ``Damaged``."""
+        path = self.stored.local(file)
+        with reading_errors(file), path.open("rb") as opened:
+            yield from opened
+
+    def put(
+        self, chunks: Iterable[bytes], kind: str, expected: str = "", size_bytes: int = 0
+    ) -> str:
+        """Stores a file, unless its SHA-256 differs from ``expected``.
+        Returns the actual SHA-256."""
+        return self.stored.put(chunks, kind, expected, size_bytes)
+
+    def begin(self) -> None:
+        """Chooses the number of a new backup. It must precede the reading of the last one."""
+        self._next_number = max(self.slots(), default=0) + 1
+        self.damage.load()
+        if self.store.is_shared:
+            self.stored.relied_on.clear()
+            self.others.look()
+
+    def add(self, backup: Backup) -> int:
+        """Syncs the backup's files, and then publishes the backup. Returns the backup's number.
+        Raises ``Overtaken``."""
+        number = self._next_number or max(self.slots(), default=0) + 1
+        self._next_number = None
+        backup = replace(backup, counted=_counted(backup))
+        if len(backup.repositories) > INLINE_MAX or not self.plain_path:
+            tables = self._put_table(backup.repositories), self._put_table(backup.names)
+            backup = replace(backup, repositories={}, names={}, tables=tables)
+        else:
+            backup = replace(
+                backup,
+                repositories=dict(backup.repositories.items()),
+                names=dict(backup.names.items()),
+            )
+        self.store.sync("files")
+        content = msgspec.json.encode(backup)
+        sealed = _Sealed(sha256(content).hexdigest(), msgspec.Raw(content), FORMAT_MAX)
+        self._publish(number, msgspec.json.encode(sealed))
+        self.store.sync("backups")
+        return number
+
+    def _publish(self, number: int, manifest: bytes) -> None:
+        """The manifest's request is not retried, because its first success may have been pruned."""
+        if self.store.is_shared:
+            self.others.claim(number, manifest)
+            if max(self.slots(), default=0) >= number:
+                raise Overtaken
+        try:
+            if self.records.create(backup_file(number), manifest, retry=False):
+                return
+        except BucketUnavailable:
+            with suppress(Damaged):
+                if self.records.read(backup_file(number)) == manifest:
+                    return
+        raise Overtaken
+
+    def check_writable(self) -> None:
+        """Raises ``CommandError`` if backups here could overwrite each other."""
+        if self.store.is_shared:
+            with suppress(FileExistsError):
+                with self.store.creating(marker_of(self.destination), 0):
+                    pass
+                raise CommandError(
+                    f"{self} ignores conditional writes (If-None-Match), so one backup could "
+                    "overwrite another: use a newer version of the S3 server, or another one"
+                )
+
+
+def _counted(backup: Backup) -> tuple[int, str]:
+    return len(backup.repositories), backup.contents
+
+
+def _sizes(wanted: PackRef | LargeFile) -> dict[str, int]:
+    if isinstance(wanted, PackRef):
+        return files_of(wanted)
+    return {file_of(wanted.sha256, "lfs"): wanted.size_bytes}
+
+
+def _store_of(destination: Destination) -> Store:
+    if destination.path:
+        return DirectoryStore(destination.path)
+    return BucketStore(destination)

@@ -1,0 +1,114 @@
+"""Checks of Git LFS: files that were never uploaded, and the upload limit of a proxy."""
+
+import time
+from contextlib import closing, suppress
+from functools import partial
+
+from node.cli.client.errors import CommandError
+from node.cli.client.repositories import (
+    LIST_MAX,
+    UPLOAD_ADVICE,
+    list_repos,
+    path_of,
+    repository_name,
+)
+from node.cli.client.rest import Connection, NodeSilent, at_once, get
+from node.cli.deploy.local.home import Cluster, Home
+from node.cli.deploy.public_url import public_url_of
+from node.cli.deploy.remote_home import RemoteHome
+from node.cli.diagnose.doctor.statuses import Statuses
+from node.common.answers.repositories import MissingFilePage
+from node.common.text.wording import counted
+from node.service.checks.check import Check
+
+SEARCH_S = 3.0
+"""The time limit for the whole search for missing files. Nodes cache results for the next run."""
+REQUEST_S = 3.0
+"""The time limit for a single request."""
+REPOSITORIES_SHOWN = 50
+
+
+def never_uploaded(statuses: Statuses) -> list[Check]:
+    """Reports repositories whose commits point to large files that were never uploaded (L4). If any
+    node is not ready, the search is skipped, because it would delay the recovery advice and add
+    load to the other nodes."""
+    url = next((node.url for node, state in statuses.items() if state["ready"]), None)
+    if url is None or not all(
+        state["ready"] or state.get("seen_by") for state in statuses.values()
+    ):
+        return []
+    try:
+        listed, more = list_repos(url, LIST_MAX)
+    except NodeSilent, CommandError:  # the other checks report a node that cannot answer
+        return []
+    ask = partial(_missing_in, url, time.monotonic() + SEARCH_S)
+    answers = at_once(ask, [each["repo_id"] for each in listed])
+    lacking = [each for each in answers if not isinstance(each, bool) and each["count"]]
+    lacking.sort(key=lambda each: not each["undeliverable"])
+    checks = [_never_uploaded(each) for each in lacking[:REPOSITORIES_SHOWN]]
+    if hidden := len(lacking[REPOSITORIES_SHOWN:]):
+        detail = f"{counted(hidden, 'more repository lacks', 'more repositories lack')} large files"
+        checks.append(Check("large files", "note", detail, "gitquorum lfs missing"))
+    if more or not all(each if isinstance(each, bool) else each["complete"] for each in answers):
+        checks.append(
+            Check(
+                "large files",
+                "note",
+                "not every repository was searched for missing files",
+                "gitquorum lfs missing",
+            )
+        )
+    return checks
+
+
+def _missing_in(url: str, deadline_at: float, name: str) -> MissingFilePage | bool:
+    """Without a page, returns whether the repository was deleted."""
+    with suppress(NodeSilent):
+        if time.monotonic() < deadline_at:
+            answer = get(url, f"{path_of(repository_name(name))}/missing-files?limit=1", REQUEST_S)
+            return answer.body_as(MissingFilePage) if answer.ok else answer.status == 404
+    return False
+
+
+def _never_uploaded(found: MissingFilePage) -> Check:
+    """Reports missing uploads as a mere note, because any client with push access can cause them.
+    They also keep appearing if a repository stores its large files on another server, even after an
+    operator has accepted the loss."""
+    name = repository_name(found["repo_id"])
+    if lost := found["undeliverable"]:
+        detail = f"{name} has lost {counted(lost, 'large file')}"
+        return Check(
+            "large files", "problem", detail, UPLOAD_ADVICE, (f"gitquorum lfs missing {name}",)
+        )
+    detail = f"{name} lacks {counted(found['count'], 'large file')} that its commits point to"
+    if found["obstacle"]:
+        return Check("large files", "note", detail, f"{UPLOAD_ADVICE}; {found['obstacle']}")
+    fix = f"{UPLOAD_ADVICE}; only if they are lost for good, accept the loss"
+    return Check("large files", "note", detail, fix, (f"gitquorum lfs missing {name} --accept",))
+
+
+def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
+    """Detects a proxy that refuses large requests, as nginx does above 1 MB. The probe looks for
+    status 413."""
+    urls: set[str | None] = {home.url} if isinstance(home, RemoteHome) else set()
+    for node in cluster.nodes:
+        with suppress(ValueError, OSError):  # the configuration check reports these errors
+            urls.add(public_url_of(node.config, node.url))
+    fix = "raise the proxy's limit; see: gitquorum manual run/deploy#behind-a-proxy"
+    return [
+        Check("proxy", "problem", f"{url} refuses an upload of 2 MiB", fix)
+        for url in sorted(filter(None, urls))
+        if _cuts(url)
+    ]
+
+
+def _cuts(url: str) -> bool:
+    with (
+        closing(Connection(url, 3.0)) as connection,
+        suppress(NodeSilent),
+        connection.request(
+            "PUT", "/doctor/doctor.git/info/lfs/probe", {}, bytes(2 * 1024**2)
+        ) as response,
+    ):
+        return response.status == 413
+    return False

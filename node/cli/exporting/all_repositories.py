@@ -1,0 +1,232 @@
+"""Saves every repository that the caller may read, and lists what it leaves out.
+A wiki is a repository like any other.
+
+An export keeps no record of its progress. Each run compares the folder with the cluster, so a run
+after an interruption fetches only what is missing. One repository's failure does not stop the
+others, unless the disk is full or the node is gone.
+"""
+
+import errno
+from collections.abc import Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import TypedDict
+
+from node.cli.backup import Source
+from node.cli.client.errors import CommandError
+from node.cli.client.progress import Reporter
+from node.cli.client.repositories import (
+    SELFCHECK_REPOSITORY,
+    each_listed,
+    path_of,
+    repository_name,
+    trashed,
+)
+from node.cli.client.rest import (
+    LINEARIZABLE,
+    WHERE_TOKENS_ARE,
+    NodeSilent,
+    authorization,
+    first_alive,
+    get,
+    linearizable_reads,
+)
+from node.cli.client.sending.local import LocalRepository
+from node.cli.exporting import bare
+from node.cli.exporting.folder import MirrorFolder, opened
+from node.cli.exporting.identity import Identified, identity_of
+from node.cli.exporting.large_files import Downloads, Lack, committed_files
+from node.cli.exporting.pulls import save_pulls
+from node.cli.exporting.releases import list_releases, save_releases
+from node.cli.exporting.stored_files import stored_files, unreferenced_files
+from node.common.answers.access import WhoAmI
+from node.common.answers.names import Trashed
+from node.common.answers.repositories import Repository
+from node.common.text.printable import printable
+from node.protocol.model.names import RepositoryName
+from node.records.access.records import ACCESS_REPOSITORY
+
+INTERNAL = (ACCESS_REPOSITORY.key, SELFCHECK_REPOSITORY)
+"""The cluster's own repositories. The first holds the accounts and the hashes of their tokens."""
+NEVER_SAVED = (
+    "accounts, groups, tokens and keys",
+    "rights, protection rules, visibility, topics and quotas",
+    "webhooks and push mirrors",
+    "commit statuses and file locks",
+    "the history of pushes, and commits that no ref reaches",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Saved:
+    """The mirror of one repository after this run."""
+
+    repo_id: str
+    folder: Path
+    new: bool
+    large_files: int
+    releases: int
+    pull_requests: int
+    lacking: dict[str, Lack]
+    unlisted_files: int
+    """The number of stored large files that the caller could not list."""
+    kept: list[Path]
+
+    @property
+    def unsaved_files(self) -> int:
+        return self.unlisted_files + sum(lack.uploaded for lack in self.lacking.values())
+
+
+@dataclass(slots=True)
+class Outcome:
+    folder: Path
+    left_out: list[str]
+    trash: list[Trashed]
+    saved: list[Saved] = field(default_factory=list)
+    failed: dict[str, str] = field(default_factory=dict)
+    """The reason for each repository that was not saved completely."""
+    kept: list[Path] = field(default_factory=list)
+    """What earlier runs have saved, and the cluster no longer shows."""
+
+
+class _Permissions(TypedDict):
+    admin: bool
+
+
+class _Described(Identified):
+    permissions: _Permissions
+
+
+@linearizable_reads()
+def export_all(url: str, path: Path, reporter: Reporter) -> Outcome:
+    """The outcome lists the repositories and files that could not be saved."""
+    who = get(url, "/whoami").require("your credential cannot be checked", WhoAmI)
+    is_admin = who["cluster_admin"]
+    is_anonymous = not (is_admin or who["account"])
+    names = _names(url, is_admin=is_admin)
+    if is_anonymous and not names:
+        raise CommandError(f"you are not signed in, and no repository is public {WHERE_TOKENS_ARE}")
+    trash = [] if is_anonymous else list(trashed(url))
+    with opened(path, reporter) as folder:
+        outcome = Outcome(path, _left_out(who), trash)
+        _save_each(url, names, folder, outcome, reporter, is_admin=is_admin)
+        shown = {each.folder for each in outcome.saved}
+        shown |= {folder.path_of(repository_name(name)) for name in outcome.failed}
+        outcome.kept += (each for each in folder.mirrors if each not in shown)
+    return outcome
+
+
+def _names(url: str, *, is_admin: bool) -> list[str]:
+    """``/repos`` is a local read, which may lack the newest repositories.
+    A cluster admin can also ask a majority, whose list may include deleted ones."""
+    names = {each["repo_id"].lower() for each in each_listed(url)}
+    if is_admin:
+        with closing(Source(url)) as source:
+            others = set[str](source.names().values()) - names
+        names |= {each for each in others if get(url, f"/repos/{each}").status != 404}
+    return sorted(names.difference(INTERNAL))
+
+
+def _left_out(who: WhoAmI) -> list[str]:
+    lines: list[str] = []
+    if not who["cluster_admin"]:
+        lines += (
+            f"repositories that {who['name']} may not read; a cluster admin can save them all",
+            f"draft releases of repositories to which {who['name']} may not push",
+            f"repositories in the trash that {who['name']} may not undelete",
+        )
+    return [*lines, *NEVER_SAVED]
+
+
+def _save_each(
+    url: str,
+    names: Sequence[str],
+    folder: MirrorFolder,
+    outcome: Outcome,
+    reporter: Reporter,
+    *,
+    is_admin: bool,
+) -> None:
+    for number, name in enumerate(names, 1):
+        reporter.progress(f"saving {name} ({number:,} of {len(names):,})")
+        try:
+            saved = _save(url, name, folder, reporter, is_admin=is_admin)
+        except (CommandError, NodeSilent, OSError) as error:
+            reporter.warning(printable(f"{name}: {error}"))
+            outcome.failed[name] = str(error)
+            obstacle = _obstacle(url, error)
+            if obstacle:
+                outcome.failed |= dict.fromkeys(names[number:], f"not tried, because {obstacle}")
+                return
+        else:
+            outcome.saved.append(saved)
+            outcome.kept += saved.kept
+
+
+def _obstacle(url: str, error: Exception) -> str:
+    """Returns why the remaining repositories would fail too, or an empty string."""
+    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return "the disk is full"
+    if isinstance(error, NodeSilent):
+        try:
+            first_alive([url])
+        except CommandError:
+            return "the node does not answer"
+    return ""
+
+
+def _save(
+    url: str, name: str, folder: MirrorFolder, reporter: Reporter, *, is_admin: bool
+) -> Saved:
+    stored = get(url, path_of(repository_name(name))).require("it cannot be read", Repository)
+    if command := stored["unfinished"]:
+        raise CommandError(f"it is incomplete, because '{command}' has not finished writing it")
+    repository = repository_name(stored["repo_id"])
+    described = _describe(url, repository)
+    identity = identity_of(described)
+
+    # The header also keeps the requests away from outposts, which may lag.
+    headers = {**authorization(url), **LINEARIZABLE}
+    source = bare.remote_of(url, repository, headers, quiet=True)
+    new = folder.place(repository, identity, partial(bare.clone, source))
+    target = folder.path_of(repository)
+    copy = LocalRepository(target)
+    bare.follow_format(copy, stored)
+    if not new:
+        bare.fetch(source, copy)
+    bare.fetch_withheld(source, copy, stored, reporter)
+    bare.follow(copy, url, stored)
+
+    downloads = Downloads(url, repository, headers, copy, reporter)
+    downloads.save(committed_files(copy))
+    releases = list_releases(url, repository)
+    kept = save_releases(releases, target, downloads)
+    pulls = save_pulls(url, repository, target, reporter)
+
+    stored_count = stored["large_files"]
+    if is_admin and stored_count:
+        downloads.save(downloads.unasked(stored_files(url, repository)))
+    elif described["permissions"]["admin"] and stored_count > downloads.uploaded_count:
+        downloads.save(downloads.unasked(unreferenced_files(url, repository)))
+    unlisted = 0 if is_admin else max(stored_count - downloads.uploaded_count, 0)
+
+    # A node answers for the files of a deleted repository as if they had never been uploaded.
+    if identity_of(_describe(url, repository)) != identity:
+        raise CommandError("another repository has taken its name while it was being saved")
+    return Saved(
+        repo_id=str(repository),
+        folder=target,
+        new=new,
+        large_files=downloads.saved_count,
+        releases=len(releases),
+        pull_requests=pulls.total,
+        lacking=downloads.lacking,
+        unlisted_files=unlisted,
+        kept=kept + pulls.kept,
+    )
+
+
+def _describe(url: str, repository: RepositoryName) -> _Described:
+    return get(url, f"/api/v3{path_of(repository)}").require("it cannot be read", _Described)

@@ -1,0 +1,356 @@
+"""Sends HTTP requests to the source server of an import. Follows pagination, repeats a request that
+may succeed later, and waits when it hits a rate limit.
+
+The token is sent only to URLs that are built from the user's argument, and to redirects that stay
+on the same origin. Only the query string of a ``Link`` header is used. Like git, this module takes
+its proxy from the environment.
+
+References: "Rate limits for the REST API" (GitHub), "User and IP rate limits" (GitLab), "API Usage"
+(Gitea).
+"""
+
+import json
+import re
+import socket
+import threading
+import time
+from base64 import b64encode
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from email.utils import parsedate_to_datetime
+from ssl import SSLCertVerificationError
+from urllib.parse import urljoin, urlsplit
+
+import msgspec
+from urllib3 import BaseHTTPResponse, HTTPHeaderDict, PoolManager, ProxyManager
+from urllib3.exceptions import HTTPError, LocationValueError
+
+from node.cli.client.connection.pools import cause_of
+from node.cli.client.errors import CommandError, Exit
+from node.cli.client.progress import Reporter
+from node.cli.client.repositories import next_page
+from node.cli.client.rest import silence
+from node.common.backoff import Backoff
+from node.common.net.proxies import BadProxy, proxy_options
+from node.common.net.tls import shared_context
+
+TOKEN_VARIABLE = "GITQUORUM_SOURCE_TOKEN"
+TIMEOUT_S = 60.0
+TRIES = 6
+PAGES_MAX = 2000
+WAIT_S_MAX = 3700.0
+"""GitHub's limits are reset every hour."""
+AFTER_ERROR = Backoff(1.0, WAIT_S_MAX)
+"""The waits after a server error."""
+AFTER_LIMIT = Backoff(60.0, WAIT_S_MAX)
+"""The waits after a rate limit that has no reset time. GitHub recommends a minute."""
+MESSAGE_LENGTH_MAX = 300
+ANSWER_BYTES_MAX = 64 * 1024**2
+REFS_BYTES_MAX = 1000
+REDIRECTS = (301, 302, 303, 307, 308)
+
+
+class Interrupted(Exception):
+    """A request has failed in a way that a repetition may cure."""
+
+
+class ListTooLong(CommandError):
+    """The source refuses a later page.
+    GitHub lists only a repository's newest 1,000 or 10,000 releases."""
+
+
+@dataclass(frozen=True, slots=True)
+class Response:
+    url: str
+    status: int
+    headers: HTTPHeaderDict
+    body: bytes
+
+    @property
+    def reason(self) -> str:
+        """The status, with the server's message or the target of its redirect."""
+        message = (
+            self.headers.get("Location")
+            and f"a redirect to {self.headers['Location'].partition('?')[0]}"
+        )
+        with suppress(ValueError, AttributeError):
+            problem = json.loads(self.body)
+            message = (
+                problem.get("message")
+                or problem.get("error_description")
+                or problem.get("error")
+                or message
+            )
+        return f"HTTP {self.status}" + (
+            f" ({str(message)[:MESSAGE_LENGTH_MAX]})" if message else ""
+        )
+
+    @property
+    def media_type(self) -> str:
+        return self.headers.get("Content-Type", "").partition(";")[0].strip().lower()
+
+    @property
+    def is_advertisement(self) -> bool:
+        """Whether this is the first answer of a clone. A sign-in page may also have status 200."""
+        return (
+            self.status == 200 and self.media_type == "application/x-git-upload-pack-advertisement"
+        )
+
+    @property
+    def has_refs(self) -> bool:
+        return bool(re.search(rb"[0-9a-f]{40} (HEAD|refs/)", self.body))
+
+    def refusal(self) -> CommandError:
+        return CommandError(f"{self.url.partition('?')[0]} returned {self.reason}")
+
+    def decoded[Item](self, shape: type[Item], what: str) -> Item:
+        try:
+            return msgspec.json.decode(self.body, type=shape)
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise CommandError(f"{self.url} is not {what}: {error}") from error
+
+
+IsFinal = Callable[[Response], bool]
+"""Tells that an error is the source's real answer, although its status suggests a repetition."""
+
+
+class SourceApi:
+    """A thread-safe API client.
+    Setting the ``stopping`` event makes any wait raise ``KeyboardInterrupt``."""
+
+    def __init__(
+        self,
+        token: str,
+        reporter: Reporter,
+        stopping: threading.Event,
+        *,
+        user: str | None = None,
+        ca: str = "",
+    ) -> None:
+        """With ``user``, the token is that account's password. ``ca`` has further trusted
+        certificates for ``get`` and ``query``, as PEM."""
+        self.token = token
+        self._user = user
+        self._ca = ca
+        self._reporter = reporter
+        self._stopping = stopping
+
+    @property
+    def authorization(self) -> dict[str, str]:
+        if self._user is not None:
+            return self._basic(self._user)
+        return {"Authorization": f"Bearer {self.token}"} if self.token else {}
+
+    def _basic(self, user: str) -> dict[str, str]:
+        encoded = b64encode(f"{user}:{self.token}".encode(errors="surrogateescape")).decode()
+        return {"Authorization": f"Basic {encoded}"} if self.token else {}
+
+    def get(self, url: str) -> Response:
+        return self.patiently(
+            lambda: _get_json(url, {"Accept": "application/json", **self.authorization}, self._ca)
+        )
+
+    def query(self, url: str, body: object) -> Response:
+        """Posts a GraphQL query. It changes nothing, so it is repeated like a GET."""
+        headers = {"Content-Type": "application/json", **self.authorization}
+        return self.patiently(
+            lambda: _get(url, headers, ANSWER_BYTES_MAX, msgspec.json.encode(body), self._ca)
+        )
+
+    def get_moved(self, url: str) -> Response:
+        """Like ``get``, but follows one redirect within the same origin, as for a renamed
+        repository."""
+        found = self.get(url)
+        target = urljoin(url, found.headers.get("Location", ""))
+        return (
+            self.get(target)
+            if found.status in REDIRECTS and origin_of(target) == origin_of(url)
+            else found
+        )
+
+    def items[Item](self, first: Response, shape: type[Item], what: str) -> Iterator[Item]:
+        """Yields the items of the first page and of all later pages. An empty page is not the end,
+        because Gitea filters after paging."""
+        page = first
+        seen = {first.url}
+        while page.status == 200:
+            yield from page.decoded(list[shape], f"a list of {what}")  # type: ignore[valid-type]
+            link = next_page(page.headers.get("Link"))
+            if link is None:
+                return
+            url = f"{first.url.partition('?')[0]}?{link.partition('?')[2]}"
+            if url in seen or len(seen) == PAGES_MAX:
+                raise CommandError(
+                    f"the list at {first.url} has not ended after {len(seen):,} pages"
+                )
+            seen.add(url)
+            page = self.get(url)
+        kind = ListTooLong if page.status == 422 and page is not first else CommandError
+        raise kind(f"{page.url} returned {page.reason}")
+
+    def items_if_any[Item](self, first: Response, shape: type[Item], what: str) -> Iterator[Item]:
+        """Like ``items``, for a route that some versions or editions of the host lack."""
+        return iter(()) if first.status == 404 else self.items(first, shape, what)
+
+    def begin_clone(self, clone_url: str, user: str, is_final: IsFinal | None = None) -> Response:
+        """Sends the first request of a clone with the token, and returns the beginning of the
+        answer."""
+        return self._advertisement(clone_url, self._basic(user), is_final)
+
+    def allows_anonymous_clone(self, clone_url: str) -> bool:
+        return self._advertisement(clone_url, {"Git-Protocol": "version=2"}).is_advertisement
+
+    def refuses_guests(self, url: str) -> bool:
+        return self.patiently(lambda: _get(url, {}, REFS_BYTES_MAX)).status in (401, 403)
+
+    def _advertisement(
+        self, clone_url: str, headers: Mapping[str, str], is_final: IsFinal | None = None
+    ) -> Response:
+        url = f"{clone_url}/info/refs?service=git-upload-pack"
+        return self.patiently(lambda: _get(url, headers, REFS_BYTES_MAX), is_final)
+
+    def patiently(
+        self, attempt: Callable[[], Response], is_final: IsFinal | None = None
+    ) -> Response:
+        """Repeats ``attempt`` until its response is final, at most ``TRIES`` times."""
+        for tried in range(TRIES):
+            try:
+                response = attempt()
+            except Interrupted as error:
+                problem = str(error)
+                wait_s = AFTER_ERROR.after_failures(tried + 1)
+            else:
+                asked_s = wait_for(response, tried)
+                if asked_s is None or (is_final and is_final(response)):
+                    return response
+                problem = str(response.refusal())
+                wait_s = asked_s
+            if tried == TRIES - 1 or wait_s > WAIT_S_MAX:
+                break
+            self.pause(problem, wait_s)
+        raise CommandError(f"{problem}; try again later", Exit.UNAVAILABLE)
+
+    def pause(self, problem: str, wait_s: float) -> None:
+        self._reporter.progress(f"{problem}; trying again in {wait_s:,.0f} s")
+        if self._stopping.wait(wait_s):
+            raise KeyboardInterrupt
+
+
+def wait_for(response: Response, tried: int) -> float | None:
+    """Returns the seconds to wait before the request is repeated, or ``None`` if the response is
+    final."""
+    headers = response.headers
+    is_error = response.status == 408 or (response.status >= 500 and response.status != 501)
+    if not (is_error or response.status in (403, 429)):
+        return None
+    after = headers.get("Retry-After", "")
+    if after.isdecimal():
+        return float(after)
+    # Rate limits expire according to the server's clock.
+    now = _time_of(headers.get("Date", "")) or time.time()
+    retry_at = _time_of(after)
+    if retry_at:
+        return max(retry_at - now, 0) + 1
+    # GitHub uses the first prefix, and GitLab uses the second.
+    for prefix in ("X-RateLimit", "RateLimit"):
+        reset_at = headers.get(f"{prefix}-Reset", "")
+        if headers.get(f"{prefix}-Remaining") == "0" and reset_at.isdecimal():
+            return max(float(reset_at) - now, 0) + 1
+    if is_error:
+        return AFTER_ERROR.after_failures(tried + 1)
+    if response.status == 429 or b"rate limit" in response.body.lower():
+        return AFTER_LIMIT.after_failures(tried + 1)
+    return None
+
+
+def _time_of(date: str) -> float | None:
+    try:
+        return parsedate_to_datetime(date).timestamp()
+    except ValueError:
+        return None
+
+
+def origin_of(url: str) -> tuple[str, str]:
+    parts = urlsplit(url)
+    return parts.scheme, parts.netloc.lower().removesuffix(
+        ":443" if parts.scheme == "https" else ":80"
+    )
+
+
+def _get_json(url: str, headers: Mapping[str, str], ca: str) -> Response:
+    found = _get(url, headers, ANSWER_BYTES_MAX, ca=ca)
+    if len(found.body) == ANSWER_BYTES_MAX:
+        raise CommandError(f"the answer of {url} exceeds {ANSWER_BYTES_MAX >> 20} MiB")
+    if (
+        found.status == 200
+        and "Content-Length" not in found.headers
+        and found.body.lstrip()[:1] in b"[{"
+    ):
+        try:
+            msgspec.json.decode(found.body, type=msgspec.Raw)
+        except msgspec.DecodeError as error:
+            # Without a length, only the content shows that the connection ended early.
+            raise Interrupted(f"the answer of {url.partition('?')[0]} is incomplete") from error
+    return found
+
+
+def _get(
+    url: str, headers: Mapping[str, str], bytes_max: int, body: bytes | None = None, ca: str = ""
+) -> Response:
+    with opened(url, headers, body, ca) as response:
+        return Response(url, response.status, response.headers, read(url, response, bytes_max))
+
+
+def opened(
+    url: str, headers: Mapping[str, str], body: bytes | None = None, ca: str = ""
+) -> BaseHTTPResponse:
+    """Sends one GET, or a POST of ``body``. Like ``read``, it raises ``Interrupted``, or
+    ``CommandError`` if a repetition cannot help."""
+    with _network_errors(url):
+        return _pools(url, ca).urlopen(
+            "GET" if body is None else "POST",
+            url,
+            headers={"User-Agent": "gitquorum-import", "Connection": "close", **headers},
+            body=body,
+            timeout=TIMEOUT_S,
+            retries=False,
+            redirect=False,
+            preload_content=False,
+            decode_content=False,
+        )
+
+
+def _pools(url: str, ca: str) -> PoolManager:
+    via = proxy_options(url, plain=True)
+    tls = shared_context(ca) if url.startswith("https:") else None
+    if not via:
+        return PoolManager(ssl_context=tls)
+    return ProxyManager(via["proxy"], proxy_headers=via.get("proxy_headers"), ssl_context=tls)
+
+
+def read(url: str, response: BaseHTTPResponse, bytes_max: int) -> bytes:
+    """Reads ``bytes_max`` bytes, or fewer at the end of the body."""
+    with _network_errors(url):
+        body = response.read(bytes_max)
+        if len(body) < bytes_max:
+            response.read(1)  # raises if the body has ended early
+    return body
+
+
+@contextmanager
+def _network_errors(url: str) -> Iterator[None]:
+    address = url.partition("?")[0]  # the query may be a signature
+    try:
+        yield
+    except BadProxy as error:
+        raise CommandError(str(error), Exit.USAGE) from error
+    except (LocationValueError, UnicodeError) as error:
+        raise CommandError(f"{address} is not a valid URL") from error
+    except HTTPError as error:
+        cause = cause_of(error)
+        problem = str(silence(address, cause, sent=True))
+        is_unknown = isinstance(cause, socket.gaierror) and cause.errno == socket.EAI_NONAME
+        if is_unknown or isinstance(cause, SSLCertVerificationError):
+            raise CommandError(problem, Exit.UNAVAILABLE) from error
+        raise Interrupted(problem) from error

@@ -1,0 +1,107 @@
+"""Asks GitHub's GraphQL for what REST does not show. Functions raise ``CommandError``."""
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from node.cli.client.errors import CommandError
+from node.cli.importing.hosts.api import SourceApi
+from node.cli.importing.hosts.listing import Host
+from node.cli.importing.protection.fields import Json
+from node.cli.importing.protection.merge_queue import MergeQueue
+
+_RULES = """
+query($owner: String!, $name: String!) {
+  repository(owner: $owner, name: $name) {
+    branchProtectionRules(first: 100) {
+      pageInfo { hasNextPage }
+      nodes {
+        pattern
+        requiresDeployments
+        bypassForcePushAllowances(first: 1) { totalCount }
+        matchingRefs(first: 100) { nodes { name } }
+      }
+    }
+  }
+}
+"""
+_QUEUE = """
+query($owner: String!, $name: String!, $branch: String!) {
+  repository(owner: $owner, name: $name) {
+    mergeQueue(branch: $branch) { configuration { mergeMethod } }
+  }
+}
+"""
+_METHODS = """
+query($owner: String!, $name: String!) {
+  repository(owner: $owner, name: $name) {
+    allow_merge_commit: mergeCommitAllowed
+    allow_squash_merge: squashMergeAllowed
+    allow_rebase_merge: rebaseMergeAllowed
+    delete_branch_on_merge: deleteBranchOnMerge
+  }
+}
+"""
+_HIDDEN = "GraphQL does not show that to this token"
+
+
+class ClassicRule(Struct):
+    pattern: str
+    branches: Sequence[str]
+    """Up to 100 of the branches that it protects."""
+    requires_deployments: bool
+    names_force_pushers: bool
+
+
+class Graphql:
+    def __init__(self, api: SourceApi, host: Host, path: str) -> None:
+        self._api = api
+        self._url = f"{host.api.removesuffix('/v3')}/graphql"
+        self._owner, _, self._name = path.partition("/")
+
+    def classic_rules(self) -> list[ClassicRule]:
+        try:
+            rules = self._repository(_RULES)["branchProtectionRules"]
+            if rules["pageInfo"]["hasNextPage"]:
+                raise CommandError("there are more than 100")
+            return list(map(_classic_rule, rules["nodes"]))
+        except (KeyError, TypeError) as error:
+            raise CommandError(_HIDDEN) from error
+
+    def queue_of(self, branch: str) -> MergeQueue | None:
+        queue = self._repository(_QUEUE, branch=branch).get("mergeQueue")
+        if queue is None:
+            return None
+        configuration = queue.get("configuration") or {}
+        return MergeQueue(configuration.get("mergeMethod"))
+
+    def methods(self) -> Json:
+        """Returns the settings under the names that they have in REST."""
+        found = self._repository(_METHODS)
+        return {
+            name: value for name, value in found.items() if name.startswith(("allow_", "delete_"))
+        }
+
+    def _repository(self, query: str, **variables: str) -> Json:
+        """A field that cannot be read is null like one that is not set, so any error counts."""
+        if not self._api.token:
+            raise CommandError("that needs a token")
+        variables |= {"owner": self._owner, "name": self._name}
+        answer = self._api.query(self._url, {"query": query, "variables": variables})
+        if answer.status != 200:
+            raise answer.refusal()
+        match answer.decoded(Json, "an answer of GraphQL"):
+            case {"data": {"repository": dict(found)}, **rest} if not rest.get("errors"):
+                return found
+        raise CommandError(_HIDDEN)
+
+
+def _classic_rule(node: Json) -> ClassicRule:
+    branches = [str(each["name"]) for each in node["matchingRefs"]["nodes"]]
+    force_pushers = node.get("bypassForcePushAllowances") or {}
+    return ClassicRule(
+        str(node["pattern"]),
+        branches,
+        requires_deployments=bool(node.get("requiresDeployments")),
+        names_force_pushers=bool(force_pushers.get("totalCount")),
+    )

@@ -1,0 +1,211 @@
+"""Reads and writes the list of nodes in ``gitquorum/access``, and makes the automatic changes to
+that list.
+
+The first active node that is alive makes these changes. It activates nodes that join or return, and
+marks silent nodes as gone. Two nodes may safely do this at once, because the states are only hints
+for placing copies. Each node publishes its own keys.
+"""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Protocol
+
+import structlog
+from msgspec.structs import replace
+
+from node.cluster.peers.catalog import Edit
+from node.cluster.peers.fencing import Fence
+from node.cluster.replica.parts import ClusterView, Environment
+from node.common.ports.errors import NodeError, TransportError
+from node.protocol.messages import Pong
+from node.protocol.model.ids import NodeId
+from node.protocol.model.reasons import Reason
+from node.protocol.recovery.epochs import MemberState
+from node.records.access.records import SYSTEM, RecordRefused
+from node.records.catalog import node_edits
+from node.records.catalog.node_edits import NodeChangeRefused
+from node.records.catalog.nodes import (
+    LIST_BYTES_MAX,
+    NODES_KEY,
+    NodeList,
+    decode_nodes,
+    encode_nodes,
+)
+from node.records.catalog.repositories import Lists
+
+ANSWER_S = 2.0
+CHECK_S = 5.0
+JOINING_CHECK_S = 0.5
+
+log = structlog.get_logger()
+
+
+class Writer(Protocol):
+    """Writes the lists. ``service/records/writer.py``, in a higher layer, implements it."""
+
+    async def update(self, actor: str, edit: Edit) -> None: ...
+
+
+class NodeListKeeper:
+    def __init__(
+        self, env: Environment, fence: Fence, cluster: ClusterView, writer: Writer
+    ) -> None:
+        self._env = env
+        self._fence = fence
+        self._cluster = cluster
+        self._nodes = cluster.nodes
+        self._writer = writer
+        self._silent_since: dict[NodeId, float] = {}
+        self._blob = b""
+        self._changed = asyncio.Event()
+
+    def on_nodes_changed(self) -> None:
+        self._changed.set()
+
+    def on_lists_changed(self) -> None:
+        blob = self._cluster.catalog.lists.cluster.get(NODES_KEY, b"")
+        if blob != self._blob:
+            self._blob = blob
+            self._changed.set()
+
+    async def refresh(self) -> None:
+        """Loads the list, including every change that was acknowledged before this call.
+        Raises ``NodeError``."""
+        await self._cluster.catalog.refresh()
+        await self._adopt()
+
+    async def change(self, actor: str, edit: Callable[[NodeList], NodeList]) -> None:
+        """Edits the list by compare-and-set, so ``edit`` may run several times.
+        Raises ``NodeError`` or ``edit``'s errors."""
+
+        def write(lists: Lists) -> Mapping[str, bytes]:
+            self._cluster.catalog.require_complete()
+            # After an operator has accepted a loss of history, the stored list may be older than
+            # the list learned from peers.
+            stored = decode_nodes(lists.cluster.get(NODES_KEY, b""))
+            before = self._nodes.current if self._nodes.current.supersedes(stored) else stored
+            after = edit(before)
+            if after == stored:
+                return {}
+            blob = encode_nodes(replace(after, version=max(before.version, stored.version) + 1))
+            if len(blob) > LIST_BYTES_MAX:
+                raise NodeChangeRefused(
+                    f"the list of nodes is full: it can have {LIST_BYTES_MAX} bytes"
+                )
+            return {NODES_KEY: blob}
+
+        await self._writer.update(actor, write)
+        await self._adopt()
+
+    async def _adopt(self) -> None:
+        if self._blob:
+            await self._nodes.adopt(decode_nodes(self._blob))
+
+    async def survey(self) -> dict[NodeId, Pong]:
+        """Pings all peers now, and returns the replies. Peers that do not answer are omitted."""
+        peers = self._cluster.peers
+        pongs = {}
+
+        async def query(peer: NodeId) -> None:
+            with suppress(TransportError):
+                pongs[peer] = await peers.request(
+                    peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S
+                )
+
+        await asyncio.gather(*map(query, self._nodes.others))
+        return pongs
+
+    def obstacle(self, node: NodeId, pongs: Mapping[NodeId, Pong]) -> str:
+        """Returns why a peer cannot accept repositories, or an empty string."""
+        pong = pongs.get(node)
+        if pong is None:
+            reasons = {each.node: each.reason for each in self._cluster.peers.states()}
+            reason = reasons.get(node)
+            return Reason.UNREACHABLE.worded(f"unreachable ({reason})" if reason else "unreachable")
+        if pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
+            return f"it is {pong.member_record.state.value}"
+        if self._nodes.state(node) not in ("joining", "gone"):
+            return ""
+        for peer in self._nodes.current.having("active", "draining"):
+            other = pongs.get(peer)
+            if other is not None and (node in other.unheard or node not in other.members):
+                return Reason.UNREACHABLE.worded(f"{peer} cannot reach it")
+            if (other is not None or peer == self._env.config.me) and peer in pong.unheard:
+                return Reason.UNREACHABLE.worded(f"it cannot reach {peer}")
+        return ""
+
+    # ------------------------------------------------------------ without an operator
+
+    async def run(self) -> None:
+        told = ""
+        while True:
+            self._changed.clear()
+            try:
+                await self._adopt()
+                if self._cluster.catalog.complete and not self._fence.refusal:
+                    await self._check_peers()
+                    await self._publish_keys()
+                told = ""
+            except (NodeError, NodeChangeRefused, RecordRefused) as error:
+                if str(error) != told:
+                    told = str(error)
+                    log.warning("list of nodes not updated", reason=told)
+            pause_s = JOINING_CHECK_S if self._nodes.current.having("joining") else CHECK_S
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause_s if self._nodes.from_list else None):
+                    await self._changed.wait()
+
+    async def _check_peers(self) -> None:
+        current = self._nodes.current
+        now = self._env.clock.now()
+        heard = self._cluster.peers.heartbeats.heard
+        # No node is marked as gone if all peers, or all nodes in its region, are silent. That
+        # suggests a network partition.
+        reached = (
+            {current.region_of(node) for node in (*heard, self._env.config.me)} if heard else ()
+        )
+        silent = {
+            node
+            for node in self._nodes.others
+            if node not in heard and current.region_of(node) in reached
+        }
+        self._silent_since = {node: self._silent_since.get(node, now) for node in silent}
+
+        live = set(current.within(current.home, "active")) - self._cluster.peers.silent
+        if min(live, default=None) != self._env.config.me:
+            return
+        for node in current.having("joining", "gone"):
+            if node in heard and not self.obstacle(node, await self.survey()):
+                await self.change(SYSTEM, partial(node_edits.activate, node=node))
+        for node, since in sorted(self._silent_since.items()):
+            edit = partial(node_edits.mark_gone, node=node)
+            overdue = now - since >= self._env.config.replace_after_s > 0
+            if overdue and edit(self._nodes.current) != self._nodes.current:
+                pongs = await self.survey()
+                if all(node in pong.unheard for pong in pongs.values()):
+                    await self.change(SYSTEM, edit)
+                    log.warning("node marked as gone", peer=node)
+
+    async def _publish_keys(self) -> None:
+        """Copies this node's rotated keys from ``members`` to the node list, because some peers'
+        settings omit this node. Also commits the keys that were replaced while there was no
+        majority (I8)."""
+        me = self._env.config.me
+        listed = self._nodes.current.nodes.get(me)
+        own = self._nodes.records[me]
+        if listed is not None and listed.public_keys:
+            wanted = replace(own, url=listed.url)
+
+            def publish(now: NodeList) -> NodeList:
+                return node_edits.update(now, me, wanted) if now.nodes.get(me) == listed else now
+
+            if listed != wanted:
+                await self.change(SYSTEM, publish)
+                return
+
+        if self._blob:
+            stored = decode_nodes(self._blob)
+            if stored.with_new_keys_of(self._nodes.current) != stored:
+                await self.change(SYSTEM, lambda now: now.with_new_keys_of(self._nodes.current))

@@ -1,1 +1,0 @@
-"""The options and output of ``gitquorum backup`` and ``restore``. ``node.backup`` does the work."""

@@ -1,1 +1,0 @@
-"""Decides which nodes store a repository, and moves the repository to those nodes."""

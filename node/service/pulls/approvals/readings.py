@@ -1,0 +1,130 @@
+"""Remembers which diff each possible reviewer was last shown.
+
+``gh pr review --approve`` names no commit, and may reach another node than ``gh pr diff`` has. So
+the diff is noted in the pull request's record, which costs one write for each reviewer and diff.
+That write is the cluster's own, and nobody sees it: it has no event, and no time of update.
+
+The diff is shown even if that write fails, as on a full disk. Then only this node remembers it.
+"""
+
+from contextlib import suppress
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from node.common.lru_cache import LruCache
+from node.common.ports.errors import NodeError
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.features import Feature
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.records.access.rules import Credential, Right, Who
+from node.records.pulls import people
+from node.records.pulls.commits import Diff
+from node.records.pulls.edits import Edited
+from node.records.pulls.records import READINGS_MAX, Pull, Reading
+from node.service.access.authorizer import Access
+from node.service.metadata.store import MetadataStore
+from node.service.pulls.reads import tip_of
+from node.service.pulls.store import PullStore, written_refs
+from node.service.pulls.writes import Attempt, Caller, PullWriter, Written, as_cluster
+from node.service.routing import require_local
+
+UNWRITTEN_MAX = 10_000
+
+
+class _Unwritten(NamedTuple):
+    shown: Diff
+    recorded: Diff | None
+    """What the record had at that time. If it has something else now, that is newer."""
+
+
+class Readings:
+    def __init__(
+        self, store: PullStore, writer: PullWriter, metadata: MetadataStore, access: Access
+    ) -> None:
+        self._store = store
+        self._writer = writer
+        self._metadata = metadata
+        self._access = access
+        self._unwritten = LruCache[object, _Unwritten](UNWRITTEN_MAX)
+
+    def last_shown(self, register: Register, pull: Pull, login: str) -> Diff | None:
+        recorded = self._recorded(pull, login)
+        unwritten = self._unwritten.get(_key(register.repository, pull, login))
+        return unwritten.shown if unwritten and unwritten.recorded == recorded else recorded
+
+    def _recorded(self, pull: Pull, login: str) -> Diff | None:
+        for each in pull.readings:
+            if people.is_among(self._access.state, login, [each.login]):
+                return Diff(each.fork, each.head)
+        return None
+
+    def are_noted(self, register: Register, pull: Pull, who: Who) -> bool:
+        """Whether this client's account could approve, with any of its credentials. A closed
+        request can be reopened, and its diff does not say that it is closed."""
+        state = self._access.state
+        return (
+            pull.state != "merged"
+            and not self._access.open
+            and Feature.READINGS.allowed_at(state.level)
+            and people.is_account(state, who)
+            and not people.is_among(state, people.login_of(who), [pull.author])
+            and people.may_write(state, people.login_of(who), register.repository)
+            and not state.repository(register.repository).archived
+        )
+
+    async def note(
+        self, name: RepositoryName, by: Credential, pull: Pull, who: Who, diff: Diff
+    ) -> None:
+        """Raises ``Elsewhere`` on a read replica."""
+        reading = Reading(people.login_of(who), diff.fork, diff.head)
+        key = _key(name.key, pull, reading.login)
+        recorded = self._recorded(pull, reading.login)
+        if recorded == diff:
+            self._unwritten.discard(key)
+            return
+
+        async def once(attempt: Attempt) -> Written[None] | None:
+            return await self._write(name, attempt, pull.number, reading)
+
+        self._unwritten.put(key, _Unwritten(diff, recorded))
+        with suppress(NodeError):
+            await require_local(name.key)
+            written = await self._writer.run(Caller(name, by, is_cluster=True), Right.READ, once)
+            if written.outcome is None or written.outcome.kind is OutcomeKind.COMMITTED:
+                self._unwritten.discard(key)
+
+    async def _write(
+        self, name: RepositoryName, attempt: Attempt, number: int, reading: Reading
+    ) -> Written[None] | None:
+        register = attempt.register
+        stored = await self._store.get(register, number)
+        pull = stored.pull
+        if pull.state == "merged" or reading in pull.readings:
+            return Written(None, register, None)
+        state = self._access.state
+        others = [
+            each
+            for each in pull.readings
+            if not people.is_among(state, each.login, [reading.login])
+        ]
+        # Each write records the head, together with who may read it now.
+        tip = tip_of(register, pull.head) if pull.is_open else None
+        head = tip or pull.head_oid
+        edited = Edited(replace(pull, head_oid=head, readings=(*others, reading)[-READINGS_MAX:]))
+
+        await attempt.turns.take_hidden(written_refs(stored, edited, None))
+        prepared = await self._store.prepare(register, attempt.now_ms, stored, edited)
+        outcome = await self._metadata.submit(
+            name, as_cluster, register, prepared.built, atomic=True
+        )
+        if outcome.kind is OutcomeKind.COMMITTED:
+            prepared.remember()
+        return None if outcome.kind is OutcomeKind.REJECTED else Written(None, register, outcome)
+
+
+def _key(repository: RepoId, pull: Pull, login: str) -> object:
+    """A repository that is deleted and created again uses the same numbers."""
+    return repository, pull.number, pull.created_ms, login

@@ -1,0 +1,171 @@
+"""Asks the code owners for a review of what they own.
+
+The request is an ordinary one, so lists, webhooks and mail need not know ``CODEOWNERS``. A write
+that opens a pull request or makes it ready includes the owners. A push knows nothing of pull
+requests, so a write of the cluster follows it. The push's coordinator makes that write. The other
+voters check later, and find nothing to do unless the coordinator has failed.
+"""
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from node.common.backoff import Backoff
+from node.common.ports.errors import Busy, EditRefused, HistorySkipped, NodeError, RepositoryAbsent
+from node.common.tasks import Tasks
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.effects import Apply
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.records.access.rules import Credential, Right
+from node.records.pulls.commits import Commits
+from node.records.pulls.edits import Edited
+from node.records.pulls.records import Pull
+from node.records.pulls.review_requests import with_owners
+from node.service.access.authorizer import Access
+from node.service.pulls.copies import copied_by
+from node.service.pulls.reads import PullReader
+from node.service.pulls.store import OPEN_REFS, Stored
+from node.service.pulls.writes import Attempt, Caller, CommitsFor, PullWriter
+from node.service.read.reads import Consistency, Reads
+
+FIRST_DELAY_S = 0.2
+LATER_DELAY_S = 30.0
+"""How long the other voters wait."""
+RETRIES = Backoff(first_s=1.0, longest_s=60.0)
+ATTEMPTS_MAX = 10
+REPOSITORIES_MAX = 2000
+BRANCHES_MAX = 2000
+"""Beyond so many waiting repositories, or branches of one, a push asks no owner."""
+AT_ONCE = 2
+_CLIENT = "code owners"
+_HEADS = "refs/heads/"
+
+
+class _Batch(NamedTuple):
+    repository: RepoId
+    delay_s: float
+
+
+@dataclass(slots=True)
+class _Pushed:
+    branches: set[str] = field(default_factory=set)
+    version: int = 0
+
+
+class OwnerRequests:
+    def __init__(
+        self,
+        me: NodeId,
+        reads: Reads,
+        reader: PullReader,
+        writer: PullWriter,
+        access: Access,
+        tasks: Tasks,
+        commits_for: CommitsFor,
+    ) -> None:
+        self._me = me
+        self._by = Credential(operator=me)
+        self._reads = reads
+        self._reader = reader
+        self._writer = writer
+        self._access = access
+        self._tasks = tasks
+        self._commits_for = commits_for
+        self._pushed: dict[_Batch, _Pushed] = {}
+        self._slots = asyncio.Semaphore(AT_ONCE)
+
+    async def added_to(self, register: Register, pull: Pull, commits: Commits) -> Pull:
+        """Returns the record with the owners that have not been asked yet. Raises ``NodeError``."""
+        if self._is_on and not pull.draft and self._reader.has_branches(register, pull):
+            with suppress(EditRefused):  # the change is too large
+                ownership = await commits.owners(register, pull.base_oid, pull.head_oid)
+                rules = (each.protection for each in self._reader.rules(register, pull))
+                are_required = any(each.code_owners and each.needs_pull_request for each in rules)
+                return with_owners(
+                    self._access.state,
+                    register.repository,
+                    pull,
+                    ownership,
+                    are_required=are_required,
+                )
+        return pull
+
+    @property
+    def _is_on(self) -> bool:
+        return not self._access.open
+
+    def on_commit(self, effect: Apply) -> None:
+        """Notes the branches that a change has moved. It is called for every change."""
+        register = effect.register
+        has_pulls = any(ref in register.refs for ref in OPEN_REFS)
+        if not (has_pulls and self._me in register.voters.nodes and self._is_on):
+            return
+        branches = [
+            update.ref.removeprefix(_HEADS)
+            for request in effect.change.requests
+            if not copied_by(register, request)
+            for update in request.updates[:BRANCHES_MAX]
+            if update.ref.startswith(_HEADS) and not update.deletes and update.old != update.new
+        ]
+        is_coordinator = effect.certificate and effect.certificate.ballot.node == self._me
+        batch = _Batch(register.repository, FIRST_DELAY_S if is_coordinator else LATER_DELAY_S)
+        if branches and batch not in self._pushed and len(self._pushed) < REPOSITORIES_MAX:
+            self._pushed[batch] = _Pushed()
+            self._tasks.spawn(self._follow(batch))
+        pushed = self._pushed.get(batch)
+        if pushed and len(pushed.branches) < BRANCHES_MAX:
+            pushed.branches.update(branches)
+            pushed.version = register.position.version
+
+    async def _follow(self, batch: _Batch) -> None:
+        """Branches that are pushed while this waits join the batch."""
+        pushed = self._pushed[batch]
+        failures = 0
+        try:
+            while failures < ATTEMPTS_MAX:
+                await asyncio.sleep(RETRIES.after_failures(failures) if failures else batch.delay_s)
+                async with self._slots:
+                    branches = pushed.branches
+                    pushed.branches = set()
+                    failed = await self._ask_all(batch.repository, pushed.version, branches)
+                pushed.branches |= failed
+                failures = failures + 1 if failed else 0
+                if not pushed.branches:
+                    break
+        finally:
+            del self._pushed[batch]
+
+    async def _ask_all(self, repository: RepoId, version: int, branches: set[str]) -> set[str]:
+        """Returns the branches that need another attempt."""
+        name = RepositoryName.parse(repository)
+        try:
+            register = await self._reads.read(name, Consistency.LOCAL, version)
+            summaries = await self._reader.store.open_on(register, branches)
+        except RepositoryAbsent:
+            return set()
+        except NodeError:
+            return branches
+        failed = set()
+        for each in summaries:
+            try:
+                await self._ask(name, register, each.number)
+            except NodeError:
+                failed.add(each.head)
+        return failed
+
+    async def _ask(self, name: RepositoryName, register: Register, number: int) -> None:
+        async def change(attempt: Attempt, _: Stored, edited: Edited) -> None:
+            edited.pull = await self.added_to(attempt.register, edited.pull, attempt.commits)
+
+        pull = (await self._reader.get(register, number)).pull
+        if pull.asked_owners:  # an admin must stand in for an owner who has pushed
+            with suppress(HistorySkipped):
+                pull = await self._reader.with_pushers(register, pull)
+        if await self.added_to(register, pull, self._commits_for(self._by, _CLIENT)) != pull:
+            caller = Caller(name, self._by, is_cluster=True)
+            written = await self._writer.edit(caller, Right.WRITE, number, change)
+            if written.outcome and written.outcome.kind is not OutcomeKind.COMMITTED:
+                raise Busy(written.outcome.reason)

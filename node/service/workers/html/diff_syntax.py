@@ -1,0 +1,115 @@
+"""Finds the syntax of the lines of a diff.
+
+A hunk may begin inside a string or a comment, so each side of a file is tokenized from its first
+line. A large diff would take seconds that way, so there each hunk is tokenized by itself. It then
+begins with the long string or comment that seems to enclose it, which a simple pattern finds.
+
+All files of a page share one time limit. Files that it does not reach, and files without a known
+language, stay plain.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import PurePosixPath
+from typing import NamedTuple
+
+from node.service.workers.charsets import decode, diff_charset
+from node.service.workers.git import Git
+from node.service.workers.html.highlighting import (
+    COLOURED_LENGTH_MAX,
+    OutOfTime,
+    Tokens,
+    in_time,
+    line_tokens,
+)
+
+BLOBS_MAX = 200
+"""At most this many versions of files are read. Their IDs must fit in a pipe's buffer."""
+BYTES_MAX = 2 * 1024**2
+EXACT_LINES_MAX = 4000
+"""If a diff would need more lines tokenized, each hunk is tokenized by itself."""
+RESERVE_S = 1.0
+"""The time that is left for the rest of the page."""
+
+_ENCLOSED = re.compile(r"""("{3}|'{3}|`{3}|`).*?\1|/\*.*?\*/|<!--.*?-->""", re.DOTALL)
+"""Matches the strings and comments that can span lines in common languages."""
+
+
+class Side(NamedTuple):
+    """The old or the new version of a file."""
+
+    oid: str
+    path: str
+    lines: tuple[int, ...]
+    """The numbers of the lines that the diff shows, in ascending order."""
+
+
+def tokenize(git: Git, sides: Sequence[Side]) -> tuple[Mapping[Side, Mapping[int, Tokens]], bool]:
+    """Returns the tokens of each side by line, and a flag that is true if the time ran out."""
+    found: dict[Side, Mapping[int, Tokens]] = {}
+    if git.budget.work_left_s < RESERVE_S:
+        return found, bool(sides)
+    blobs = _blobs(git, [side.oid for side in sides[:BLOBS_MAX]]) if sides else {}
+    sides = [side for side in sides if side.oid in blobs]
+    is_small = sum(side.lines[-1] for side in sides) <= EXACT_LINES_MAX
+    tokens_of = _from_the_top if is_small else _by_hunk
+    with suppress(OutOfTime), in_time(git.budget.work_left_s - RESERVE_S):
+        for side in sides:
+            name = PurePosixPath(side.path).name
+            blob = blobs[side.oid]
+            found[side] = tokens_of(decode(blob, diff_charset(blob)), name, side.lines)
+        return found, False
+    return found, True
+
+
+def _from_the_top(text: str, name: str, numbers: Sequence[int]) -> dict[int, Tokens]:
+    return dict(enumerate(line_tokens(text, name, numbers[-1]), 1))
+
+
+def _by_hunk(text: str, name: str, numbers: Sequence[int]) -> dict[int, Tokens]:
+    enclosing = _enclosing(text)
+    spans: list[range] = []
+    for number in numbers:
+        lines = enclosing.get(number, range(number, number + 1))
+        if spans and lines.start <= spans[-1].stop:
+            before = spans.pop()
+            lines = range(before.start, max(before.stop, lines.stop))
+        spans.append(lines)
+
+    texts = text.split("\n")
+    tokens: dict[int, Tokens] = {}
+    for span in spans:
+        part = "".join(f"{line}\n" for line in texts[span.start - 1 : span.stop - 1])
+        tokens.update(zip(span, line_tokens(part, name, len(span)), strict=False))
+    return tokens
+
+
+def _enclosing(text: str) -> dict[int, range]:
+    """Maps each line of a long string or comment to all of its lines."""
+    enclosing: dict[int, range] = {}
+    line = 1
+    counted = 0
+    for found in _ENCLOSED.finditer(text):
+        if breaks := found[0].count("\n"):
+            line += text.count("\n", counted, found.start())
+            counted = found.start()
+            lines = range(line, line + breaks + 1)
+            enclosing.update(dict.fromkeys(lines, lines))
+    return enclosing
+
+
+def _blobs(git: Git, oids: Sequence[str]) -> dict[str, bytes]:
+    """Reads the blobs that are small enough to highlight, up to ``BYTES_MAX`` in all."""
+    wanted = []
+    left = BYTES_MAX
+    for blob in filter(None, git.headers(list(dict.fromkeys(oids)))):
+        if blob.size <= min(COLOURED_LENGTH_MAX, left):
+            wanted.append(blob.oid)
+            left -= blob.size
+    with git.reader() as reader:
+        return {
+            oid: blob
+            for oid, blob in zip(wanted, reader.contents(*wanted), strict=True)
+            if blob is not None
+        }

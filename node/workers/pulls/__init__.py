@@ -1,1 +1,0 @@
-"""Answers ``node.pulls.commits`` with git: merges, and the lines that comments belong to."""
