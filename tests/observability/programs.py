@@ -19,7 +19,7 @@ import yaml
 from tests.support.cluster.harness import Ran, free_port_range, run
 from tests.support.waiting import wait
 
-SHIPPED = Path(__file__).parents[2] / "node" / "deploy" / "observability"
+SHIPPED = Path(__file__).parents[2] / "node/cli/deploy/observability"
 RULES = SHIPPED / "rules.yml"
 ALERTMANAGER = shutil.which("prometheus-alertmanager") or "alertmanager"
 

@@ -78,7 +78,7 @@ def _needs_conversion(data: Path) -> str:
         from node.migrations.rolling_upgrade import obstacle
 
         with _first_module(*JOURNAL_READERS).reading(data) as journal:
-            return journal.read(obstacle)
+            return str(journal.read(obstacle))
     return ""
 
 
