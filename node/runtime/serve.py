@@ -77,7 +77,8 @@ from node.migrations.first_settings import STAYS_OPEN, migrate_settings
 from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.records.catalog.nodes import NodeRecord
-from node.runtime.runtime import Adapters, Runtime
+from node.runtime.adapters import Adapters
+from node.runtime.runtime import Runtime
 from node.runtime.telemetry.port import MetricsPort
 from node.runtime.telemetry.readings import each, of_limiter
 from node.runtime.telemetry.scrapes import Scrapes, Source

@@ -21,7 +21,8 @@ from node.config import Config
 from node.protocol.messages import Ping
 from node.records.access.packs import packed
 from node.runtime import serve
-from node.runtime.runtime import Adapters, Runtime
+from node.runtime.adapters import Adapters
+from node.runtime.runtime import Runtime
 from node.service.workers.pulls.commits import commits_for_writes
 from node.storage.node_list import DiskFolder, load_nodes
 from node.storage.reset import reset_if_requested

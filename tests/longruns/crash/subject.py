@@ -40,7 +40,8 @@ from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.snapshot import Snapshot
 from node.records.access.rules import Credential
-from node.runtime.runtime import Adapters, Runtime
+from node.runtime.adapters import Adapters
+from node.runtime.runtime import Runtime
 from node.service.delivery.receivers import HttpReceivers
 from node.service.write.command import Command
 from node.storage.git.packs import repacker

@@ -39,7 +39,8 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.records.access.rules import Credential
 from node.records.catalog.nodes import NodeRecord
-from node.runtime.runtime import Adapters, Runtime
+from node.runtime.adapters import Adapters
+from node.runtime.runtime import Runtime
 from node.service.cluster.nodes import NodeUpdate
 from node.service.delivery.mail.mailer import mail_server
 from node.service.delivery.mirrors.targets import HttpTargets

@@ -9,8 +9,10 @@ from types import FunctionType, MethodType
 from tests.support.in_process.runtime import A, InProcessCluster, simulated
 
 
-def room(module: str) -> str:
-    return ".".join(module.split(".")[:2])
+def package_of(module: str) -> str:
+    """Returns the part, or the layer if the part's layers are separate components."""
+    has_layers = module.startswith(("node.cluster.", "node.records.", "node.service.delivery."))
+    return ".".join(module.split(".")[: 3 if has_layers else 2])
 
 
 def kept(thing: object, seen: set[int]) -> Iterator[str]:
@@ -31,7 +33,7 @@ def kept(thing: object, seen: set[int]) -> Iterator[str]:
             stored = value if isinstance(value, list | tuple) else [value]
             if any(
                 isinstance(each, FunctionType | MethodType)
-                and room(each.__module__) != room(module)
+                and package_of(each.__module__) != package_of(module)
                 for each in stored
             ):
                 yield f"{type(thing).__name__}.{name}"

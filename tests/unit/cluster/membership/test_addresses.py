@@ -9,7 +9,7 @@ from msgspec import structs
 from node.common.ports.errors import PeerUnreachable
 from node.protocol.messages import Ping
 from node.records.catalog.node_edits import NodeChangeRefused
-from node.runtime.runtime import Adapters
+from node.runtime.adapters import Adapters
 from node.service.cluster.nodes import AddressNotRecorded, NodeUpdate
 from tests.support.in_process import runtime
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
