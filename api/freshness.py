@@ -15,7 +15,8 @@ from dataclasses import dataclass
 
 from api.problems import problem
 from node.common.ports.errors import ReadUnavailable
-from node.config import CONSISTENCIES, Config, check_consistency
+from node.config import Config
+from node.config.replication import CONSISTENCIES, check_consistency
 from node.protocol.model.ids import Position
 from node.service.access.authorizer import Access
 from node.service.read.reads import Bounded, Consistency, ReadConsistency

@@ -22,7 +22,7 @@ from api.freshness import (
     freshness_of,
 )
 from api.problems import problem
-from node.config import CONSISTENCY_SCHEMAS
+from node.config.replication import CONSISTENCY_SCHEMAS
 from node.protocol.model.names import OWNER_LENGTH_MAX, REPOSITORY_LENGTH_MAX, RepositoryName
 
 NAME_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"

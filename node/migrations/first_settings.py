@@ -13,7 +13,8 @@ from pydantic import ValidationError
 
 from node.common.ports.errors import JournalRefused
 from node.common.text.files import read_text, read_toml
-from node.config import Config, TlsMissing
+from node.config import Config
+from node.config.errors import TlsMissing
 from node.migrations.first_journal import OLD_FORMAT, stored_format
 from node.storage.files import fsync
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME

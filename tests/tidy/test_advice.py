@@ -127,7 +127,7 @@ def test_messages_refer_to_the_manual_by_a_command_that_works():
     assert [topic for topic in topics if not manual.look_up(topic)] == []
     # The descriptions of the settings appear only in the manual, where their paths become links.
     with_paths = {file for file, text in messages() if re.search(r"docs/\w+/[\w-]+\.md", text)}
-    assert with_paths == {"node/config.py"}
+    assert {file.rpartition("/")[0] for file in with_paths} == {"node/config"}
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ the access records are then not queried by every node.
 
 from node.cluster.replica.parts import Environment
 from node.common.ports.system import Stamp, StampFile
-from node.config import LONG_ACCESS_AGE_S
+from node.config.access import LONG_ACCESS_AGE_S
 from node.protocol.model.times import AGREE_MS, Now
 from node.protocol.reads.staleness import Confirmation, Instant
 from node.protocol.unset import UNSET, Unset

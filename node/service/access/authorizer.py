@@ -41,7 +41,7 @@ from node.common.ports.errors import AccessRefused, ListUnreadable, NodeError, R
 from node.common.ports.list_index import IndexFolder
 from node.common.ports.system import StampFile
 from node.common.tasks import Tasks
-from node.config import LONG_ACCESS_AGE_S
+from node.config.access import LONG_ACCESS_AGE_S
 from node.protocol.features import Feature
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId, Oid, RefName, RepoId

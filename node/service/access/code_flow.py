@@ -33,7 +33,8 @@ import jwt
 import structlog
 from oauthlib.oauth2 import WebApplicationClient
 
-from node.config import Issuer, is_protected
+from node.config import Issuer
+from node.config.urls import is_protected
 from node.protocol.model.times import Now
 from node.records.access.credentials import logins
 from node.records.access.rules import Login

@@ -7,7 +7,7 @@ import msgspec
 
 from node.common.net.proxies import proxy_options
 from node.common.net.resolver import CachingConnector
-from node.config import is_protected
+from node.config.urls import is_protected
 
 ANSWER_BYTES_MAX = 1024 * 1024
 """This is enough for the IDs of more than 20,000 groups."""

@@ -10,7 +10,8 @@ from unittest.mock import patch
 
 from node.cli.diagnose.doctor import ssh
 from node.common.text.files import read_toml
-from node.config import PATHS, Config
+from node.config import Config
+from node.config.config import PATHS
 from tests.support.in_process.runtime import config_of, sharing_verifications
 
 _loads = lru_cache(64)(tomllib.loads)

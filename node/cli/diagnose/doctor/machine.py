@@ -16,7 +16,8 @@ from node.cli.deploy.local.rabbitmq import server_script
 from node.cli.deploy.machine_node import as_owner_of, system_path
 from node.common.platform.installation import NODE_FOLDER
 from node.common.ports.packing import GIT_VERSION_MIN
-from node.config import PATHS, StoredConfig
+from node.config import StoredConfig
+from node.config.config import PATHS
 from node.service.checks.check import Check
 from node.storage.environment import Requirement, requirements
 from node.storage.git.process import version_of

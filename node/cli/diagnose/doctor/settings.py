@@ -9,7 +9,8 @@ from node.cli.diagnose.doctor.statuses import Statuses
 from node.common.crypto.host_keys import read_host_keys
 from node.common.crypto.keys import KeyRefused, read_hook_key, read_private
 from node.common.crypto.tls import CertificateRefused, ServerCertificate
-from node.config import LONG_ACCESS_AGE_S, Config, StoredConfig, plain
+from node.config import Config, StoredConfig, plain
+from node.config.access import LONG_ACCESS_AGE_S
 from node.service.checks.check import Check, by_answer
 
 
