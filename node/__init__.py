@@ -1,3 +1,3 @@
-"""A gitquorum node: the protocol core, the storage, and the runtime that connects them."""
+"""A gitquorum node and its command. Each folder is one part of the system."""
 
 __version__ = "0.11.0"

@@ -1,2 +1,5 @@
-"""Small parts that every layer uses: logs, counters, background tasks, limiters, and fault
-points."""
+"""What every part uses: interfaces to the outside, errors, background jobs, limiters, logs,
+connections and keys.
+
+It may import only ``protocol``.
+"""

@@ -1,2 +1,7 @@
-"""Pure state machines that turn events into effects, with no clock, randomness or I/O. ``RULES.md``
-lists their rules."""
+"""Consensus, as pure state machines that turn events into effects.
+
+It has no clock, randomness or I/O. ``RULES.md`` lists its rules, and ``cluster/replica`` performs
+its effects.
+
+It imports no other part.
+"""

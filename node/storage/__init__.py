@@ -1,2 +1,6 @@
-"""On-disk storage: the journal, and repositories in git's format.
-Neither package imports the other."""
+"""The disk and the bucket: the journal, repositories in git's format, and large files.
+
+It implements the interfaces in ``common/ports``. Within a node, only ``runtime`` imports it.
+
+It may import ``cluster``, ``config``, ``records``, ``common`` and ``protocol``.
+"""

@@ -1,69 +1,73 @@
-"""Fills in the table of ``architecture.md``: layers from the import contract in ``pyproject.toml``,
-words from the docstrings.
+"""Fills in the tables of ``architecture.md``: the parts and their layers from the import contracts
+in ``pyproject.toml``, and the words from the docstrings.
 
-A test runs it with ``--check``. It fails for a file of ``node/`` that belongs to no layer.
+A test runs it with ``--check``. It fails for anything in ``node/`` that the contracts leave out.
 """
 
 import ast
 import re
 import sys
 import tomllib
-from collections.abc import Iterator
 from pathlib import Path
 
 from tools.generate.pages import ROOT, filled, write_or_check
 
 PAGE = ROOT / "docs/internals/architecture.md"
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
+PARTS, *OTHER_CONTRACTS = PROJECT["tool"]["importlinter"]["contracts"]
 
 
-def layers() -> list[list[str]]:
-    """Modules from top to bottom."""
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
-    contracts = project["tool"]["importlinter"]["contracts"]
-    lines: list[str] = contracts[0]["layers"]
-    return [re.split(r" [|:] ", line) for line in lines]
+def parts() -> list[Path]:
+    """Returns the parts from top to bottom. The migrations span them, and come last."""
+    found = _paths(ROOT, [*PARTS["layers"], "node.migrations"])
+    return [path for path in found if path.is_dir()]
 
 
-def unassigned() -> set[str]:
-    """Returns the modules that belong to no layer.
-    The migrations span the layers, and have a contract of their own."""
-    known = {".".join(module.split(".")[:2]) for layer in layers() for module in layer}
-    found = {
-        f"node.{path.stem}" for path in (*(ROOT / "node").glob("*.py"), *(ROOT / "node").glob("*/"))
-    }
-    return found - known - {"node.__init__", "node.__pycache__", "node.migrations"}
+def layers(part: Path) -> list[Path]:
+    """Returns a part's folders from top to bottom, or nothing if no contract orders them."""
+    name = ".".join(part.relative_to(ROOT).parts)
+    for contract in OTHER_CONTRACTS:
+        if contract.get("containers") == [name]:
+            return [path for path in _paths(part, contract["layers"]) if path.is_dir()]
+    return []
 
 
-def rows() -> Iterator[str]:
-    yield "| Layer | Path | Purpose |"
-    yield "|---|---|---|"
-    for height, layer in zip(range(len(layers()), 0, -1), layers(), strict=True):
-        for module in layer:
-            path = ROOT / module.replace(".", "/")
-            yield f"| {height} | {_place(path)} | {_said(path)} |"
+def unassigned() -> list[str]:
+    known = {part.name for part in parts()} | {"__init__", "__main__"}
+    modules = {path.stem for path in ROOT.glob("node/*.py")}
+    packages = {path.parent.name for path in ROOT.glob("node/*/__init__.py")}
+    return sorted((modules | packages) - known)
 
 
-def _place(path: Path) -> str:
-    return f"`{path.relative_to(ROOT)}{'/' if path.is_dir() else '.py'}`"
+def table(heading: str, folders: list[Path], parent: Path) -> str:
+    rows = (f"| `{folder.relative_to(parent)}/` | {_purpose(folder)} |\n" for folder in folders)
+    return f"| {heading} | Purpose |\n|---|---|\n{''.join(rows)}"
 
 
-def _said(path: Path) -> str:
-    """The first sentence of its docstring."""
-    source = path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
-    said = ast.get_docstring(ast.parse(source.read_text())) or ""
-    return (
-        re.split(r"(?<=\w\w[.)`])\s", " ".join(said.split("\n\n")[0].split()))[0]
-        .replace("``", "`")
-        .rstrip(".")
-    )
+def _paths(parent: Path, layers: list[str]) -> list[Path]:
+    modules = (module for layer in layers for module in re.split(r" [|:] ", layer))
+    return [parent / module.replace(".", "/") for module in modules]
+
+
+def _purpose(folder: Path) -> str:
+    """Returns the first sentence of the package's docstring."""
+    docstring = ast.get_docstring(ast.parse((folder / "__init__.py").read_text())) or ""
+    paragraph = " ".join(docstring.split("\n\n")[0].split())
+    sentence = paragraph.partition(". ")[0]
+    return sentence.replace("``", "`").removesuffix(".")
 
 
 def main() -> int:
-    left = unassigned()
-    if left:
-        sys.stderr.write(f"in no layer of the import contract: {', '.join(sorted(left))}\n")
+    if left := unassigned():
+        sys.stderr.write(f"in no part of the import contract: {', '.join(left)}\n")
         return 1
-    return write_or_check(PAGE, filled(PAGE, {"layers": "\n".join(rows()) + "\n"}))
+    inner = (
+        table(f"In `{part.relative_to(ROOT)}/`", layers(part), part)
+        for part in parts()
+        if layers(part)
+    )
+    tables = {"parts": table("Part", parts(), ROOT), "layers": "\n".join(inner)}
+    return write_or_check(PAGE, filled(PAGE, tables))
 
 
 if __name__ == "__main__":

@@ -1,5 +1,4 @@
-"""A synchronous client of a cluster, shared by the commands, ``node.cli.backup`` and
-``node.cli.importing``.
+"""A synchronous client of a cluster, shared by the commands, backups and imports.
 
 rest, writes    requests to a node, and the outcome of a write
 records         access records; ``patches`` and ``renames`` compute changes to them

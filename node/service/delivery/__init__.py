@@ -1,2 +1,2 @@
-"""Webhooks and push mirrors: tells other servers of changes to repositories.
+"""Sends webhooks, push mirrors and mail.
 Events are read from the journal, so no push waits for them."""

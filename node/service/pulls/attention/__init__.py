@@ -1,0 +1,1 @@
+"""Finds out who must act on a pull request, and tells them through lists, mail and webhooks."""
