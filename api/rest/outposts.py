@@ -188,7 +188,6 @@ def shown_outposts(states: Sequence[OutpostState]) -> list[OutpostInfo]:
             problem=report.problem,
             code=shown_code(report.code),
             problem_seconds=round(each.failing_s, 1),
-            pack_bytes_needed=report.pack_bytes_needed,
         )
         for each in states
         if (report := each.report or OutpostReport(each.outpost.id))

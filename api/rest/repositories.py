@@ -253,7 +253,6 @@ class RepositoryRoutes:
             large_files=len(register.files),
             sweep_days=self._config.sweep_days,
             can_start=is_allowed and not self._service.sweeps.obstacle(register),
-            can_keep_orphans=True,
         )
         deleted = await self._service.sweeps.dropped_count(register)
         if deleted is not None:

@@ -85,9 +85,6 @@ class TransactionRoutes:
             raise problem("transaction-absent")
 
         shown = state_of(record)
-        if record.outcome is OutcomeKind.COMMITTED and record.phases_ms:
-            # Programs for the first release read this phase. No client waits for it any more.
-            shown["phases_ms"].setdefault("apply", 0.0)
         access = self._service.access.state
         if right_of(access, request.state.who, record.repository) >= Right.FETCH:
             shown["name"] = access.lists.name_of(access.lists.home_id(record.repository))

@@ -42,8 +42,6 @@ class Step(NamedTuple):
 def steps(body: TransactionState) -> Iterator[Step]:
     at_ms = 0.0
     for phase, ms in body["phases_ms"].items():
-        if phase == "apply" and not ms:  # REST reports it only for compatibility
-            continue
         yield Step(phase, at_ms, ms)
         if phase == "prepare":
             yield from _voters(body, at_ms)

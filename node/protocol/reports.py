@@ -56,9 +56,6 @@ class OutpostReport:
     """Why the last attempt to reconcile failed."""
     failing_since_ms: int = 0
     """When the consecutive failures began."""
-    pack_bytes_needed: int = 0
-    """A suggested value for ``pack_bytes_max``.
-    It is set if the new objects of one ref exceed the current limit."""
     code: str | Unset = UNSET
     """The code of ``problem``, or "" if it has none."""
 

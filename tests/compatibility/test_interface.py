@@ -22,7 +22,12 @@ from tests.compatibility.fixtures import (
 )
 from tests.support.values.ssh import need
 
-INTENDED_BREAKS = {}
+INTENDED_BREAKS = {
+    "Answers no longer have fields whose value never changes.": [
+        ".can_keep_orphans",
+        ".pack_bytes_needed",
+    ],
+}
 """Maps what users gain to the facts that are given up for it.
 
 A failing test prints one lost fact in each line. To give it up, copy the line, or a part of it. An

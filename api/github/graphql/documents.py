@@ -1,9 +1,7 @@
 """Parses and validates a query, and checks what can be known of its size before it runs."""
 
 import re
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
 from graphql import (
     DocumentNode,
@@ -12,15 +10,11 @@ from graphql import (
     FragmentSpreadNode,
     GraphQLError,
     InlineFragmentNode,
-    NameNode,
     OperationDefinitionNode,
     SelectionSetNode,
-    Visitor,
     build_schema,
     parse,
     validate,
-    value_from_ast_untyped,
-    visit,
 )
 
 from api.github.root import EXCLUDED
@@ -39,13 +33,11 @@ _INTROSPECTED = dict.fromkeys(("types", "fields"), 100) | dict.fromkeys(
 _EXCLUDED_NAME = re.compile(r"(?i)issue(?!comment|count|order)|label|milestone|assign")
 
 
-def checked(text: str, variables: Mapping[str, Any]) -> DocumentNode:
+def checked(text: str) -> DocumentNode:
     """Raises ``GraphQLError`` for a query that is invalid or exceeds a limit.
     Validation is last, because it costs most."""
     document = parse(text, max_tokens=TOKENS_MAX)
     _check_size(document)
-    if "search" in text:
-        document = visit(document, _SearchByType(variables))
     errors = validate(SCHEMA, document, max_errors=ERRORS_MAX)
     if errors:
         complaints = (each.message.partition("Did you mean")[0] for each in errors)
@@ -87,38 +79,3 @@ def _check_size(document: DocumentNode) -> None:
     for operation in document.definitions:
         if isinstance(operation, OperationDefinitionNode):
             measure(operation.selection_set, 1, 1)
-
-
-class _SearchByType(Visitor):
-    """Turns ``search(type: ISSUE)`` into ``searchIssues``.
-
-    GitHub's ``search`` returns a union. Ours was released as a list of repositories, whose fields
-    clients select without a fragment, so one field cannot serve both.
-    """
-
-    def __init__(self, variables: Mapping[str, Any]) -> None:
-        super().__init__()
-        self._variables = dict(variables)
-
-    def enter_operation_definition(self, node: OperationDefinitionNode, *_: object) -> None:
-        for each in node.variable_definitions or ():
-            if each.default_value:
-                default = value_from_ast_untyped(each.default_value)
-                self._variables.setdefault(each.variable.name.value, default)
-
-    def leave_field(self, node: FieldNode, *_: object) -> FieldNode | None:
-        kinds = (
-            value_from_ast_untyped(each.value, self._variables)
-            for each in node.arguments or ()
-            if each.name.value == "type"
-        )
-        if node.name.value != "search" or "ISSUE" not in kinds:
-            return None
-        return FieldNode(
-            alias=node.alias or node.name,
-            name=NameNode(value="searchIssues"),
-            arguments=node.arguments,
-            directives=node.directives,
-            selection_set=node.selection_set,
-            loc=node.loc,
-        )

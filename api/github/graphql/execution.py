@@ -98,7 +98,7 @@ def _prepared(work: Work, asked: _Body) -> Executor[Any] | list[GraphQLError]:
     """Raises ``GraphQLError`` for the query's text, and returns the errors of its variables."""
     return SerialExecutor.build(
         SCHEMA,
-        checked(asked.query, asked.variables or {}),
+        checked(asked.query),
         root_value={},
         context_value=work,
         raw_variable_values=asked.variables,

@@ -127,8 +127,7 @@ async def selected(
     wanted = listing.Filter(matches, within)
     found, total, cursor = await listing.select(req, owner, wanted, part, after or "")
     nodes = [repository(summary(req, each), listed=True) for each in found]
-    counts = {"totalCount": total, "repositoryCount": total}
-    return connection(nodes, part.start, total > part.stop, cursor) | counts
+    return connection(nodes, part.start, total > part.stop, cursor) | {"totalCount": total}
 
 
 RESOLVERS: Resolvers = {

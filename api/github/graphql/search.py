@@ -29,13 +29,18 @@ _ONLY_PEOPLE = (
 )
 
 
-async def _for_repositories(
+async def _search(
     work: Work, _: Json, type: str, query: str, first: int, after: str | None = None
 ) -> Json:
+    if type == "ISSUE":
+        return await _for_pulls(work, query, first, after) | {"repositoryCount": 0}
+    page = await _for_repositories(work, query, first, after)
+    return page | {"repositoryCount": page["totalCount"], "issueCount": 0}
+
+
+async def _for_repositories(work: Work, query: str, first: int, after: str | None) -> Json:
     """Forks are always included.
     No index covers the parts of names, so a search of names needs an owner or a topic."""
-    if type != "REPOSITORY":
-        raise problem("invalid-request", f"Select searchIssues to search for the type {type}.")
     words = query.lower().split()
     owners = [word.partition(":")[2] for word in words if word.startswith(("user:", "org:"))]
     named = (each for word in words if word.startswith("in:") for each in word[3:].split(","))
@@ -63,11 +68,7 @@ async def _for_repositories(
     return await repositories.selected(work, owner, qualifiers, first, after, search)
 
 
-async def _for_pulls(
-    work: Work, _: Json, type: str, query: str, first: int, after: str | None = None
-) -> Json:
-    if type != "ISSUE":
-        raise problem("invalid-request", f"Select search to search for the type {type}.")
+async def _for_pulls(work: Work, query: str, first: int, after: str | None) -> Json:
     search = PullSearch.parse(query, work.req.login)
     if not search.repository:
         return await _in_all_repositories(work, search, first, after)
@@ -111,4 +112,4 @@ async def _in_all_repositories(
     return connection(nodes, part.start, part.stop < len(items)) | {"issueCount": len(items)}
 
 
-RESOLVERS: Resolvers = {"Query.search": _for_repositories, "Query.searchIssues": _for_pulls}
+RESOLVERS: Resolvers = {"Query.search": _search}

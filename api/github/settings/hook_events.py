@@ -2,7 +2,6 @@
 
 Besides the events that it gets, a hook may name those of features that gitquorum lacks, because its
 receiver then misses nothing. Any other event is refused, as the receiver would wait for it in vain.
-The exception is ``pull_request_review_thread``, which released hooks may name.
 """
 
 from collections.abc import Collection
@@ -33,7 +32,6 @@ _NEVER_OCCURRING = frozenset(
         "project",
         "project_card",
         "project_column",
-        "pull_request_review_thread",
         "registry_package",
         "repository_advisory",
         "repository_dispatch",
@@ -53,10 +51,11 @@ _NEVER_OCCURRING = frozenset(
 )
 
 
-def check(events: Collection[str]) -> None:
-    """Raises ``Problem`` if the hook would not send exactly what was asked for."""
+def check(events: Collection[str], stored: Collection[str]) -> None:
+    """Raises ``Problem`` if the hook would not send exactly what was asked for.
+    An event that the hook has ``stored`` does not keep it from being edited."""
     choices = ", ".join(EVENTS)
-    unsent = set(events).difference(EVENTS, _NEVER_OCCURRING)
+    unsent = set(events).difference(EVENTS, _NEVER_OCCURRING, stored)
     if unsent:
         raise fixed.invalid(
             f"Invalid events: gitquorum does not send {min(unsent)[:64]!r}, so choose among "

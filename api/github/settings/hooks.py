@@ -97,7 +97,7 @@ def _fields(req: ApiRequest, present_events: list[str]) -> Json:
     events = set(present_events if asked.events is None else asked.events)
     events.update(asked.add_events or ())
     events.difference_update(asked.remove_events or ())
-    hook_events.check(events)
+    hook_events.check(events, present_events)
 
     config = {
         name: str(value)

@@ -19,7 +19,6 @@ _OUTPOST = {
     "problem": "home is not reachable",
     "code": "home-unreachable",
     "problem_seconds": 30.2,
-    "pack_bytes_needed": 0,
 }
 _CONFLICT = {
     "name": f"refs/conflicts/eu/heads/main/{SHA1[:10]}",
@@ -49,7 +48,6 @@ class OutpostInfo(TypedDict):
     problem: Annotated[str, "Why the last attempt to reconcile it with home failed, or empty."]
     code: Code
     problem_seconds: Annotated[float, "For how long every attempt has failed."]
-    pack_bytes_needed: Annotated[int, "Always 0, because large refs are sent in pieces."]
 
 
 @example({"outposts": [_OUTPOST], "next": "YWxpY2UvcHJvamVjdA"})

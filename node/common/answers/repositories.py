@@ -165,7 +165,6 @@ class Replicas(TypedDict):
         "large_files": 3,
         "sweep_days": 14,
         "can_start": True,
-        "can_keep_orphans": True,
         "large_files_deleted": 1,
     }
 )
@@ -185,7 +184,6 @@ class SweepState(TypedDict):
     large_files: Annotated[int, "How many large files the repository has now."]
     sweep_days: Annotated[float, "For how many days unreachable objects are kept."]
     can_start: Annotated[bool, "False if this node expects to refuse a sweep by this caller."]
-    can_keep_orphans: Annotated[bool, "Always true."]
     large_files_deleted: NotRequired[
         Annotated[
             int,

@@ -80,10 +80,7 @@ class Attempt(NamedTuple):
 
     @property
     def started_at_s(self) -> float:
-        """The time is infinite for an attempt of an earlier release, so that it confirms
-        nothing."""
-        started, dot, _ = self.state.partition(".")
-        return float(started if dot else "inf")
+        return float(self.state.partition(".")[0])
 
 
 async def start(

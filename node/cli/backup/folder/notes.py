@@ -11,12 +11,12 @@ A restore must also work from a read-only or full disk, so a note that cannot be
 So is one that could not be deleted again. The cluster's own history then still shows which
 repositories are half restored (``remainder.py``).
 
-The last kind is written by a backup, and repeats what its manifest lists. A backup of release 0.7.0
-drops that list. But that release takes the note for an interrupted restore, and keeps backup 8.
+Releases 0.8.0 to 0.10.0 wrote the last kind. It is still read, because it is the only sign of the
+takeover in a folder to which 0.7.0 has added a backup since.
 """
 
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from hashlib import sha256
 from pathlib import PurePosixPath
@@ -64,15 +64,6 @@ class Notes:
         return {
             number: os.fsdecode(self._read(note)) for note in notes if (number := _number(note))
         }
-
-    def supersede(self, numbers: Iterable[int]) -> None:
-        """Only creates records, so it works with a key that cannot overwrite."""
-        wanted = set(numbers)
-        if not wanted:
-            return
-        for number in wanted - self.superseded():
-            self._records.create(f"partial/{number:06}{_SUPERSEDED}", b"")
-        self._folder.store.sync("partial")
 
     def superseded(self) -> set[int]:
         """A note stays even if its backup is restored later. So it counts only while the newest

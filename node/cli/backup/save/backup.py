@@ -42,7 +42,6 @@ from node.cli.backup.folder.backup_set import (
 )
 from node.cli.backup.folder.concurrency import Overtaken
 from node.cli.backup.folder.keys import save_keys
-from node.cli.backup.folder.notes import Notes
 from node.cli.backup.folder.objects import PointerSearch, lists_in, reached_files
 from node.cli.backup.folder.opening import writing
 from node.cli.backup.folder.proof import saved_value
@@ -166,7 +165,6 @@ def _add(
         try:
             made = run.save_cluster()
             only_copies = Losses(source, folder, made, run.never_uploaded, succession).find()
-            Notes(folder).supersede(copy.number for copy in only_copies if copy.superseded)
             made = replace(
                 made,
                 cluster_id=source.cluster_id,

@@ -42,7 +42,8 @@ async def found(viewer: Visitor, path: str, query: str) -> list[str]:
 
 async def searched(viewer: Visitor, query: str) -> list[str] | str:
     """Returns the names that GraphQL's search finds, or its refusal."""
-    text = f'{{search(type:REPOSITORY,first:9,query:\\"{query}\\"){{nodes{{nameWithOwner}}}}}}'
+    nodes = "{nodes{...on Repository{nameWithOwner}}}"
+    text = f'{{search(type:REPOSITORY,first:9,query:\\"{query}\\"){nodes}}}'
     headers = {"Authorization": f"Bearer {viewer.token}", "Content-Type": "application/json"}
     answer = (
         await ask(viewer.app, "POST", "/api/graphql", f'{{"query":"{text}"}}'.encode(), headers)

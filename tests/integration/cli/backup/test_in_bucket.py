@@ -240,8 +240,10 @@ def test_a_superseded_backup_outlasts_a_backup_that_does_not_list_it(node, serve
         restore(new.url, where, Recorder(), number=1)
         record_takeover(new.url)
         first = backup(new.url, destination(server, access_key=APPENDER), None, Recorder())
-        with writing(where) as folder:  # as release 0.7.0 does
+        with writing(where) as folder:
             folder.begin()
+            # Release 0.10.0 has left a note, and 0.7.0 has then added a backup without the list.
+            folder.records.create("partial/000002-superseded.restore", b"")
             folder.add(replace(folder.backup(3), lineage=None, only_copies=()))
             assert remove_old(folder, Keep(1)).kept == [2, 4]
         later = backup(new.url, where, 1, Recorder())

@@ -8,7 +8,6 @@ import pytest
 
 from api.addresses import transaction_path
 from api.app import create_app
-from node.common import timeline
 from node.common.ports.errors import Busy, DiskRefused
 from node.common.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import Base, Outcome, OutcomeKind
@@ -100,8 +99,7 @@ async def test_an_unknown_outcome_is_202_and_points_to_its_transaction(
 async def test_a_committed_transaction_has_the_phase_apply_of_the_first_release(app: Any) -> None:
     created = await create(app)
     record = await ask(app, "GET", f"/transactions/{created.json['transaction_id']}")
-    assert record.json["phases_ms"] == {"prepare": 3.25, "apply": 0}
-    assert "apply" not in [step.name for step in timeline.steps(record.json)]
+    assert record.json["phases_ms"] == {"prepare": 3.25}
 
 
 async def test_a_retry_with_the_same_key_gets_the_original_response(
