@@ -1,84 +1,39 @@
-"""Background tasks: ``Supervisor`` restarts failed tasks, and ``Tasks`` cancels all tasks of one
-owner together.
-
-An unsupervised task dies silently at its first unexpected exception, and its work (such as failure
-detection or the scrub) stops until the node restarts. ``Supervisor`` restarts the task after a
-pause, logs the traceback (rate-limited), and reports the task in /health for as long as it fails.
-``offloaded`` moves work on large inputs off the event loop.
-"""
+"""``Tasks`` cancels all tasks of one owner together, and ``offloaded`` moves work on large inputs
+off the event loop. Permanent tasks are in ``jobs.py``."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Sized
-from dataclasses import dataclass
 from typing import Any
 
 import structlog
 
-from node.common.ports.system import Clock
-
-PAUSE_S = 1.0
-"""Pause before a failed task is started again."""
-LOG_EVERY_S = 60.0
-"""The minimum interval between two logged tracebacks of a task.
-Failures in between are still counted."""
-SHOWN_S = 60.0
-"""/health shows a failure for this long, so a recurring failure stays visible."""
+from node.common.jobs import SHOWN_S, Job
 
 log = structlog.get_logger()
 INLINE_MAX = 1000
 
 
-@dataclass(slots=True)
-class _Fault:
-    at: float
-    logged_at: float
-    count: int
-    text: str
-
-
 class Supervisor:
-    """Runs a node's permanent tasks, and tracks their recent failures."""
+    """Knows the jobs that have been run, and reports their recent bugs."""
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._faults: dict[str, _Fault] = {}
+    def __init__(self) -> None:
+        self._jobs: dict[str, Job] = {}
+
+    async def run(self, job: Job) -> None:
+        self._jobs[job.name] = job
+        await job.run()
 
     @property
     def problem(self) -> str:
-        """Describes the most recent task failure for /health.
-        It is empty if no task has failed recently."""
-        now = self._clock.now()
-        fresh = {what: fault for what, fault in self._faults.items() if now - fault.at < SHOWN_S}
-        if not fresh:
+        """Describes the most recent bug for /health. It is empty if there was none recently."""
+        failed = [job for job in self._jobs.values() if job.bugs]
+        job = max(failed, key=lambda each: each.bug_at, default=None)
+        if job is None or asyncio.get_running_loop().time() - job.bug_at >= SHOWN_S:
             return ""
-        what, fault = max(fresh.items(), key=lambda item: item[1].at)
         return (
-            f"internal error in {what}, {fault.count} times since the start, see this node's log: "
-            f"{fault.text}"
+            f"internal error in the job {job.name}, {job.bugs} times since the start, "
+            f"see this node's log: {job.bug}"
         )
-
-    async def run(self, what: str, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Runs ``work`` until it returns or is cancelled, and restarts it after an exception."""
-        while True:
-            try:
-                await work()
-            except Exception as error:
-                self._note(what, error)
-            else:
-                return
-            await asyncio.sleep(PAUSE_S)
-
-    def _note(self, what: str, error: Exception) -> None:
-        now = self._clock.now()
-        fault = self._faults.setdefault(what, _Fault(now, now - LOG_EVERY_S, 0, ""))
-        fault.text = repr(error)[:300]
-        fault.at = now
-        fault.count += 1
-        if now - fault.logged_at >= LOG_EVERY_S:
-            fault.logged_at = now
-            log.error(
-                "task failed", task=what, times=fault.count, again_in_s=PAUSE_S, exc_info=error
-            )
 
 
 class Tasks:

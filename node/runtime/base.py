@@ -38,7 +38,7 @@ class Base:
         journal = adapters.journal
         store = adapters.store
         self.tasks = Tasks()
-        self.supervisor = Supervisor(adapters.clock)
+        self.supervisor = Supervisor()
         cluster = _cluster_view(config, adapters, self.supervisor)
         clock = cluster.peers.clock
         faults = Faults(config.fault_points)

@@ -9,24 +9,21 @@ Calls to later ones are listed in ``Runtime._subscribe``.
 import asyncio
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
-from functools import partial
 
 import structlog
 
-from node.cluster.housekeeping.certificate_renewal import keep_renewed
 from node.config import Config
 from node.migrations.lists import ListBuilder
-from node.migrations.trash import replace_old_default
 from node.protocol.recovery.epochs import MemberState
 from node.runtime.adapters import Adapters
 from node.runtime.base import Base
 from node.runtime.client_service import client_service
 from node.runtime.cluster import Health, Placement, Repairs, Replication
+from node.runtime.jobs import jobs_of
 from node.runtime.peer_service import peer_service
 from node.runtime.services import Administration, GitServices, Housekeeping
 from node.runtime.telemetry import readings
 from node.runtime.telemetry.text import Reading
-from node.service.backups.scheduler import BackupScheduler
 from node.service.cluster.peer_messages import PeerMessages
 from node.service.pulls.attention.announcements import AnnouncedPulls
 from node.service.pulls.attention.news import PullNewsReader
@@ -107,6 +104,7 @@ class Runtime:
         """Set once the node has stopped using a journal that vanished.
         ``serve.py`` then starts over with a new journal."""
         self._subscribe()
+        self.jobs = {job.name: job for job in jobs_of(self)}
 
     def _subscribe(self) -> None:
         """Connects lower layers to higher ones.
@@ -193,7 +191,8 @@ class Runtime:
         peers = self.cluster.peers
         await self.placement.last_uses.resume()
         await peers.outbox.start(self.messages)
-        self._start_background_tasks()
+        for job in self.jobs.values():
+            self.base.tasks.spawn(self.base.supervisor.run(job))
         await self.membership.start()
         self.readiness.started = True
 
@@ -205,63 +204,6 @@ class Runtime:
             transport=peers.transport.name,
             journal=identity.journal,
         )
-
-    def _start_background_tasks(self) -> None:
-        peers = self.cluster.peers
-        spawn = self.base.tasks.spawn
-        supervisor = self.base.supervisor.run
-        spawn(peers.heartbeats.run())
-        spawn(supervisor("the transport monitor", peers.watch_transport))
-        spawn(supervisor("the saving of peers' epochs", peers.epochs.run))
-        spawn(supervisor("the refresh of access rights", self.service.access.run))
-        spawn(supervisor("the saving of last uses", self.placement.last_uses.run))
-        spawn(supervisor("the search for expiring tokens", self.placement.expiries.run))
-        spawn(supervisor("the cleanup of removed names", self.admin.cleanup.run))
-        spawn(supervisor("the building of the lists", self.list_builder.run))
-        trash = partial(
-            replace_old_default, self.env.config, self.cluster.catalog, self.admin.writer
-        )
-        spawn(supervisor("the conversion of the trash", trash))
-        spawn(supervisor("the list of repositories", self.service.names.transitions.run))
-        spawn(supervisor("the removal of dropped entries", self.admin.part_removal.run))
-        spawn(supervisor("the removal of expired tokens", self.admin.token_removal.run))
-        spawn(supervisor("the archiving of access records", self.housekeeping.archiver.run))
-        spawn(supervisor("the repair of archives", self.housekeeping.archive_repair.run))
-        spawn(supervisor("the disk monitor", self.base.disk.watch))
-        spawn(supervisor("the comparison of write delays", self.health.slow_disk.watch))
-        spawn(supervisor("the comparison of links", self.health.network.watch))
-        spawn(supervisor("the journal file monitor", self._watch_journal))
-        spawn(supervisor("read repair", self.repairs.read_repair.run))
-        spawn(supervisor("the cluster level", self.membership.upgrade.run))
-        spawn(supervisor("the vouchers", self.membership.vouchers.run))
-        spawn(supervisor("the list of nodes", self.admin.node_list.run))
-        spawn(supervisor("the addresses of peers", self.admin.addresses.run))
-        spawn(supervisor("the scrub", self.integrity.run))
-        spawn(supervisor("the scrub of old history", self.repairs.history_rotation.run))
-        spawn(supervisor("the repairs", self.integrity.run_repairs))
-        spawn(supervisor("the download of skipped history", self.repairs.backfill.run))
-        spawn(supervisor("the compression of old history", self.housekeeping.old_history.run))
-        spawn(supervisor("the rebalancer", self.placement.rebalancer.run))
-        spawn(supervisor("pack maintenance", self.housekeeping.packing.run))
-        spawn(supervisor("the large file check", self.repairs.large_files.compare))
-        spawn(supervisor("the download of large files", self.repairs.large_files.fetch))
-        spawn(supervisor("the large file scrub", self.repairs.large_files.scrub))
-        spawn(supervisor("the bucket monitor", self.service.bucket.watch))
-        spawn(supervisor("the outposts", self.admin.outposts.run))
-        spawn(supervisor("the automatic merges", self.service.pulls.queue.run))
-        spawn(supervisor("the webhooks", self.hooks.run))
-        spawn(supervisor("the upkeep of webhooks", self.admin.hook_upkeep.run))
-        spawn(supervisor("the switch for mail", self.admin.mail_switch.run))
-        spawn(supervisor("the check for a rollback", self.admin.mirror_rollbacks.run))
-        if runner := self.adapters.backups:
-            schedules = self.admin.backups
-            scheduler = BackupScheduler(self.env, self.cluster, self.readiness, schedules, runner)
-            spawn(supervisor("the scheduled backups", scheduler.run))
-        if certificate := self.adapters.certificate:
-            renew = partial(keep_renewed, certificate, self.env.clock)
-            spawn(supervisor("the renewal of the certificate", renew))
-        if self.env.config.otlp_url:
-            spawn(supervisor("the traces", self.base.traces.run))
 
     def drain(self) -> None:
         """Fail the readiness probe, and forward new requests to other voters.
@@ -325,13 +267,10 @@ class Runtime:
         yield from readings.of_mirrors(self.hooks)
         yield from readings.of_backups(self.admin.backups.reports())
 
-    async def _watch_journal(self) -> None:
+    async def watch_journal(self) -> None:
         journal = self.storage.journal
         while not journal.gone:
             await asyncio.sleep(JOURNAL_WATCH_S)
             await journal.check_gone()
         if await self.membership.abandon_journal():
             self.journal_abandoned.set()
-
-
-# ------------------------------------------------------- the layers, from the lowest to the highest

@@ -42,6 +42,7 @@ from msgspec import structs
 from node.cluster.peers.epochs import SeenEpochs
 from node.cluster.peers.nodes import Nodes
 from node.cluster.peers.ping_limiter import PingLimiter
+from node.common.jobs import Loop
 from node.common.ports.errors import PeerUnreachable, TransportError
 from node.common.ports.journal import Journal
 from node.common.ports.system import Clock
@@ -471,7 +472,7 @@ class Heartbeats:
                 for node in self._table:
                     if node not in self._watchers:
                         watching = self._supervisor.run(
-                            f"the heartbeats to {node}", partial(self._keep_pinging, node)
+                            Loop(f"heartbeats to {node}", partial(self._keep_pinging, node))
                         )
                         self._watchers[node] = group.create_task(watching)
                 await self._peers_changed.wait()

@@ -16,11 +16,10 @@ from pathlib import Path
 
 import psutil
 
+from node.common.jobs import Loop
 from node.common.platform.encryption import encrypted
 from node.common.platform.operator_files import unsaved
-from node.common.platform.system import SystemClock
 from node.common.platform.volumes import is_in_memory
-from node.common.tasks import Supervisor
 from node.config import Config
 
 INTERVAL_S = 5.0
@@ -58,7 +57,7 @@ class Sampler:
             return
         self.last = await asyncio.to_thread(read_sample, self._config)
         self._task = asyncio.create_task(
-            Supervisor(SystemClock()).run("the load sampler", self._run), name="health-sampler"
+            Loop("load_sampler", self._run).run(), name="health-sampler"
         )
 
     async def stop(self) -> None:

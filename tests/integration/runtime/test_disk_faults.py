@@ -186,7 +186,7 @@ async def test_the_failure_detector_can_be_cancelled_while_a_probe_is_pending() 
     seen = SeenEpochs(journal.epochs)
     peers = FakePeers(Network(), A)
     heartbeats = Heartbeats(
-        config, Nodes(config), peers, clock, journal, seen, Supervisor(clock), Mock(), Mock()
+        config, Nodes(config), peers, clock, journal, seen, Supervisor(), Mock(), Mock()
     )
     running = asyncio.create_task(heartbeats.run())
     await asyncio.sleep(0.01)

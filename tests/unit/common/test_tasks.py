@@ -12,12 +12,12 @@ from structlog.testing import capture_logs
 from broker import connection
 from broker.connection import Link
 from node.common.backoff import Backoff
+from node.common.jobs import LOG_EVERY_S, SHOWN_S, Loop
 from node.common.ports.errors import StorageError
-from node.common.tasks import LOG_EVERY_S, SHOWN_S, Supervisor
+from node.common.tasks import Supervisor
 from node.protocol.events import Suspected
 from node.protocol.messages import Ping
 from node.protocol.model.ids import NodeId
-from tests.support.fakes.fakes import LoopClock
 from tests.support.in_process.insides import peers
 from tests.support.in_process.runtime import (
     A,
@@ -38,7 +38,7 @@ def _logs() -> Iterator[None]:
 
 @simulated
 async def test_a_failing_background_task_keeps_running_and_its_logging_is_rate_limited() -> None:
-    supervisor = Supervisor(LoopClock())
+    supervisor = Supervisor()
     rounds = 0
 
     async def work() -> None:
@@ -48,7 +48,7 @@ async def test_a_failing_background_task_keeps_running_and_its_logging_is_rate_l
             raise KeyError("a bug")
 
     with capture_logs() as logs:
-        await supervisor.run("a test", work)
+        await supervisor.run(Loop("a test", work))
     assert rounds == 201
     assert 200 / LOG_EVERY_S <= len(logs) <= 200 / LOG_EVERY_S + 1
     assert all(
@@ -139,7 +139,7 @@ async def _outlasts(what: str) -> None:
             await box.start()
             await cluster.settle(20)
             assert rounds > (10 if what == "disk" else 2)
-            assert "internal error in the" in box.service.status.state().problem
+            assert "internal error in the job" in box.service.status.state().problem
         await cluster.settle(70)
         assert box.service.status.state().problem == ""
         assert {peer.state for peer in box.service.status.state().peers} == {"alive"}
