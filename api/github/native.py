@@ -22,7 +22,7 @@ from api.rest.openapi import BODY_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.outcomes import committed, note, unconfirmed
 from api.rest.parameters import KeyHeader, Name, key_of
 from api.rest.router import RestRouter
-from api.web.revisions import Rev
+from api.shared.revisions import Rev
 from node.common.answers.outcomes import PARENT, FilesCommitted, Unsettled
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import RefUpdate

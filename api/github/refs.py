@@ -13,7 +13,7 @@ from api.github.root import not_offered
 from api.github.settings import status_checks
 from api.problems import problem
 from api.rest.ref_pages import REFS_INLINE_MAX
-from api.web.revisions import Rev
+from api.shared.revisions import Rev
 from node.common.tasks import offloaded
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX, check_deletable_ref, check_writable_ref

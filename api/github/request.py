@@ -23,10 +23,10 @@ from api.git.budget import Budget, Share
 from api.incomplete import is_about_content, require_complete
 from api.problems import problem
 from api.rest.bodies import as_utf8, read_body, too_large
+from api.shared.revisions import Rev, rev_of
 from api.site import base_url
 from api.web.contents import run_job
 from api.web.page_request import PageRequest
-from api.web.revisions import Rev, rev_of
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.pacing import Pacing
 from node.common.platform.capacity import Capacity

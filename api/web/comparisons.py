@@ -2,9 +2,9 @@
 
 from starlette.responses import RedirectResponse, Response
 
+from api.shared.revisions import default_branch
 from api.web.contents import resolved
 from api.web.page_request import Page, PageRequest
-from api.web.revisions import default_branch
 
 NAME_LENGTH_MAX = 1024
 

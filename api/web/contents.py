@@ -9,11 +9,7 @@ from typing import Any
 from starlette.responses import RedirectResponse, Response
 
 from api.disconnects import while_connected
-from api.site import base_url
-from api.web import autolinks, code_owners
-from api.web.page_request import NotFound, Page, PageRequest
-from api.web.pulls import links as pull_links
-from api.web.revisions import (
+from api.shared.revisions import (
     Rev,
     branches,
     default_branch,
@@ -23,6 +19,10 @@ from api.web.revisions import (
     rev_of,
     tag_object,
 )
+from api.site import base_url
+from api.web import autolinks, code_owners
+from api.web.page_request import NotFound, Page, PageRequest
+from api.web.pulls import links as pull_links
 from node.records.access.rules import Right
 from node.service.workers.charsets import visible
 from node.service.workers.html.job import PageJob, PageResult

@@ -22,10 +22,10 @@ from api.git.exchange import GitExchange
 from api.lfs.download import content_of, part_to_send
 from api.problems import problem
 from api.ranges import Part, Pieces, part_of
+from api.shared.revisions import Rev, rev_and_path, rev_of
 from api.web.contents import run_page
 from api.web.frame import GUARDS, caching
 from api.web.page_request import Page, PageRequest
-from api.web.revisions import Rev, rev_and_path, rev_of
 from node.common.ports.errors import Busy, FetchFailed, NodeError, TooSlow
 from node.common.ports.object_reader import Export
 from node.protocol.model.ids import Digest

@@ -16,9 +16,9 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from functools import partial
 
+from api.shared.revisions import Rev
 from api.web.contents import run_job
 from api.web.page_request import PageRequest
-from api.web.revisions import Rev
 from node.common.lru_cache import LruCache
 from node.common.ports.errors import NodeError
 from node.protocol.model.ids import Position, RepoId

@@ -9,11 +9,11 @@ from starlette.responses import JSONResponse, RedirectResponse
 from starlette.types import ASGIApp
 
 from api.problems import problem
+from api.shared.revisions import rev_of
 from api.web.contents import PAGES_MAX, run_page
 from api.web.downloads import download, is_lost
 from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
-from api.web.revisions import rev_of
 from node.common.ports.errors import Busy
 from node.records.access.rules import Right
 from node.service.metadata.releases import Asset, Release, latest_of, read_releases

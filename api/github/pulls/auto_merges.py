@@ -6,8 +6,8 @@ from api.github.pulls import shapes
 from api.github.pulls.calls import merge_options_in, number_in, stored_pull, written
 from api.github.request import ApiRequest
 from api.problems import problem
-from api.web.pulls.calls import commits_of
-from api.web.revisions import default_branch
+from api.shared.pulls import commits_of
+from api.shared.revisions import default_branch
 from node.records.pulls.intents import CAUSES, last_ending, wish_of
 from node.records.pulls.records import Pull
 from node.service.github.values import Json

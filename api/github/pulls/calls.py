@@ -7,7 +7,7 @@ import msgspec
 from api.github.pushes import as_problems, require_committed
 from api.github.request import ApiRequest
 from api.problems import problem
-from api.web.pulls.calls import caller_of
+from api.shared.pulls import caller_of
 from node.protocol.model.ids import Oid
 from node.protocol.model.names import check_oid
 from node.records.access.mail import commit_address

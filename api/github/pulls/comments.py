@@ -11,7 +11,7 @@ from api.github.pulls import shapes
 from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, written
 from api.github.request import ApiRequest
 from api.problems import problem
-from api.web.pulls.calls import commits_of
+from api.shared.pulls import commits_of
 from node.common.ports.errors import EditRefused
 from node.records.pulls.commits import Moved, Place
 from node.records.pulls.errors import PullAbsent

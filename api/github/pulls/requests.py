@@ -18,8 +18,8 @@ from api.github.pulls.calls import (
 from api.github.request import ApiRequest
 from api.problems import Problem, problem
 from api.rest.bodies import too_large
-from api.web.pulls.calls import commits_of, note_reading
-from api.web.revisions import Rev
+from api.shared.pulls import commits_of, note_reading
+from api.shared.revisions import Rev
 from node.protocol.model.ids import Oid
 from node.records.pulls.decision import review_decision
 from node.records.pulls.records import Pull

@@ -3,8 +3,8 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from api.shared.pulls import commits_of
 from api.web.page_request import PageRequest
-from api.web.pulls.calls import commits_of
 from api.web.pulls.queue import Ahead, ahead_of
 from api.web.pulls.viewed import Viewed
 from node.records.pulls import intents

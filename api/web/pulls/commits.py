@@ -4,10 +4,10 @@ from http import HTTPStatus
 
 from markupsafe import Markup
 
+from api.shared.revisions import Rev
 from api.web.contents import PAGES_MAX, run_page
 from api.web.page_request import Page, PageRequest
 from api.web.pulls.viewed import pull_page, viewed
-from api.web.revisions import Rev
 from node.service.workers.html.job import PageResult
 
 

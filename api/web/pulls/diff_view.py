@@ -10,11 +10,11 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlencode
 
+from api.shared.pulls import commits_of
+from api.shared.revisions import Rev
 from api.web.contents import PAGES_MAX, run_job
 from api.web.page_request import PageRequest
-from api.web.pulls.calls import commits_of
 from api.web.pulls.viewed import Viewed
-from api.web.revisions import Rev
 from node.common.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
 from node.protocol.model.names import NameRefused, check_oid

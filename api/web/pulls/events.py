@@ -5,9 +5,9 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
+from api.shared.revisions import Rev
 from api.web.contents import run_job
 from api.web.page_request import PageRequest
-from api.web.revisions import Rev
 from node.common.lru_cache import LruCache
 from node.common.ports.errors import Busy
 from node.protocol.model.ids import Oid

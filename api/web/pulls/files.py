@@ -7,11 +7,11 @@ from dataclasses import dataclass, field, replace
 
 from markupsafe import Markup
 
+from api.shared.pulls import commits_of, note_reading
 from api.web import static
 from api.web.forms import UNSENT, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import diff_view
-from api.web.pulls.calls import commits_of, note_reading
 from api.web.pulls.diff_view import DiffView, diff_in
 from api.web.pulls.drafts import Draft, begun_at, drafts_in
 from api.web.pulls.owners_file import flaws_of

@@ -18,6 +18,7 @@ from starlette.responses import Response
 
 from api.problems import Problem, problem, shortened
 from api.server.middleware import noted
+from api.shared.pulls import caller_of
 from api.web.forms import (
     MESSAGE_LENGTH_MAX,
     Fields,
@@ -28,7 +29,6 @@ from api.web.forms import (
     refusals,
 )
 from api.web.page_request import Page, PageRequest, invalid_form, is_text
-from api.web.pulls.calls import caller_of
 from node.common.ports.errors import EditRefused, PackRefused, PreReceiveFailed
 from node.records.pulls.errors import AlreadyWritten, HeadMoved, NotMergeable, PullAbsent
 from node.records.pulls.people import login_of

@@ -11,8 +11,8 @@ import shlex
 from contextlib import suppress
 from urllib.parse import unquote
 
+from api.shared.revisions import Rev, ref_of
 from api.web.page_request import Page, PageRequest
-from api.web.revisions import Rev, ref_of
 from node.common.ports.errors import NodeError
 from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.ids import RefName

@@ -14,15 +14,15 @@ from typing import NamedTuple, cast, get_args
 from starlette.responses import Response
 
 from api.git.exchange import take_txn
+from api.shared.pulls import caller_of, commits_of
+from api.shared.revisions import default_branch
 from api.web.forms import NotDone, check, redirect
 from api.web.page_request import PageRequest
 from api.web.pulls import forms as pull_forms
 from api.web.pulls.auto_merge import AutoMerge, auto_merge_of
-from api.web.pulls.calls import caller_of, commits_of
 from api.web.pulls.forms import PullForm
 from api.web.pulls.stacks import EndedBase, ended_base
 from api.web.pulls.viewed import Viewed, number_of
-from api.web.revisions import default_branch
 from node.common.ports.errors import Busy, HistorySkipped
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID

@@ -4,6 +4,7 @@ If the branch has an open request already, the page leads there."""
 from markupsafe import Markup
 from starlette.responses import RedirectResponse, Response
 
+from api.shared.revisions import Rev, default_branch
 from api.web.contents import diff_options, run_page
 from api.web.forms import UNSENT, SubmittedForm, redirect
 from api.web.page_request import Page, PageRequest
@@ -11,7 +12,6 @@ from api.web.pulls import forms as pull_forms
 from api.web.pulls.choices import branch_names
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewer
-from api.web.revisions import Rev, default_branch
 from node.records.pulls.records import BODY_LENGTH_MAX, TITLE_LENGTH_MAX
 from node.service.pulls.reads import tip_of
 from node.service.pulls.requests import Proposal

@@ -3,10 +3,10 @@
 from contextlib import suppress
 from typing import NamedTuple
 
+from api.shared.pulls import commits_of
 from api.web.code_owners import outline_of
 from api.web.contents import jobs_of
 from api.web.page_request import PageRequest
-from api.web.pulls.calls import commits_of
 from node.common.ports.errors import Busy, EditRefused
 from node.records.pulls.owners.ownership import Outline
 from node.records.pulls.records import Pull

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from api.shared.pulls import commits_of
 from api.web.page_request import NotFound, Page, PageRequest
-from api.web.pulls.calls import commits_of
 from api.web.pulls.viewed import Viewer
 from node.common.ports.errors import Busy, EditRefused
 from node.records.pulls.records import Pull

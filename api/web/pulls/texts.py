@@ -14,11 +14,11 @@ from functools import partial
 
 from markupsafe import Markup
 
+from api.shared.revisions import Rev
 from api.web.autolinks import for_reader
 from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.pulls.viewed import number_of
-from api.web.revisions import Rev
 from node.common.lru_cache import LruCache
 from node.common.ports.errors import Busy
 from node.service.workers.charsets import visible

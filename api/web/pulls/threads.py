@@ -9,11 +9,11 @@ from functools import partial
 from markupsafe import Markup
 from starlette.responses import Response
 
+from api.shared.pulls import commits_of
 from api.web.forms import redirect
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import forms as pull_forms
 from api.web.pulls import repeats, texts
-from api.web.pulls.calls import commits_of
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewed
 from node.common.ports.errors import EditRefused

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any, Literal
 
+from api.shared.pulls import commits_of
 from api.web.autolinks import for_reader
 from api.web.page_request import Page, PageRequest
-from api.web.pulls.calls import commits_of
 from node.common.ports.errors import Busy
 from node.records.access.rules import Right
 from node.records.pulls import people
