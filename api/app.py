@@ -144,7 +144,8 @@ def create_app(
 
     rate_limiter = RateLimiter(config)
     backend = Backend(service, config, rest_workers)
-    app.github = GitHubApi(backend, rate_limiter, request_log, web, routed)
+    is_page = web.handles if web else lambda scope: False
+    app.github = GitHubApi(backend, rate_limiter, request_log, is_page, routed)
 
     routers = [
         HealthRoutes(service, sampler).router,

@@ -72,7 +72,11 @@ class Needs(NamedTuple):
 
 EVERYBODY = Needs(Right.NONE, On.NOTHING)
 ANYBODY = Needs(Right.FETCH, On.SELF)
-ADMIN = Needs(Right.ADMIN, On.CLUSTER)
+FETCH = Needs(Right.FETCH, On.REPOSITORY)
+READ = Needs(Right.READ, On.REPOSITORY)
+WRITE = Needs(Right.WRITE, On.REPOSITORY)
+ADMIN = Needs(Right.ADMIN, On.REPOSITORY)
+CLUSTER_ADMIN = Needs(Right.ADMIN, On.CLUSTER)
 OPERATOR = Needs(Right.OPERATOR, On.CLUSTER)
 REPORT = Needs(Right.ADMIN, On.REPOSITORY, is_report=True)
 
@@ -112,14 +116,14 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("PUT", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),
     # Only operators may set accept_loss.
     ("DELETE", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),
-    ("GET", "/-/outposts"): ADMIN,
+    ("GET", "/-/outposts"): CLUSTER_ADMIN,
     ("PATCH", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("DELETE", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     # The caller must also administer the old and new owners.
     ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", "/-/trash"): ANYBODY,  # filtered to the repositories that the caller may undelete
-    ("PATCH", "/-/trash"): ADMIN,
-    ("POST", "/-/trash/revocations"): ADMIN,
+    ("PATCH", "/-/trash"): CLUSTER_ADMIN,
+    ("POST", "/-/trash/revocations"): CLUSTER_ADMIN,
     # Rights depend on the last owner, found in the repository list.
     ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,
     ("DELETE", "/-/trash/{owner}/{repo}"): ANYBODY,
@@ -130,19 +134,19 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("PATCH", "/access"): ANYBODY,  # rights depend on the records in the request body
     # Rights depend on the token's holder, which is in the request body.
     ("POST", "/tokens"): ANYBODY,
-    ("GET", "/-/departures"): ADMIN,
-    ("GET", "/-/departures/{owner}"): ADMIN,
-    ("POST", "/-/departures/{owner}"): ADMIN,
+    ("GET", "/-/departures"): CLUSTER_ADMIN,
+    ("GET", "/-/departures/{owner}"): CLUSTER_ADMIN,
+    ("POST", "/-/departures/{owner}"): CLUSTER_ADMIN,
     ("GET", "/-/last-use"): ANYBODY,  # rights depend on the holder, which is in the query
-    ("POST", "/-/owners/{owner}/rename"): ADMIN,
-    ("GET", "/-/renames"): ADMIN,
+    ("POST", "/-/owners/{owner}/rename"): CLUSTER_ADMIN,
+    ("GET", "/-/renames"): CLUSTER_ADMIN,
     ("GET", "/-/quotas/{owner}"): ANYBODY,  # shows only data that the caller may read
     ("GET", "/hooks"): ANYBODY,  # filtered to what the caller administers
     ("POST", "/hooks"): ANYBODY,  # rights depend on the repositories in the request body
     ("DELETE", "/hooks/{hook}"): ANYBODY,  # rights depend on the hook's repositories
     ("POST", "/hooks/{hook}/adopt"): ANYBODY,
     ("POST", "/hooks/{hook}/test"): ANYBODY,
-    ("POST", "/-/mail/test"): ADMIN,
+    ("POST", "/-/mail/test"): CLUSTER_ADMIN,
     # The rights on a push mirror are those on a hook.
     ("GET", "/-/push-mirrors"): ANYBODY,
     ("POST", "/-/push-mirrors"): ANYBODY,
@@ -152,43 +156,43 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("POST", "/-/push-mirrors/{mirror}/overwrite"): ANYBODY,
     ("POST", "/-/push-mirrors/{mirror}/retry"): ANYBODY,
     ("POST", "/-/push-mirrors/{mirror}/resume"): ANYBODY,
-    ("GET", "/-/copies"): ADMIN,
-    ("GET", "/-/copies/{owner}/{repo}"): ADMIN,
-    ("GET", "/snapshots"): ADMIN,
-    ("GET", "/snapshots/{member}"): ADMIN,
-    ("GET", "/snapshots/{owner}/{repo}"): ADMIN,
-    ("GET", "/snapshots/{owner}/{repo}/changes"): ADMIN,
-    ("GET", "/snapshots/{owner}/{repo}/packs/{pack}"): ADMIN,
-    ("GET", "/snapshots/{owner}/{repo}/files/{sha256}"): ADMIN,
-    ("GET", "/-/backup-schedules"): ADMIN,
+    ("GET", "/-/copies"): CLUSTER_ADMIN,
+    ("GET", "/-/copies/{owner}/{repo}"): CLUSTER_ADMIN,
+    ("GET", "/snapshots"): CLUSTER_ADMIN,
+    ("GET", "/snapshots/{member}"): CLUSTER_ADMIN,
+    ("GET", "/snapshots/{owner}/{repo}"): CLUSTER_ADMIN,
+    ("GET", "/snapshots/{owner}/{repo}/changes"): CLUSTER_ADMIN,
+    ("GET", "/snapshots/{owner}/{repo}/packs/{pack}"): CLUSTER_ADMIN,
+    ("GET", "/snapshots/{owner}/{repo}/files/{sha256}"): CLUSTER_ADMIN,
+    ("GET", "/-/backup-schedules"): CLUSTER_ADMIN,
     ("PUT", "/-/backup-schedules"): OPERATOR,
     ("DELETE", "/-/backup-schedules"): OPERATOR,
     ("POST", "/-/backup-schedules/runs"): OPERATOR,
-    ("GET", "/-/bucket/unneeded/{prefix}"): ADMIN,
-    ("DELETE", "/-/bucket/unneeded/{prefix}"): ADMIN,
-    ("GET", "/-/restoration"): ADMIN,
-    ("PUT", "/-/restoration"): ADMIN,
-    ("PUT", "/-/restoration/takeover"): ADMIN,
-    ("GET", "/-/expiring"): ADMIN,
-    ("GET", "/-/lost-archives"): ADMIN,
+    ("GET", "/-/bucket/unneeded/{prefix}"): CLUSTER_ADMIN,
+    ("DELETE", "/-/bucket/unneeded/{prefix}"): CLUSTER_ADMIN,
+    ("GET", "/-/restoration"): CLUSTER_ADMIN,
+    ("PUT", "/-/restoration"): CLUSTER_ADMIN,
+    ("PUT", "/-/restoration/takeover"): CLUSTER_ADMIN,
+    ("GET", "/-/expiring"): CLUSTER_ADMIN,
+    ("GET", "/-/lost-archives"): CLUSTER_ADMIN,
     ("DELETE", "/-/lost-archives/{sha256}"): OPERATOR,
-    ("GET", "/-/links"): ADMIN,
-    ("GET", "/-/links/{node}/rates"): ADMIN,
-    ("GET", "/-/upgrade"): ADMIN,
-    ("POST", "/-/upgrade/finalize"): ADMIN,
-    ("GET", "/scrub"): ADMIN,
-    ("POST", "/scrub"): ADMIN,
-    ("POST", "/scrub/{owner}/{repo}"): ADMIN,
-    ("GET", "/repair/{owner}/{repo}"): ADMIN,
-    ("POST", "/repair/{owner}/{repo}"): ADMIN,
-    ("GET", "/drill/isolation"): ADMIN,
-    ("PUT", "/drill/isolation"): ADMIN,
-    ("DELETE", "/drill/isolation"): ADMIN,
-    ("GET", "/-/stranded"): ADMIN,
-    ("GET", "/-/stored/{owner}/{repo}"): ADMIN,
+    ("GET", "/-/links"): CLUSTER_ADMIN,
+    ("GET", "/-/links/{node}/rates"): CLUSTER_ADMIN,
+    ("GET", "/-/upgrade"): CLUSTER_ADMIN,
+    ("POST", "/-/upgrade/finalize"): CLUSTER_ADMIN,
+    ("GET", "/scrub"): CLUSTER_ADMIN,
+    ("POST", "/scrub"): CLUSTER_ADMIN,
+    ("POST", "/scrub/{owner}/{repo}"): CLUSTER_ADMIN,
+    ("GET", "/repair/{owner}/{repo}"): CLUSTER_ADMIN,
+    ("POST", "/repair/{owner}/{repo}"): CLUSTER_ADMIN,
+    ("GET", "/drill/isolation"): CLUSTER_ADMIN,
+    ("PUT", "/drill/isolation"): CLUSTER_ADMIN,
+    ("DELETE", "/drill/isolation"): CLUSTER_ADMIN,
+    ("GET", "/-/stranded"): CLUSTER_ADMIN,
+    ("GET", "/-/stored/{owner}/{repo}"): CLUSTER_ADMIN,
     ("POST", "/-/recover"): OPERATOR,
     ("POST", "/rejoin"): OPERATOR,
-    ("GET", "/-/nodes"): ADMIN,
+    ("GET", "/-/nodes"): CLUSTER_ADMIN,
     ("POST", "/-/nodes"): OPERATOR,
     ("PATCH", "/-/nodes"): OPERATOR,
     ("PATCH", "/-/nodes/{node}"): OPERATOR,

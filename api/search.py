@@ -16,8 +16,8 @@ from api.rest.answers import TaggedRoute, answer, read_headers
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Fresh, Limit, Name
 from api.rest.router import RestRouter
+from api.shared.jobs import QUERY_LENGTH_MAX
 from api.shared.revisions import rev_of
-from api.web.contents import QUERY_LENGTH_MAX
 from node.common.answers.repositories import SearchResult
 from node.common.ports.errors import FetchFailed
 from node.records.access.protection.shown_refs import ShownRefs

@@ -10,7 +10,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import compile_path
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from api.authorization import ANYBODY, EVERYBODY, Authorizer, Needs, On
+from api.authorization import ADMIN, ANYBODY, EVERYBODY, FETCH, READ, WRITE, Authorizer, Needs
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, freshness_of
 from api.github import contents, graphql, refs, releases, repositories, root, statuses
 from api.github.pulls import routes as pulls
@@ -24,9 +24,6 @@ from api.rate_limiter import RateLimiter
 from api.request_log import RequestLog, log_entry_of
 from api.rest.bodies import check_media_type
 from api.server.middleware import RequestMiddleware, noted
-from api.web.addresses import ADMIN, FETCH, WRITE
-from api.web.app import Web
-from node.records.access.rules import Right
 
 
 class Route:
@@ -72,7 +69,7 @@ ROUTES = (
     Route("GET", _ONE, FETCH, repositories.show),
     Route("DELETE", _ONE, ADMIN, repositories.delete),
     # The service checks further rights.
-    Route("POST", _ONE + "/forks", Needs(Right.READ, On.REPOSITORY), repositories.fork),
+    Route("POST", _ONE + "/forks", READ, repositories.fork),
     Route("GET", _ONE + "/contents", FETCH, partial(contents.read_file, "contents")),
     Route("GET", _ONE + "/contents/{path:path}", FETCH, partial(contents.read_file, "contents")),
     Route("PUT", _ONE + "/contents/{path:path}", WRITE, partial(contents.write_file, "put_file")),
@@ -153,12 +150,12 @@ class GitHubApi:
         backend: Backend,
         rate_limiter: RateLimiter,
         request_log: RequestLog,
-        web: Web | None,
+        is_page: Callable[[Scope], bool],
         routed: Callable[[ASGIApp], ASGIApp],
     ) -> None:
         self._backend = backend
         self._rate_limiter = rate_limiter
-        self._web = web
+        self._is_page = is_page
         needs = {(route.method, route.path): route.needs for route in ROUTES}
         self._authorizer = Authorizer(lambda: backend.service.access, rate_limiter, needs)
         self._app = RequestMiddleware(routed(self._serve), request_log, explain=_explain)
@@ -172,7 +169,7 @@ class GitHubApi:
         path = f"{scope['path']}/"
         if not path.startswith(f"{PREFIX}/"):
             return False
-        return path.split("/")[3] in _ROOTS or not (self._web and self._web.handles(scope))
+        return path.split("/")[3] in _ROOTS or not self._is_page(scope)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         found = _BELOW_REPOSITORY.fullmatch(scope.get("raw_path") or b"")

@@ -11,9 +11,9 @@ from api.github.pushes import branch_ref, store, write_ref
 from api.github.request import JSON, NO_REV, ApiRequest
 from api.github.root import not_offered
 from api.problems import problem
+from api.shared.downloads import ARCHIVES, TEXT, Blob, download, download_archive
+from api.shared.jobs import run_page
 from api.shared.revisions import Rev
-from api.web.contents import run_page
-from api.web.downloads import ARCHIVES, TEXT, Blob, download, download_archive
 from node.protocol.model.ids import RefName
 from node.protocol.model.object_format import OID_PATTERN
 from node.service.workers.git import literal_pattern

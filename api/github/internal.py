@@ -12,8 +12,8 @@ from api.freshness import CONSISTENCY_HEADER
 from api.github.request import JSON, PREFIX, ApiRequest
 from api.problems import problem
 from api.request_log import log_entry_of
+from api.shared.request import SPENT
 from api.site import SITE, chosen_site
-from api.web.page_request import SPENT
 from node.service.workers.lanes import Spent
 
 _CONSISTENCY = CONSISTENCY_HEADER.lower().encode()

@@ -24,8 +24,8 @@ from api.github.request import ApiRequest
 from api.github.statuses import commit_of
 from api.lfs.problems import lfs_problem, problem_of
 from api.problems import problem
+from api.shared.releases import download_asset, visible_releases
 from api.shared.revisions import default_branch
-from api.web.releases import download_asset, visible_releases
 from node.common.ports.errors import DiskFull, FileRefused
 from node.common.text.asset_name import NAME_LENGTH_MAX, asset_name
 from node.protocol.features import Feature

@@ -15,7 +15,7 @@ from api.github.pushes import require_committed
 from api.github.request import PREFIX, ApiRequest, from_terraform
 from api.github.settings import fixed, merging
 from api.problems import Problem, problem
-from api.web.frame import forks_among
+from api.shared.forks import forks_among
 from node.common.ports.errors import AccessRefused, QuotaExceeded
 from node.config import Config
 from node.protocol.consensus.outcome import Outcome, OutcomeKind

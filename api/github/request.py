@@ -23,10 +23,10 @@ from api.git.budget import Budget, Share
 from api.incomplete import is_about_content, require_complete
 from api.problems import problem
 from api.rest.bodies import as_utf8, read_body, too_large
+from api.shared.jobs import run_job
+from api.shared.request import PAGES_MAX, ClientRequest
 from api.shared.revisions import Rev, rev_of
 from api.site import base_url
-from api.web.contents import run_job
-from api.web.page_request import PageRequest
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.pacing import Pacing
 from node.common.platform.capacity import Capacity
@@ -56,7 +56,6 @@ NUMBERS_MAX = 10_000
 BODY_COPIES = 3
 """How many copies of a request body are in memory at once: the original, one in the worker's job,
 and one in the pack."""
-PAGES_MAX = 100_000
 QUERY_SHARE = 0.25
 QUERY_CREDIT_S = 1.0
 """How much CPU time a client's GraphQL queries may use beyond their share. Usual ones need less."""
@@ -161,7 +160,7 @@ class Backend:
 
 
 @dataclass(slots=True, kw_only=True)
-class ApiRequest(PageRequest):
+class ApiRequest(ClientRequest):
     backend: Backend
     body: bytes = b""
     headers: dict[str, str] = field(default_factory=dict)

@@ -11,7 +11,7 @@ from api.github.pushes import require_committed
 from api.github.repositories import user_of
 from api.github.request import ApiRequest
 from api.problems import problem
-from api.web.contents import run_page
+from api.shared.jobs import run_page
 from node.common.ports.errors import RepositoryAbsent
 from node.common.tasks import INLINE_MAX
 from node.protocol.model.candidate_refs import CANDIDATE_BRANCH_PREFIX

@@ -6,8 +6,8 @@ from functools import partial
 from api.disconnects import while_connected
 from api.forwarding.http import KEPT_BYTES_MAX
 from api.git.exchange import take_txn
-from api.web.contents import jobs_of
-from api.web.page_request import PageRequest
+from api.shared.jobs import jobs_of
+from api.shared.request import ClientRequest
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.records.pulls.commits import Commits, Diff
@@ -18,7 +18,7 @@ from node.service.workers.pulls.commits import WorkerCommits
 from node.service.workers.pulls.jobs import PullJob, PullResult
 
 
-def caller_of(req: PageRequest, name: RepositoryName, key: str | None = None) -> Caller:
+def caller_of(req: ClientRequest, name: RepositoryName, key: str | None = None) -> Caller:
     """A write can be forwarded only while this node still has the request's body."""
     length = req.request.headers.get("content-length")
     is_kept = length is not None and int(length) <= KEPT_BYTES_MAX
@@ -27,7 +27,7 @@ def caller_of(req: PageRequest, name: RepositoryName, key: str | None = None) ->
 
 
 async def note_reading(
-    req: PageRequest, name: RepositoryName, pull: Pull, diff: Diff | None = None
+    req: ClientRequest, name: RepositoryName, pull: Pull, diff: Diff | None = None
 ) -> None:
     """Notes that the client is shown this diff, or else the present one."""
     readings = req.service.pulls.readings
@@ -39,7 +39,7 @@ async def note_reading(
     await readings.note(name, req.by, pull, req.who, diff)
 
 
-def commits_of(req: PageRequest) -> Commits:
+def commits_of(req: ClientRequest) -> Commits:
     """For reads. Their jobs share the request's time limit, and end if the client leaves."""
 
     async def run(register: Register, job_of: Callable[..., PullJob]) -> PullResult:

@@ -11,7 +11,18 @@ from dataclasses import dataclass
 
 from starlette.types import ASGIApp
 
-from api.authorization import ANYBODY, EVERYBODY, REPORT, Needs, On
+from api.authorization import (
+    ADMIN,
+    ANYBODY,
+    CLUSTER_ADMIN,
+    EVERYBODY,
+    FETCH,
+    READ,
+    REPORT,
+    WRITE,
+    Needs,
+    On,
+)
 from api.web import (
     cluster,
     comparisons,
@@ -47,11 +58,6 @@ from node.service.mail_choices import CONFIRM_PATH
 
 Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
 
-FETCH, READ, ADMIN = (
-    Needs(right, On.REPOSITORY) for right in (Right.FETCH, Right.READ, Right.ADMIN)
-)
-WRITE = Needs(Right.WRITE, On.REPOSITORY)
-CLUSTER_ADMIN = Needs(Right.ADMIN, On.CLUSTER)
 FULL_TOKEN = Needs(Right.ADMIN, On.SELF)
 VISITOR = Needs(Right.NONE, On.SELF)
 """For pages that need no sign-in, but do need current access records.

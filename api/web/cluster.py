@@ -92,7 +92,6 @@ async def show(req: PageRequest) -> Page:
 
 
 def _for_admins(req: PageRequest) -> AdminView:
-    assert req.sampler is not None
     service = req.service
     found = findings(service, req.config, req.sampler.last)
     report = service.nodes.report()

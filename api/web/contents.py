@@ -8,7 +8,8 @@ from typing import Any
 
 from starlette.responses import RedirectResponse, Response
 
-from api.disconnects import while_connected
+from api.shared.jobs import QUERY_LENGTH_MAX, jobs_of, run_page
+from api.shared.request import PAGES_MAX
 from api.shared.revisions import (
     Rev,
     branches,
@@ -19,19 +20,14 @@ from api.shared.revisions import (
     rev_of,
     tag_object,
 )
-from api.site import base_url
 from api.web import autolinks, code_owners
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.pulls import links as pull_links
 from node.records.access.rules import Right
 from node.service.workers.charsets import visible
-from node.service.workers.html.job import PageJob, PageResult
-from node.service.workers.jobs import Job, Result
+from node.service.workers.html.job import PageResult
 from node.service.workers.links import fits
-from node.service.workers.repository_jobs import RepositoryJobs
 
-PAGES_MAX = 100_000
-QUERY_LENGTH_MAX = 200
 MISSING_WAIT_S = 0.25
 """How long the front page waits for the list of missing large files.
 If the list is not ready, a later visit shows it."""
@@ -150,61 +146,6 @@ async def resolved(req: PageRequest, word: str) -> Rev:
     start = rev_of(req.refs, found["start"])
     oid = start.oid and (await run_page(req, "ancestor", start, steps=found["steps"])).commit
     return Rev(oid or word, oid)
-
-
-async def run_page(
-    req: PageRequest,
-    kind: str,
-    rev: Rev,
-    path: str = "",
-    on_slow: Callable[[PageResult | None], object] = lambda preview: None,
-    **options: Any,
-) -> PageResult:
-    job_of = partial(
-        PageJob,
-        kind=kind,
-        repository=str(req.name),
-        root=req.root,
-        own_urls=_own_urls(req),
-        **options,
-    )
-    return await run_job(req, job_of, rev, path, on_slow)
-
-
-def _own_urls(req: PageRequest) -> tuple[str, ...]:
-    config = req.config
-    return (
-        base_url(config, req.request.scope),
-        config.client_url,
-        config.ssh_url,
-        *config.urls.values(),
-        *config.original_urls,
-    )
-
-
-async def run_job[R: Result](
-    req: PageRequest,
-    job_of: Callable[..., Job[R]],
-    rev: Rev,
-    path: str,
-    on_slow: Callable[[R | None], object] = lambda preview: None,
-) -> R:
-    """Runs a job for this repository in a worker process.
-    Raises ``Busy``, ``ReadRefused``, ``FetchFailed``."""
-
-    def located(folder: str, copy: tuple[int, ...]) -> Job[R]:
-        return job_of(folder, copy, rev.word, rev.oid, path)
-
-    async with while_connected(req.request.receive):
-        return await jobs_of(req).run(req.register, located, on_slow)
-
-
-def jobs_of(req: PageRequest) -> RepositoryJobs:
-    service = req.service
-    client = req.client if req.signed_in else None
-    return RepositoryJobs(
-        req.workers, service.contents, service.published, req.by, client, req.spent
-    )
 
 
 def _search_text(req: PageRequest) -> str:

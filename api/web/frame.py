@@ -11,7 +11,6 @@ import struct
 import time
 import zlib
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import lru_cache
 from hashlib import blake2b
 from typing import NamedTuple
@@ -19,11 +18,11 @@ from typing import NamedTuple
 from starlette.requests import Request
 from starlette.responses import Response
 
-from api.etags import REVALIDATE, etag_of, is_cached
+from api.etags import etag_of, is_cached
+from api.shared.forks import forks_among
+from api.shared.headers import GUARDS, caching
 from api.web import static
 from api.web.page_request import Page, PageRequest
-from node.common.ports.errors import NodeError
-from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.queries import PULLS_MAX
 from node.records.access.credentials import expiry
@@ -40,13 +39,6 @@ POLICY = (
     "base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 )
 
-GUARDS = {
-    "x-content-type-options": "nosniff",
-    # With no-referrer, browsers would send "Origin: null", and every form would fail.
-    "referrer-policy": "same-origin",
-    "cross-origin-resource-policy": "same-origin",
-    "cache-control": REVALIDATE,
-}
 
 PAGE_HEADERS = {
     **GUARDS,
@@ -61,16 +53,6 @@ The cache keeps the ``KEPT_MAX`` most recently used bodies."""
 KEPT_MAX = 16
 
 _HEADER = gzip.compress(b"", mtime=0)[:10]
-FORKS_WAIT_S = 1.0
-"""How long a page waits to learn which repositories are forks.
-A repository whose voters do not answer gets no such label."""
-
-
-def caching(req: PageRequest) -> dict[str, str]:
-    """Returns the header that says whether a browser may store what it shows in a tab. It may store
-    the answer to a form, because Back would otherwise offer to send that form again."""
-    is_visit = req.request.method != "POST" and "text/html" in req.request.headers.get("accept", "")
-    return {"cache-control": "no-store" if is_visit and req.has_session else REVALIDATE}
 
 
 async def framed(req: PageRequest, page: Page) -> Response:
@@ -198,29 +180,3 @@ async def labels_of(req: PageRequest, names: Sequence[RepositoryName]) -> list[l
         }
         labels.append([label for label, is_true in applies.items() if is_true])
     return labels
-
-
-async def forks_among(req: PageRequest, names: Sequence[RepositoryName]) -> set[RepoId]:
-    """Only the change that created a repository says whether it is a fork. A fork is placed by its
-    parent's ID, so a list reads that change only for the repositories that are not placed by their
-    own."""
-    lists = req.service.access.state.lists
-    forks = set[RepoId]()
-
-    async def read(name: RepositoryName) -> None:
-        with suppress(NodeError):
-            created = await req.service.inspector.stamp_after(name, 0)
-            if created and created.is_fork:
-                forks.add(name.key)
-
-    def may_be_fork(name: RepositoryName) -> bool:
-        if req.found:
-            return True
-        listing = lists.get(name.key)
-        return listing is None or bool(listing.placed_by)
-
-    possible = filter(may_be_fork, names)
-    with suppress(TimeoutError):
-        async with asyncio.timeout(FORKS_WAIT_S):
-            await asyncio.gather(*map(read, possible))
-    return forks

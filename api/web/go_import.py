@@ -8,7 +8,8 @@ from markupsafe import Markup
 from starlette.responses import HTMLResponse, Response
 from starlette.types import Scope
 
-from api.web.frame import GUARDS, POLICY
+from api.shared.headers import GUARDS
+from api.web.frame import POLICY
 from api.web.page_request import PageRequest
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 

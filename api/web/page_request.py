@@ -11,29 +11,15 @@ from typing import Any
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
 from jinja2 import Environment
-from starlette.requests import Request
 
 from api.problems import Problem, problem
 from api.rest.bodies import read_body
-from api.site import base_url
-from api.sub_path import root_of
+from api.shared.request import ClientRequest
 from node.common.platform.machine import Sampler
-from node.config import Config
-from node.protocol.model.ids import RepoId
-from node.protocol.model.names import RepositoryName
-from node.protocol.model.register import Register
 from node.records.access.credentials import sessions
-from node.records.access.protection.shown_refs import ShownRefs
-from node.records.access.records import Name
-from node.records.access.rules import ANONYMOUS, CLUSTER, Credential, Right, Who, right_of
-from node.service.facade import Service
+from node.records.access.rules import CLUSTER, Right
 from node.service.workers.html.formatting import environment
-from node.service.workers.lanes import Spent
 from node.service.workers.links import Links
-from node.service.workers.pool import Workers
-
-SPENT = "gitquorum.spent"
-"""The key of ``PageRequest.spent`` in the ASGI scope."""
 
 FORM_BYTES_MAX = 16 * 1024
 FIELDS_MAX = 64
@@ -90,26 +76,14 @@ class NotFound(Exception):
     Both cases get the same response, byte for byte."""
 
 
-@dataclass(slots=True)
-class PageRequest:
-    """One request to the web UI. ``parts`` holds the named groups of the route's pattern."""
+@dataclass(slots=True, kw_only=True)
+class PageRequest(ClientRequest):
+    """One request to the web UI."""
 
-    request: Request
-    service: Service
-    config: Config
-    workers: Workers
-    sampler: Sampler | None = field(default=None, kw_only=True)
-    """Absent in requests that are not for a page."""
-    parts: Mapping[str, str] = field(default_factory=dict)
-    by: Credential = field(default_factory=Credential)
-    who: Who = ANONYMOUS
+    sampler: Sampler
     stale_cookie: bool = False
     """Whether the cookie's token is invalid, or its session has ended.
     Such a cookie is deleted, because every use of it would cost a majority read."""
-    client: str = ""
-    """Identifies the client for fair queuing."""
-    found: Register | None = None
-    """The requested repository, once the viewer's access to it is confirmed."""
     old: bool = False
     """Whether ``found`` may be stale, because no majority has confirmed it."""
     notes: list[str] = field(default_factory=list)
@@ -118,37 +92,8 @@ class PageRequest:
     """Sends what a slow page has so far (``streaming.py``)."""
 
     @property
-    def register(self) -> Register:
-        assert self.found is not None, "only for addresses of a repository"
-        return self.found
-
-    @property
-    def refs(self) -> ShownRefs:
-        return ShownRefs(self.service.access.state, self.register)
-
-    @property
-    def name(self) -> RepositoryName:
-        """The repository's current name. The ``key`` attribute is the repository's id."""
-        return self.service.access.state.lists.named(self.register)
-
-    @property
-    def spent(self) -> Spent:
-        """The time that workers have spent on this request. A write gets a new limit for each job,
-        because it repeats its job after losing a race, and a busy branch must not make a commit
-        seem too large."""
-        if self.request.method not in ("GET", "HEAD"):
-            return Spent()
-        spent: Spent = self.request.scope.setdefault(SPENT, Spent())
-        return spent
-
-    @property
     def links(self) -> Links:
         return Links(str(self.name), root=self.root)
-
-    @property
-    def root(self) -> str:
-        """The prefix of every address in a link or a redirect."""
-        return root_of(self.config)
 
     @property
     def here(self) -> str:
@@ -159,10 +104,6 @@ class PageRequest:
     def is_about_pull(self) -> bool:
         """Whether the address belongs to a pull request, or to the form that opens one."""
         return bool(_PULL_PATH.match(self.request.scope["path"]))
-
-    @property
-    def site_url(self) -> str:
-        return base_url(self.config, self.request.scope)
 
     @property
     def issuer_site_url(self) -> str:
@@ -190,11 +131,6 @@ class PageRequest:
     def now(self) -> datetime:
         """The time by which tokens and keys expire."""
         return self.service.access.now
-
-    @property
-    def is_open(self) -> bool:
-        """Whether the cluster has no accounts, so that everyone has full access."""
-        return self.service.access.open
 
     @property
     def is_admin(self) -> bool:
@@ -225,16 +161,6 @@ class PageRequest:
         return origin in (each.lower() for each in own)
 
     @property
-    def signed_in(self) -> bool:
-        """Whether the viewer is signed in, which is always true in an open cluster."""
-        return self.who is not ANONYMOUS
-
-    @property
-    def has_session(self) -> bool:
-        """Whether the viewer may see more than anybody else who can reach this node."""
-        return self.signed_in and not self.is_open
-
-    @property
     def clone_urls(self) -> dict[str, str]:
         """The base URLs for cloning, by the name of their protocol.
         SSH needs an account, so guests get only HTTP."""
@@ -245,33 +171,10 @@ class PageRequest:
             **({"SSH": ssh} if ssh and self.signed_in else {}),
         }
 
-    def may(self, right: Right, on: Name) -> bool:
-        """Use this check only to hide links and list entries.
-        The authorizer and the service enforce permissions."""
-        return right_of(self.service.access.state, self.who, on) >= right
-
-    def has_role(self, repository: RepoId) -> bool:
-        """Like ``may``, but does not count a repository's visibility."""
-        is_guest = self.service.access.is_guest(self.by, repository)
-        return self.may(Right.READ, repository) and not is_guest
-
-    def query(self, name: str) -> str:
-        return self.request.query_params.get(name, "")
-
     def kept_query(self, *names: str) -> str:
         """Returns a query with those of these parameters that the request has, for a link."""
         kept = {name: self.query(name) for name in names if self.query(name)}
         return f"?{urlencode(kept)}" if kept else ""
-
-    def number(self, name: str, least: int, most: int) -> int:
-        """Returns an integer query parameter, clamped to the range.
-        Returns ``least`` if the parameter is not a number."""
-        text = self.query(name)
-        return (
-            min(max(int(text), least), most)
-            if text.isascii() and text.isdigit() and len(text) < 10
-            else least
-        )
 
     def paged(self, rows: Sequence[object]) -> Paged:
         """Returns the rows that the query parameter ``page`` selects."""

@@ -1,5 +1,4 @@
-"""Release pages and asset downloads. Drafts are visible only to viewers with write access.
-A release whose tag is missing counts as a draft."""
+"""The pages of releases, and the addresses of their assets."""
 
 from contextlib import suppress
 from http import HTTPStatus
@@ -9,26 +8,17 @@ from starlette.responses import JSONResponse, RedirectResponse
 from starlette.types import ASGIApp
 
 from api.problems import problem
+from api.shared.headers import GUARDS
+from api.shared.jobs import run_page
+from api.shared.releases import download_asset, visible_releases
+from api.shared.request import PAGES_MAX
 from api.shared.revisions import rev_of
-from api.web.contents import PAGES_MAX, run_page
-from api.web.downloads import download, is_lost
-from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
 from node.common.ports.errors import Busy
-from node.records.access.rules import Right
-from node.service.metadata.releases import Asset, Release, latest_of, read_releases
+from node.service.metadata.releases import Release, latest_of
 from node.service.workers.jobs import RESULT_BYTES_MAX
 
 SHOWN = 10
-
-
-async def visible_releases(req: PageRequest) -> list[Release]:
-    sees_drafts = req.may(Right.WRITE, req.register.repository)
-    return [
-        each
-        for each in await read_releases(req.service.metadata, req.register)
-        if sees_drafts or not each.draft
-    ]
 
 
 async def index(req: PageRequest) -> Page:
@@ -68,16 +58,6 @@ async def asset(req: PageRequest) -> ASGIApp:
     if found:
         return await download_asset(req, found)
     raise problem("content-absent", "This release or its file does not exist.")
-
-
-async def download_asset(req: PageRequest, asset: Asset) -> ASGIApp:
-    """Serves the asset as an attachment, whatever type its uploader has declared."""
-    listed = req.register.files.get(asset.sha256)
-    if not listed or await is_lost(req, listed.file):
-        raise problem(
-            "content-absent", "The asset's file is lost. Delete the asset, and upload it again."
-        )
-    return await download(req, listed.file, "application/octet-stream", asset.name)
 
 
 def _named(req: PageRequest, releases: list[Release]) -> Release | None:

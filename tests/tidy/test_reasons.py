@@ -16,7 +16,7 @@ ADAPTERS = {
         "node/storage/git/read/upload_pack.py node/storage/git/receive/index_pack.py "
         "node/storage/git/receive/quarantine.py node/storage/git/receive/pack_validator.py "
         "node/cluster/repair/read_repair.py "
-        "node/service/workers/objects/scratch.py api/web/downloads.py "
+        "node/service/workers/objects/scratch.py api/shared/downloads.py "
         "node/cli/deploy/local/git_credentials.py node/storage/git/outgoing.py"
     ),
     "those of SQLite, Docker and graphql-core": (

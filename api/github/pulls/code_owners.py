@@ -6,8 +6,8 @@ from starlette.responses import Response
 
 from api.github.request import ApiRequest
 from api.problems import problem
-from api.web.code_owners import outline_of
-from api.web.contents import jobs_of
+from api.shared.code_owners import outline_of
+from api.shared.jobs import jobs_of
 from node.common.ports.errors import EditRefused
 from node.records.pulls.owners.ownership import Outline, Problem
 from node.service.github.values import Json

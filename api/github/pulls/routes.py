@@ -5,7 +5,7 @@ from functools import partial
 
 from starlette.responses import Response
 
-from api.authorization import Needs, On
+from api.authorization import ADMIN, FETCH, READ, WRITE, Needs
 from api.github.pulls import (
     auto_merges,
     checks,
@@ -17,10 +17,7 @@ from api.github.pulls import (
     search,
 )
 from api.github.request import ApiRequest
-from api.web.addresses import ADMIN, FETCH, WRITE
-from node.records.access.rules import Right
 
-_COMMENT = Needs(Right.READ, On.REPOSITORY)
 _PULL = "/pulls/{number:int}"
 _ISSUE = "/issues/{number:int}"
 _REVIEW = _PULL + "/reviews/{review:int}"
@@ -55,20 +52,20 @@ ROUTES: tuple[tuple[str, str, Needs, Callable[[ApiRequest], Awaitable[Response]]
     ),
     ("POST", _ISSUE + "/assignees", WRITE, partial(requests.refuse, "assignees")),
     ("GET", _PULL + "/reviews", FETCH, reviews.index),
-    ("POST", _PULL + "/reviews", _COMMENT, reviews.create),
+    ("POST", _PULL + "/reviews", READ, reviews.create),
     ("GET", _REVIEW, FETCH, reviews.show),
-    ("PUT", _REVIEW, _COMMENT, reviews.update),
-    ("PUT", _REVIEW + "/dismissals", _COMMENT, reviews.dismiss),
+    ("PUT", _REVIEW, READ, reviews.update),
+    ("PUT", _REVIEW + "/dismissals", READ, reviews.dismiss),
     ("GET", _REVIEW + "/comments", FETCH, reviews.comments_of),
     ("GET", _PULL + "/comments", FETCH, partial(comments.index, "line")),
-    ("POST", _PULL + "/comments", _COMMENT, comments.create_on_line),
-    ("POST", _PULL + "/comments/{comment:int}/replies", _COMMENT, comments.reply),
+    ("POST", _PULL + "/comments", READ, comments.create_on_line),
+    ("POST", _PULL + "/comments/{comment:int}/replies", READ, comments.reply),
     ("GET", _ON_LINE, FETCH, partial(comments.show, "line")),
-    ("PATCH", _ON_LINE, _COMMENT, partial(comments.update, "line")),
-    ("DELETE", _ON_LINE, _COMMENT, partial(comments.delete, "line")),
+    ("PATCH", _ON_LINE, READ, partial(comments.update, "line")),
+    ("DELETE", _ON_LINE, READ, partial(comments.delete, "line")),
     ("GET", _ISSUE + "/comments", FETCH, partial(comments.index, "conversation")),
-    ("POST", _ISSUE + "/comments", _COMMENT, comments.create),
+    ("POST", _ISSUE + "/comments", READ, comments.create),
     ("GET", _IN_CONVERSATION, FETCH, partial(comments.show, "conversation")),
-    ("PATCH", _IN_CONVERSATION, _COMMENT, partial(comments.update, "conversation")),
-    ("DELETE", _IN_CONVERSATION, _COMMENT, partial(comments.delete, "conversation")),
+    ("PATCH", _IN_CONVERSATION, READ, partial(comments.update, "conversation")),
+    ("DELETE", _IN_CONVERSATION, READ, partial(comments.delete, "conversation")),
 )

@@ -6,8 +6,7 @@ from functools import partial
 
 from starlette.responses import Response
 
-from api.authorization import ADMIN as CLUSTER_ADMIN
-from api.authorization import ANYBODY, Needs
+from api.authorization import ADMIN, ANYBODY, CLUSTER_ADMIN, FETCH, Needs
 from api.github.request import ApiRequest
 from api.github.settings import (
     autolinks,
@@ -20,7 +19,6 @@ from api.github.settings import (
     repository,
     teams,
 )
-from api.web.addresses import ADMIN, FETCH
 from node.common.tasks import side_by_side
 from node.records.access.records import Group, User
 

@@ -4,8 +4,9 @@ from http import HTTPStatus
 
 from markupsafe import Markup
 
+from api.shared.jobs import run_page
+from api.shared.request import PAGES_MAX
 from api.shared.revisions import Rev
-from api.web.contents import PAGES_MAX, run_page
 from api.web.page_request import Page, PageRequest
 from api.web.pulls.viewed import pull_page, viewed
 from node.service.workers.html.job import PageResult

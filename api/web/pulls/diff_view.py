@@ -10,9 +10,10 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlencode
 
+from api.shared.jobs import run_job
 from api.shared.pulls import commits_of
+from api.shared.request import PAGES_MAX
 from api.shared.revisions import Rev
-from api.web.contents import PAGES_MAX, run_job
 from api.web.page_request import PageRequest
 from api.web.pulls.viewed import Viewed
 from node.common.ports.errors import EditRefused

@@ -5,8 +5,8 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
+from api.shared.jobs import run_job
 from api.shared.revisions import Rev
-from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from node.common.lru_cache import LruCache
 from node.common.ports.errors import Busy

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from starlette.responses import JSONResponse, Response
 
 from api.etags import REVALIDATE
-from api.web.frame import GUARDS
+from api.shared.headers import GUARDS
 from api.web.page_request import Page, PageRequest
 from api.web.pulls.listing import UNCHECKED, approval_state, obstacle
 from api.web.pulls.queue import queue_state

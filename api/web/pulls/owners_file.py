@@ -3,9 +3,9 @@
 from contextlib import suppress
 from typing import NamedTuple
 
+from api.shared.code_owners import outline_of
+from api.shared.jobs import jobs_of
 from api.shared.pulls import commits_of
-from api.web.code_owners import outline_of
-from api.web.contents import jobs_of
 from api.web.page_request import PageRequest
 from node.common.ports.errors import Busy, EditRefused
 from node.records.pulls.owners.ownership import Outline

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 import msgspec
 
 from api.disconnects import while_connected
-from api.web.contents import jobs_of
+from api.shared.jobs import jobs_of
 from api.web.page_request import PageRequest
 from node.common.lru_cache import LruCache
 from node.common.ports.errors import Busy

@@ -14,9 +14,9 @@ from functools import partial
 
 from markupsafe import Markup
 
+from api.shared.jobs import run_job
 from api.shared.revisions import Rev
 from api.web.autolinks import for_reader
-from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.pulls.viewed import number_of
 from node.common.lru_cache import LruCache

@@ -10,7 +10,7 @@ from starlette.responses import Response
 
 from api.disconnects import while_connected
 from api.rest.reviews import shown_row
-from api.web.frame import GUARDS
+from api.shared.headers import GUARDS
 from api.web.page_request import Page, PageRequest
 from node.common.answers.reviews import ReviewRow
 from node.common.period import Period

@@ -9,7 +9,7 @@ from urllib.parse import unquote
 import aiohttp
 import pytest
 
-from api.web.downloads import _attachment
+from api.shared.downloads import _attachment
 from node.service.workers import pool
 from tests.support.asgi import ask
 from tests.support.github import WEB, Api

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from api.web import downloads, repositories
+from api.shared import downloads
+from api.web import repositories
 from api.web.page_request import PageRequest
 from node.common.ports.journal import Changed
 from tests.support.in_process.git_node import git
