@@ -53,12 +53,12 @@ from node.common.answers.effects import Effect
 from node.common.answers.outcomes import Unsettled
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.common.period import Period
-from node.common.text.access_records import shown_change
 from node.config import Config
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import FULL_NAME_LENGTH_MAX, RESTORE_KEY_PREFIX, check_owner
 from node.records.access import changes
 from node.records.access.credentials.tokens import MINUTES_MAX
+from node.records.access.descriptions import shown_change
 from node.records.access.log import RecordChange, concerns
 from node.records.access.offboarding import effects
 from node.records.access.protection.ref_patterns import LIMIT_PATTERNS_MAX

@@ -42,9 +42,9 @@ from node.common.ports.errors import (
 from node.config import Config
 from node.protocol.model.names import NameRefused
 from node.protocol.model.reasons import code_of
-from node.records.access import exemptions
 from node.records.access.basis import BasisChanged
 from node.records.access.edit import HookAbsent, HookExists, LabelTaken, TokenExists
+from node.records.access.protection import exemptions
 from node.records.access.records import RecordRefused
 from node.records.catalog.repository_edits import NameTaken
 from node.records.catalog.used_names import NameUsed

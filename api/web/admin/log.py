@@ -16,7 +16,7 @@ from api.access_log import visible_changes
 from api.web.page_request import PAGE_ROWS, Page, PageRequest
 from node.common.period import Period
 from node.common.ports.errors import HistorySkipped, RepositoryAbsent
-from node.common.text.access_records import words
+from node.records.access.descriptions import words
 from node.records.access.hooks.hooks import Hook, short_name
 from node.records.access.log import RecordChange, Selection, concerns, hooked_by
 from node.records.access.records import ACCESS_REPOSITORY, for_logs

@@ -6,8 +6,8 @@ from starlette.responses import Response
 from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.common.text.access_records import sentence_of
 from node.protocol.model.names import check_owner
+from node.records.access.descriptions import sentence_of
 from node.records.access.offboarding.effects import HEADINGS, Effect, revocation_costs
 from node.service.offboarding.offboarding import OffboardingRequest
 

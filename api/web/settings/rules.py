@@ -16,11 +16,11 @@ from api.web.settings import removals
 from api.web.settings.rule_fields import changed_in, filled_in
 from node.common.ports.errors import NodeError
 from node.common.tasks import offloaded
-from node.common.text.access_records import ANY_REPORTER
 from node.common.text.wording import counted
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.records.access.descriptions import ANY_REPORTER
 from node.records.access.protection.protect import ALWAYS, full_pattern
 from node.records.access.protection.ref_patterns import unmatched
 from node.records.access.protection.reporters import why_unknown

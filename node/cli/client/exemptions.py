@@ -1,4 +1,4 @@
-"""Exempts this thread's requests from some of a repository's rules (``access/exemptions.py``)."""
+"""Exempts this thread's requests from a repository's rules (``protection/exemptions.py``)."""
 
 import secrets
 from collections.abc import Collection, Iterator
@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from node.cli.client.errors import CommandError
 from node.cli.client.records import change, records
 from node.cli.client.rest import NodeSilent, exemption_secret
-from node.records.access.exemptions import PREFIX, digest_of_secret
+from node.records.access.protection.exemptions import PREFIX, digest_of_secret
 
 
 @contextmanager

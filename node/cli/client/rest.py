@@ -35,7 +35,7 @@ from node.common.answers.expiries import WARNING_HEADER
 from node.common.answers.problems import Problem
 from node.common.net.tls import unverified_context
 from node.protocol.model.reasons import Reason
-from node.records.access import exemptions
+from node.records.access.protection import exemptions
 
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
 BLOCK_BYTES = 256 * 1024

@@ -9,7 +9,7 @@ from node.cli.client.records import change, record
 from node.cli.client.repositories import path_of, repository_name
 from node.cli.client.rest import get
 from node.cli.importing.baseline import Baseline
-from node.records.access.exemptions import ARCHIVED
+from node.records.access.protection.exemptions import ARCHIVED
 from node.records.access.records import ABOUT_MAX
 from node.records.access.visibility import Visibility
 

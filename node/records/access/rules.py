@@ -14,7 +14,6 @@ from typing import NamedTuple
 from node.protocol.model.ids import NodeId, OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.times import UNDECIDED
-from node.records.access import exemptions
 from node.records.access.actors import Actor
 from node.records.access.credentials import links
 from node.records.access.credentials.makers import Made
@@ -22,6 +21,7 @@ from node.records.access.credentials.sign_outs import Session
 from node.records.access.credentials.ssh_keys import Key
 from node.records.access.credentials.tokens import Token, sha256_of
 from node.records.access.hooks.hooks import OPERATOR, PREFIX
+from node.records.access.protection import exemptions
 from node.records.access.records import (
     ACCESS_REPOSITORY,
     RESERVED,

@@ -112,7 +112,7 @@ EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
 ``Credential.operator`` instead."""
 
 shown_exemption = ContextVar("shown_exemption", default="")
-"""The digest of the secret that the current request has sent (``access/exemptions.py``)."""
+"""The digest of the secret that the current request has sent (``protection/exemptions.py``)."""
 
 log = structlog.get_logger()
 

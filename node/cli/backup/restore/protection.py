@@ -3,7 +3,7 @@ description, the topics, the settings for merges and large files, and what an im
 
 These settings may forbid the restore's own pushes, so they are written after the refs. Until then,
 an interim record closes the protected refs to everybody, and only the running restore is exempt
-(``access/exemptions.py``). If the restore is interrupted, the next run from the same source
+(``protection/exemptions.py``). If the restore is interrupted, the next run from the same source
 recognizes the interim record by its ``unfinished`` field, and replaces it.
 """
 
@@ -17,7 +17,7 @@ from node.cli.client.exemptions import exempted
 from node.cli.client.patches import as_stored, difference, rules_naming
 from node.cli.client.records import Patch, change
 from node.common.answers.records import ShownRecord, ShownRule, ShownRun
-from node.records.access.exemptions import PREFIX
+from node.records.access.protection.exemptions import PREFIX
 from node.records.access.records import ROLES
 from node.records.access.unfinished import RemainingWork
 

@@ -20,7 +20,7 @@ from node.cli.client.rest import get
 from node.cli.command.options import NodeUrl
 from node.cli.command.output import Output, table
 from node.common.answers.access import AccessChange, AccessLog
-from node.common.text.access_records import words
+from node.records.access.descriptions import words
 
 COLUMNS = ("time (UTC)", "who", "record", "change")
 ROWS_AT_ONCE = 500

@@ -31,7 +31,7 @@ from node.cli.command.previews import drops_more, review
 from node.common.answers.access import ProtectionRule, ProtectionRules
 from node.common.answers.records import ShownRecord, ShownRule
 from node.common.answers.repositories import Repository
-from node.common.text.access_records import ANY_REPORTER
+from node.records.access.descriptions import ANY_REPORTER
 from node.records.access.protection.protect import ALWAYS, full_pattern
 from node.records.access.protection.ref_patterns import lookup, overlap
 from node.records.access.protection.reporters import why_unknown

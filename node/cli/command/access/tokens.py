@@ -28,9 +28,9 @@ from node.cli.deploy.credential_store import TOKEN_VARIABLE, CredentialStore
 from node.cli.deploy.local.home import Home
 from node.common.answers.access import TokenMade, WhoAmI
 from node.common.answers.records import ShownToken
-from node.common.text.access_records import expiry_of, scope_of
 from node.common.text.shell import quoted
 from node.records.access.basis import basis_of
+from node.records.access.descriptions import expiry_of, scope_of
 
 Name = Annotated[
     str, typer.Argument(description="Name of the token, for example laptop.", metavar="NAME")

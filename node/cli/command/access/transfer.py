@@ -28,13 +28,13 @@ from node.cli.command.output import Output, table
 from node.cli.command.previews import review
 from node.common.answers.access import SettingChange, WhoAmI
 from node.common.answers.records import ShownRecord
-from node.common.text.access_records import shown_change
 from node.common.text.files import InvalidFile, read_json
 from node.common.text.shell import quoted
 from node.migrations.hooks import as_migrated
 from node.protocol.model.names import NameRefused
 from node.records.access.basis import with_bases
 from node.records.access.changes import changes_of
+from node.records.access.descriptions import shown_change
 from node.records.access.edit import edited, storable
 from node.records.access.parts import ID_BYTES, split, tags_of
 from node.records.access.records import RecordRefused, decode

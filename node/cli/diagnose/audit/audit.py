@@ -35,10 +35,10 @@ from node.cli.diagnose.audit.rights import Rights
 from node.cli.diagnose.journals import JournalReader
 from node.cluster.housekeeping.gc_roots import root_of
 from node.common.period import ALWAYS, Period
-from node.common.text.access_records import words
 from node.config import Config
 from node.protocol.model.change import Change, ChangeKind, Request
 from node.protocol.model.ids import ZERO_OID, Oid
+from node.records.access.descriptions import words
 from node.records.access.log import (
     RecordChange,
     Selection,

@@ -5,7 +5,7 @@ A rule that an import has written follows the source, until an admin changes or 
 imports as to any push. No import deletes a rule.
 
 The source has already applied its rules to the commits that arrive. So while an import writes refs,
-it is exempt from the imported rules that are in its way (``access/exemptions.py``).
+it is exempt from the imported rules that are in its way (``protection/exemptions.py``).
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping

@@ -22,7 +22,7 @@ from node.protocol.model.ids import ZERO_OID, Oid, OwnerId, RefName, RepoId
 from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import INCOMPLETE_PREFIXES, STANDARD_NAMESPACES, TEMPORARY_PREFIXES
 from node.protocol.model.refs import Ref, RefTable
-from node.records.access.exemptions import is_exempt
+from node.records.access.protection.exemptions import is_exempt
 from node.records.access.protection.ref_patterns import lookup
 from node.records.access.protection.short_names import (
     branches_hidden_by,

@@ -7,9 +7,9 @@ import pytest
 
 from node.cli.backup.restore.omissions import omissions
 from node.common.ports.errors import AccessRefused, ReadUnavailable
-from node.common.text.access_records import words
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX, RepositoryName
+from node.records.access.descriptions import words
 from node.records.access.edit import HookAbsent, HookExists
 from node.records.access.records import RecordRefused, as_json
 from node.records.catalog.restoration import Restoration

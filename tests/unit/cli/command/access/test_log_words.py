@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.common.text.access_records import words
+from node.records.access.descriptions import words
 
 
 @pytest.mark.parametrize(
