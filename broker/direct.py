@@ -37,8 +37,6 @@ from node.common.tasks import cancel_all
 from node.protocol.messages import (
     AnyDownload,
     Commit,
-    DirectReply,
-    DirectRequest,
     LinkProbe,
     LinkReport,
     Message,
@@ -47,6 +45,7 @@ from node.protocol.messages import (
 )
 from node.protocol.model.ids import NodeId
 from node.protocol.model.reasons import reworded
+from node.protocol.wire import DirectReply, DirectRequest
 
 OUTSTANDING_MAX = 4096
 TRANSFER_S_MAX = 600.0

@@ -26,15 +26,9 @@ from node.common.ports.transport import (
     Respondent,
     TaggedMessage,
 )
-from node.protocol.messages import (
-    AnyDownload,
-    DirectReply,
-    DirectRequest,
-    HistoryPage,
-    Query,
-    Status,
-)
+from node.protocol.messages import AnyDownload, HistoryPage, Query, Status
 from node.protocol.model.reasons import Reason, code_of
+from node.protocol.wire import DirectReply, DirectRequest
 
 SERVED_MAX = 1024
 """The limit on concurrent requests from peers. Further requests get 503."""

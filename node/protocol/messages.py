@@ -25,25 +25,20 @@ from node.protocol.model.names import check_repo_id, check_txn_id
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import ListedPack
-from node.protocol.queries import (
-    FileQuery,
-    FileReport,
-    Latest,
-    LatestPage,
-    Locate,
-    Locations,
-    LockPage,
-    LockQuery,
-    PullQuery,
-    PullReport,
-    UseQuery,
-    UseReport,
-)
 from node.protocol.recovery.epochs import JournalEpoch, MemberRecord
 from node.protocol.recovery.hash_tree import PREFIXES_MAX, Subtree, check_prefix
 from node.protocol.recovery.incarnations import Incarnations
 from node.protocol.reports import OutpostReport, Progress
 from node.protocol.unset import UNSET, Struct, Unset, field
+from node.protocol.wire import (
+    KIB,
+    MIB,
+    OBJECTS_BYTES_MAX,
+    PAGE_BYTES_MAX,
+    DirectReply,
+    DirectRequest,
+    wire,
+)
 
 INLINE_PACK_BYTES_MAX = 512 * 1024
 """The size limit for a small pack with its index. A small pack is kept in memory and stored in the
@@ -85,6 +80,7 @@ class VoteKind(Enum):
     """The change is already in the voter's history. This does not count as a no."""
 
 
+@wire("claim", 16 * KIB, from_newest_epoch=True)
 @dataclass(frozen=True, slots=True)
 class Claim:
     """Asks a voter to promise the sender's round. This is Paxos phase 1 (V1)."""
@@ -101,6 +97,7 @@ class Claim:
         check_repo_id(self.repository)
 
 
+@wire("promise", OBJECTS_BYTES_MAX, from_newest_epoch=True)
 @dataclass(frozen=True, slots=True)
 class Promise:
     """Grants a claim, and reports what this voter had accepted and committed at that moment."""
@@ -130,6 +127,7 @@ class Moved:
     voters: VoterSet
 
 
+@wire("refused", 16 * KIB, from_newest_epoch=True)
 @dataclass(frozen=True, slots=True)
 class Refused:
     """Refuses a request, because a higher ballot was promised or because ``reason`` prevents the
@@ -142,6 +140,7 @@ class Refused:
     moved: Moved | Unset = UNSET
 
 
+@wire("prepare", OBJECTS_BYTES_MAX, from_newest_epoch=True)
 @dataclass(frozen=True, slots=True)
 class Prepare:
     """Asks a voter to accept a change. This is Paxos phase 2 (V2)."""
@@ -164,6 +163,7 @@ class Prepare:
             raise ValueError("the change belongs to another repository")
 
 
+@wire("abort", 16 * KIB, from_newest_epoch=True)
 @dataclass(frozen=True, slots=True)
 class Abort:
     """Asks a voter to accept "no change" as the value that follows ``base``.
@@ -180,6 +180,7 @@ class Abort:
         check_repo_id(self.repository)
 
 
+@wire("vote", 16 * KIB, from_newest_epoch=True)
 @dataclass(frozen=True, slots=True)
 class Vote:
     """The answer to a prepare or abort.
@@ -219,6 +220,7 @@ class Vote:
         )
 
 
+@wire("commit", 256 * KIB, from_newest_epoch=True)
 @dataclass(frozen=True, slots=True)
 class Commit:
     """Announces that the change leading to ``position`` is decided, as ``certificate`` proves
@@ -236,21 +238,24 @@ class Commit:
 KEEPALIVES_MAX = 1024
 
 
+@wire("keepalives", 1 * MIB)
 @dataclass(frozen=True, slots=True)
-class Keepalives:
+class Keepalives(DirectRequest["KeepalivesSeen"]):
     """Says that the sender is still working on these ballots, as their coordinator or as a voter
     (C14)."""
 
     ballots: tuple[tuple[RepoId, Ballot], ...]
 
 
+@wire("keepalives-seen", 16 * KIB)
 @dataclass(frozen=True, slots=True)
-class KeepalivesSeen:
+class KeepalivesSeen(DirectReply):
     """The reply to ``Keepalives``."""
 
 
+@wire("stage", 1 * MIB)
 @dataclass(frozen=True, slots=True)
-class Stage:
+class Stage(DirectRequest["Staged"]):
     """Asks a voter to download objects before the change exists.
     It replies when they are durable (O3)."""
 
@@ -278,8 +283,9 @@ class Stage:
             check_repo_id(self.parent)
 
 
+@wire("stage-file", 16 * KIB)
 @dataclass(frozen=True, slots=True)
-class StageFile:
+class StageFile(DirectRequest["Staged"]):
     """Asks a voter to copy a large file while it is being uploaded to the sender.
     It replies when the file is durable (L2)."""
 
@@ -300,8 +306,9 @@ class InlineFile:
     content: bytes
 
 
+@wire("store-files", 2 * MIB)
 @dataclass(frozen=True, slots=True)
-class StoreFiles:
+class StoreFiles(DirectRequest["Staged"]):
     """Gives a voter the small files of one upload request.
     It replies when all are durable (L2)."""
 
@@ -324,8 +331,9 @@ class Lost:
     files: tuple[Digest, ...] = ()
 
 
+@wire("make-copy", 4 * MIB)
 @dataclass(frozen=True, slots=True)
-class MakeCopy:
+class MakeCopy(DirectRequest["CopyState"]):
     """Asks a future voter to copy the repository up to ``committed``.
     It is repeated until the copy is complete."""
 
@@ -341,8 +349,9 @@ class MakeCopy:
         check_repo_id(self.repository)
 
 
+@wire("check-copy", 4 * MIB)
 @dataclass(frozen=True, slots=True)
-class CheckCopy:
+class CheckCopy(DirectRequest["CopyState"]):
     """Asks whether the receiver has history, objects and large files up to ``committed`` (P3)."""
 
     repository: RepoId
@@ -356,8 +365,9 @@ class CheckCopy:
         check_repo_id(self.repository)
 
 
+@wire("copy-state", 16 * KIB, from_newest_epoch=True)
 @dataclass(frozen=True, slots=True)
-class CopyState:
+class CopyState(DirectReply):
     """The reply to ``MakeCopy`` or ``CheckCopy``. ``missing`` is empty if the copy is complete."""
 
     voters: VoterSet
@@ -366,7 +376,8 @@ class CopyState:
     copying: bool = False
 
 
-class Delegate(Struct, frozen=True):
+@wire("delegate", OBJECTS_BYTES_MAX)
+class Delegate(Struct, DirectRequest["Delegated"], frozen=True):
     """Asks a voter to coordinate a request that the sender has validated at ``committed`` (P15,
     C9)."""
 
@@ -394,8 +405,9 @@ class Delegate(Struct, frozen=True):
         check_repo_id(self.repository)
 
 
+@wire("delegated", PAGE_BYTES_MAX)
 @dataclass(frozen=True, slots=True)
-class Delegated:
+class Delegated(DirectReply):
     """The reply to ``Delegate``.
     If it has no outcome, nothing was submitted, and the sender may try another voter."""
 
@@ -405,8 +417,9 @@ class Delegated:
     """After a delegation, the version that the voter has committed."""
 
 
+@wire("staged", 64 * KIB)
 @dataclass(frozen=True, slots=True)
-class Staged:
+class Staged(DirectReply):
     """The reply to a staging request: ``ok``, or the reason for the failure."""
 
     repository: RepoId
@@ -421,8 +434,9 @@ class Staged:
 SUMMARY_PAGE = 256
 
 
+@wire("summaries", 16 * KIB)
 @dataclass(frozen=True, slots=True)
-class Summaries:
+class Summaries(DirectRequest["SummaryPage"]):
     """Asks which repositories changed in the receiver's journal after ``since``."""
 
     since: int
@@ -436,8 +450,9 @@ class Summary:
     position: Position
 
 
+@wire("summary-page", 4 * MIB)
 @dataclass(frozen=True, slots=True)
-class SummaryPage:
+class SummaryPage(DirectReply):
     """The reply to ``Summaries``, oldest first.
     Request further pages from ``sequence`` until that number stops growing."""
 
@@ -457,8 +472,9 @@ LARGE_PROBE_BYTES = 9 * 1024
 PROBE_BYTES_MAX = 192 * 1024
 
 
+@wire("link-probe", 272 * KIB)
 @dataclass(frozen=True, slots=True)
-class LinkProbe:
+class LinkProbe(DirectRequest["LinkReport"]):
     """Tests the network between two nodes, on a connection of its own."""
 
     padding: bytes = b""
@@ -472,8 +488,9 @@ class LinkProbe:
             raise ValueError(f"a probe may ask for 0 to {PROBE_BYTES_MAX} bytes")
 
 
+@wire("link-report", 272 * KIB)
 @dataclass(frozen=True, slots=True)
-class LinkReport:
+class LinkReport(DirectReply):
     """The reply to ``LinkProbe``."""
 
     padding: bytes
@@ -481,7 +498,8 @@ class LinkReport:
     """Whether the answering node was asked to connect to the sender, and could."""
 
 
-class Ping(Struct, frozen=True):
+@wire("ping", 96 * KIB)
+class Ping(Struct, DirectRequest["Pong"], frozen=True):
     """A heartbeat. It asks whether the receiver is alive and has new history. It also carries two
     journal epochs, which reveal disk rollbacks: the sender's own epoch, and the last epoch that the
     sender saw from the receiver (R4)."""
@@ -536,7 +554,8 @@ class Condition(Struct, frozen=True):
     """Whether the node has just measured that delay."""
 
 
-class Pong(Struct, frozen=True):
+@wire("pong", 96 * KIB)
+class Pong(Struct, DirectReply, frozen=True):
     """The reply to ``Ping``.
     ``journal`` is the journal's UUID, and ``sequence`` grows by one with each change it commits."""
 
@@ -609,7 +628,8 @@ class Pong(Struct, frozen=True):
     """Same as ``Ping.links``."""
 
 
-class Enrol(Struct, frozen=True):
+@wire("enrol", 16 * KIB)
+class Enrol(Struct, DirectRequest["Enrolment"], frozen=True):
     """Asks the receiver to store the sender's new incarnation (R4, step 1).
     Incarnation 0 only queries the stored value."""
 
@@ -625,7 +645,8 @@ class Enrol(Struct, frozen=True):
             )
 
 
-class Enrolment(Struct, frozen=True):
+@wire("enrolment", 16 * KIB)
+class Enrolment(Struct, DirectReply, frozen=True):
     """The reply to ``Enrol``, persisted before it is sent.
     ``newest`` is the asking node's highest known incarnation."""
 
@@ -635,7 +656,8 @@ class Enrolment(Struct, frozen=True):
     """The answering node's journal epoch."""
 
 
-class AcceptorRecords(Struct, frozen=True):
+@wire("acceptor-records", 512 * KIB)
+class AcceptorRecords(Struct, DirectRequest["AcceptorPage"], frozen=True):
     """Asks for the acceptor records of the repositories after ``after`` (R4, step 2).
     The incarnation must be enrolled."""
 
@@ -661,7 +683,8 @@ class HeldRecord:
     Its promise and accepted value still count."""
 
 
-class AcceptorPage(Struct, frozen=True):
+@wire("acceptor-page", PAGE_BYTES_MAX)
+class AcceptorPage(Struct, DirectReply, frozen=True):
     """The reply to ``AcceptorRecords``, sorted by repository.
     ``granted`` is false if the incarnation is not enrolled."""
 
@@ -685,8 +708,9 @@ class AcceptorPage(Struct, frozen=True):
     one."""
 
 
+@wire("query", 16 * KIB)
 @dataclass(frozen=True, slots=True)
-class Query:
+class Query(DirectRequest["Status"]):
     """Asks what the receiver has committed and accepted.
     It is sent only after the client's read has arrived (R5)."""
 
@@ -700,8 +724,9 @@ class Query:
         check_repo_id(self.repository)
 
 
+@wire("status", 16 * KIB, from_newest_epoch=True)
 @dataclass(frozen=True, slots=True)
-class Status:
+class Status(DirectReply):
     """The answer to a query."""
 
     repository: RepoId
@@ -732,8 +757,9 @@ class Status:
     """Admits one ``Delegate`` message to this process (D7)."""
 
 
+@wire("history", 16 * KIB)
 @dataclass(frozen=True, slots=True)
-class History:
+class History(DirectRequest["HistoryPage"]):
     """Asks for the committed changes after version ``since`` (R2)."""
 
     repository: RepoId
@@ -763,8 +789,9 @@ class HistoryEntry:
     """When this node learned of the decision, according to its own clock."""
 
 
+@wire("history-page", PAGE_BYTES_MAX)
 @dataclass(frozen=True, slots=True)
-class HistoryPage:
+class HistoryPage(DirectReply):
     """The reply to ``History``, oldest first."""
 
     repository: RepoId
@@ -781,8 +808,9 @@ class HistoryPage:
     If so, the page has only the first change, to prove that the histories match."""
 
 
+@wire("snapshot", 16 * KIB)
 @dataclass(frozen=True, slots=True)
-class SnapshotWanted:
+class SnapshotWanted(DirectRequest["SnapshotPage"]):
     """Asks for a snapshot newer than version ``since`` (K9).
     Requests for later pages also set the ``version`` field."""
 
@@ -813,7 +841,8 @@ class Outline:
     chosen_format: ObjectFormat | Unset = UNSET
 
 
-class SnapshotPage(Struct, frozen=True):
+@wire("snapshot-page", PAGE_BYTES_MAX)
+class SnapshotPage(Struct, DirectReply, frozen=True):
     """The reply to ``SnapshotWanted``. Version 0 means the snapshot is unavailable.
     Only the first page has the outline."""
 
@@ -829,8 +858,9 @@ class SnapshotPage(Struct, frozen=True):
     locks: tuple[Lock, ...] = ()
 
 
+@wire("tree-hashes", 16 * KIB)
 @dataclass(frozen=True, slots=True)
-class TreeHashes:
+class TreeHashes(DirectRequest["TreePage"]):
     """Asks for the content of these subtrees of the receiver's hash tree (R3)."""
 
     prefixes: tuple[str, ...]
@@ -842,15 +872,17 @@ class TreeHashes:
             check_prefix(prefix)
 
 
+@wire("tree-page", 4 * MIB)
 @dataclass(frozen=True, slots=True)
-class TreePage:
+class TreePage(DirectReply):
     """The reply to ``TreeHashes``, with one subtree for each prefix."""
 
     subtrees: tuple[Subtree, ...]
 
 
+@wire("transaction", 16 * KIB)
 @dataclass(frozen=True, slots=True)
-class Transaction:
+class Transaction(DirectRequest["TransactionReport"]):
     """Asks for the receiver's record of this transaction."""
 
     txn: TxnId
@@ -859,8 +891,9 @@ class Transaction:
         check_txn_id(self.txn)
 
 
+@wire("transaction-report", 8 * MIB)
 @dataclass(frozen=True, slots=True)
-class TransactionReport:
+class TransactionReport(DirectReply):
     """``record`` is a ``ports.TransactionRecord`` as JSON. It is empty if the answering node has no
     record."""
 
@@ -868,8 +901,9 @@ class TransactionReport:
     record: str = ""
 
 
+@wire("push-query", 16 * KIB)
 @dataclass(frozen=True, slots=True)
-class PushQuery:
+class PushQuery(DirectRequest["PushReport"]):
     """Asks a voter about earlier copies of a push that may be a repeat (D3, D4)."""
 
     repository: RepoId
@@ -882,8 +916,9 @@ class PushQuery:
         check_repo_id(self.repository)
 
 
+@wire("push-report", 16 * KIB)
 @dataclass(frozen=True, slots=True)
-class PushReport:
+class PushReport(DirectReply):
     """The reply to ``PushQuery``."""
 
     pending: bool
@@ -898,8 +933,9 @@ class PushReport:
     """How long ago the node first advertised that version to that client."""
 
 
+@wire("download", 64 * KIB)
 @dataclass(frozen=True, slots=True)
-class Download:
+class Download(DirectRequest):
     """Asks for this pack, or its index, starting at ``offset`` (O1).
     The reply is a byte stream, not a message."""
 
@@ -922,8 +958,9 @@ class Download:
         return self.pack.index_size_bytes if self.index else self.pack.size_bytes
 
 
+@wire("download-file", 16 * KIB)
 @dataclass(frozen=True, slots=True)
-class DownloadFile:
+class DownloadFile(DirectRequest):
     """Like ``Download``, for a large file.
     If ``upload`` is set, the bytes are streamed as that upload arrives."""
 
@@ -944,16 +981,18 @@ class DownloadFile:
         return self.file.size_bytes
 
 
+@wire("uploads", 16 * KIB)
 @dataclass(frozen=True, slots=True)
-class Uploads:
+class Uploads(DirectRequest["UploadPage"]):
     """Asks which files in the bucket the receiver's journal refers to.
     ``prefix`` is the first two digits of their names."""
 
     prefix: str
 
 
+@wire("upload-page", PAGE_BYTES_MAX)
 @dataclass(frozen=True, slots=True)
-class UploadPage:
+class UploadPage(DirectReply):
     """The reply to ``Uploads``. ``named`` contains the upload IDs of the files."""
 
     named: tuple[str, ...]
@@ -963,8 +1002,9 @@ class UploadPage:
     journal."""
 
 
+@wire("hook-marks", 512 * KIB)
 @dataclass(frozen=True, slots=True)
-class HookCursors:
+class HookCursors(DirectRequest["HookCursorPage"]):
     """Asks for webhook delivery cursors."""
 
     hook_ids: tuple[str, ...] = ()
@@ -1057,7 +1097,8 @@ class MirrorReport:
     """Identifies the restore that has paused the repository."""
 
 
-class HookCursorPage(Struct, frozen=True):
+@wire("hook-mark-page", 4 * MIB)
+class HookCursorPage(Struct, DirectReply, frozen=True):
     """The reply to ``HookCursors``."""
 
     cursors: tuple[HookCursor, ...] = field(name="marks", default=())
@@ -1078,61 +1119,6 @@ class HookCursorPage(Struct, frozen=True):
 AnyDownload = Download | DownloadFile
 TransportRequest = Claim | Prepare | Abort | Commit
 TransportReply = Promise | Refused | Vote
-DirectRequest = (
-    Stage
-    | StageFile
-    | StoreFiles
-    | MakeCopy
-    | CheckCopy
-    | Delegate
-    | Keepalives
-    | Ping
-    | LinkProbe
-    | Query
-    | Locate
-    | Latest
-    | History
-    | SnapshotWanted
-    | Summaries
-    | TreeHashes
-    | Transaction
-    | PushQuery
-    | Download
-    | DownloadFile
-    | Enrol
-    | AcceptorRecords
-    | HookCursors
-    | Uploads
-    | UseQuery
-    | LockQuery
-    | PullQuery
-    | FileQuery
-)
-DirectReply = (
-    Staged
-    | CopyState
-    | Delegated
-    | KeepalivesSeen
-    | Pong
-    | LinkReport
-    | Status
-    | Locations
-    | LatestPage
-    | HistoryPage
-    | SnapshotPage
-    | SummaryPage
-    | TreePage
-    | TransactionReport
-    | PushReport
-    | Enrolment
-    | AcceptorPage
-    | HookCursorPage
-    | UploadPage
-    | UseReport
-    | LockPage
-    | PullReport
-    | FileReport
-)
 Message = TransportRequest | TransportReply | DirectRequest | DirectReply
 
 

@@ -7,6 +7,13 @@ from node.protocol.model.lfs import LargeFile, Lock
 from node.protocol.model.names import check_repo_id
 from node.protocol.model.quorum import VoterSet
 from node.protocol.unset import UNSET, Unset
+from node.protocol.wire import (
+    KIB,
+    MIB,
+    DirectReply,
+    DirectRequest,
+    wire,
+)
 
 LOCATIONS_MAX = 512
 HOLDERS_MAX = LOCKS_PAGE_MAX = 200
@@ -18,8 +25,9 @@ AWAITED_MAX = 5
 """How many of those for whom a pull request is waiting a reply names."""
 
 
+@wire("locate", 256 * KIB)
 @dataclass(frozen=True, slots=True)
-class Locate:
+class Locate(DirectRequest["Locations"]):
     """Asks for the voters and the state of these repositories."""
 
     repositories: tuple[RepoId, ...]
@@ -50,15 +58,17 @@ class Location:
     """The size that counts toward quotas. It is set only if the query asks for sizes."""
 
 
+@wire("locations", 4 * MIB)
 @dataclass(frozen=True, slots=True)
-class Locations:
+class Locations(DirectReply):
     """The reply to ``Locate``. It omits repositories that the answering node cannot read."""
 
     found: tuple[Location, ...]
 
 
+@wire("latest", 16 * KIB)
 @dataclass(frozen=True, slots=True)
-class Latest:
+class Latest(DirectRequest["LatestPage"]):
     """Asks for the most recently changed repositories.
     If ``before`` is set, their journal sequence numbers are below it."""
 
@@ -70,8 +80,9 @@ class Latest:
             raise ValueError(f"invalid page size: must be 1 to {LOCATIONS_MAX} repositories")
 
 
+@wire("latest-page", 1 * MIB)
 @dataclass(frozen=True, slots=True)
-class LatestPage:
+class LatestPage(DirectReply):
     """The reply to ``Latest``, newest first."""
 
     rows: tuple[tuple[int, RepoId, str, int], ...]
@@ -79,8 +90,9 @@ class LatestPage:
     change in milliseconds."""
 
 
+@wire("lock-query", 64 * KIB)
 @dataclass(frozen=True, slots=True)
-class LockQuery:
+class LockQuery(DirectRequest["LockPage"]):
     """Asks for the next ``LOCKS_PAGE_MAX`` locks whose repository ID and path sort after
     ``after``."""
 
@@ -92,16 +104,18 @@ class LockQuery:
             raise ValueError(f"a query can name at most {HOLDERS_MAX} holders")
 
 
+@wire("lock-page", 1 * MIB)
 @dataclass(frozen=True, slots=True)
-class LockPage:
+class LockPage(DirectReply):
     """The reply to ``LockQuery``, in order.
     It comes from the node's own copies, which may be behind."""
 
     locks: tuple[tuple[RepoId, Lock], ...]
 
 
+@wire("use-query", 256 * KIB)
 @dataclass(frozen=True, slots=True)
-class UseQuery:
+class UseQuery(DirectRequest["UseReport"]):
     """Asks about credentials, each of which is given by a token's hash or a key's fingerprint."""
 
     credentials: tuple[str, ...]
@@ -111,8 +125,9 @@ class UseQuery:
             raise ValueError(f"a query can name at most {CREDENTIALS_MAX} credentials")
 
 
+@wire("use-report", 256 * KIB)
 @dataclass(frozen=True, slots=True)
-class UseReport:
+class UseReport(DirectReply):
     """The reply to ``UseQuery``. Days are counted from 1970, in UTC."""
 
     days: tuple[tuple[str, int], ...]
@@ -123,8 +138,9 @@ class UseReport:
     If ``None``, it cannot vouch for any period."""
 
 
+@wire("file-query", 256 * KIB)
 @dataclass(frozen=True, slots=True)
-class FileQuery:
+class FileQuery(DirectRequest["FileReport"]):
     """Asks which of these large files are on the receiver's disk (L8)."""
 
     files: tuple[LargeFile, ...]
@@ -136,8 +152,9 @@ class FileQuery:
             raise ValueError(f"a query can name at most {FILES_MAX} large files")
 
 
+@wire("file-report", 256 * KIB)
 @dataclass(frozen=True, slots=True)
-class FileReport:
+class FileReport(DirectReply):
     """The reply to ``FileQuery``."""
 
     held: tuple[Digest, ...]
@@ -148,8 +165,9 @@ class FileReport:
     is_searching: bool | Unset = UNSET
 
 
+@wire("pull-query", 256 * KIB)
 @dataclass(frozen=True, slots=True)
-class PullQuery:
+class PullQuery(DirectRequest["PullReport"]):
     """Asks for the open pull requests of an author, and for those that wait for a reviewer.
     Either name may be empty."""
 
@@ -224,8 +242,9 @@ class CopyPulls:
     pulls: tuple[OpenPull, ...]
 
 
+@wire("pull-report", 8 * MIB)
 @dataclass(frozen=True, slots=True)
-class PullReport:
+class PullReport(DirectReply):
     """The reply to ``PullQuery``, with the most recently updated requests. It has one more than
     ``PULLS_MAX`` of a kind if there are more."""
 

@@ -26,8 +26,9 @@ from node.common.ports.transport import (
     TaggedMessage,
     Transport,
 )
-from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, Query
+from node.protocol.messages import AnyDownload, Query
 from node.protocol.model.ids import NodeId
+from node.protocol.wire import DirectReply, DirectRequest
 
 log = structlog.get_logger()
 

@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
-from typing import overload
+from typing import Any, cast
 
 import structlog
 
@@ -40,60 +40,28 @@ from node.common.tasks import Supervisor
 from node.common.timeouts import timeout_without_progress
 from node.config import Config
 from node.protocol.messages import (
-    AcceptorPage,
-    AcceptorRecords,
     AnyDownload,
-    CheckCopy,
     Condition,
-    CopyState,
-    Delegate,
-    Delegated,
-    DirectReply,
-    DirectRequest,
     Download,
-    Enrol,
-    Enrolment,
     History,
-    HistoryPage,
-    HookCursorPage,
-    HookCursors,
-    MakeCopy,
     Ping,
     Pong,
     PushQuery,
-    PushReport,
     Query,
-    SnapshotPage,
     SnapshotWanted,
     Stage,
     Staged,
     StageFile,
-    Status,
     StoreFiles,
     Summaries,
-    SummaryPage,
     Transaction,
-    TransactionReport,
-    TreeHashes,
-    TreePage,
-    UploadPage,
-    Uploads,
 )
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import quorum
-from node.protocol.queries import (
-    FileQuery,
-    FileReport,
-    LockPage,
-    LockQuery,
-    PullQuery,
-    PullReport,
-    UseQuery,
-    UseReport,
-)
 from node.protocol.recovery.epochs import JournalEpoch
 from node.protocol.recovery.founding import cluster_id, foreign
 from node.protocol.recovery.incarnations import newest
+from node.protocol.wire import DirectRequest
 
 GUARDED = (
     Query,
@@ -366,67 +334,18 @@ class Peers:
 
     # ------------------------------------------------------------ querying peers
 
-    @overload
-    async def request(self, to: NodeId, message: Ping, *, timeout_s: float) -> Pong: ...
-    @overload
-    async def request(self, to: NodeId, message: Query, *, timeout_s: float) -> Status: ...
-    @overload
-    async def request(
-        self, to: NodeId, message: MakeCopy | CheckCopy, *, timeout_s: float
-    ) -> CopyState: ...
-    @overload
-    async def request(self, to: NodeId, message: Delegate, *, timeout_s: float) -> Delegated: ...
-    @overload
-    async def request(self, to: NodeId, message: History, *, timeout_s: float) -> HistoryPage: ...
-    @overload
-    async def request(self, to: NodeId, message: Summaries, *, timeout_s: float) -> SummaryPage: ...
-    @overload
-    async def request(self, to: NodeId, message: TreeHashes, *, timeout_s: float) -> TreePage: ...
-    @overload
-    async def request(
-        self, to: NodeId, message: Transaction, *, timeout_s: float
-    ) -> TransactionReport: ...
-    @overload
-    async def request(self, to: NodeId, message: PushQuery, *, timeout_s: float) -> PushReport: ...
-    @overload
-    async def request(
-        self, to: NodeId, message: HookCursors, *, timeout_s: float
-    ) -> HookCursorPage: ...
-    @overload
-    async def request(self, to: NodeId, message: Uploads, *, timeout_s: float) -> UploadPage: ...
-    @overload
-    async def request(self, to: NodeId, message: UseQuery, *, timeout_s: float) -> UseReport: ...
-    @overload
-    async def request(self, to: NodeId, message: LockQuery, *, timeout_s: float) -> LockPage: ...
-    @overload
-    async def request(self, to: NodeId, message: PullQuery, *, timeout_s: float) -> PullReport: ...
-    @overload
-    async def request(self, to: NodeId, message: FileQuery, *, timeout_s: float) -> FileReport: ...
-    @overload
-    async def request(
-        self, to: NodeId, message: SnapshotWanted, *, timeout_s: float
-    ) -> SnapshotPage: ...
-    @overload
-    async def request(
-        self, to: NodeId, message: Stage | StageFile | StoreFiles, *, timeout_s: float
-    ) -> Staged: ...
-    @overload
-    async def request(
-        self, to: NodeId, message: Enrol | AcceptorRecords, *, timeout_s: float
-    ) -> Enrolment | AcceptorPage: ...
-    @overload
-    async def request(
-        self, to: NodeId, message: DirectRequest, *, timeout_s: float
-    ) -> DirectReply: ...
-    async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
+    async def request[Reply](
+        self, to: NodeId, message: DirectRequest[Reply], *, timeout_s: float
+    ) -> Reply:
         """Sends a query over direct HTTP. A reply of the wrong kind counts as no answer
         (``broker/kinds.py``). A read's ``Query`` waits beyond ``timeout_s`` while the peer answers
         heartbeats."""
         if isinstance(message, GUARDED):
             self._check(to)
         ping = isinstance(message, Ping)
+        sent: DirectRequest[Any] = message
         if isinstance(message, Ping):
-            message = self.pod_addresses.added_to(message)
+            sent = self.pod_addresses.added_to(message)
         else:
             self._budget.earn()
 
@@ -435,9 +354,9 @@ class Peers:
             if isinstance(message, Query):
                 limit_s = max(timeout_s, self._config.read_timeout_s)
                 async with self.while_alive(to, timeout_s, limit_s):
-                    reply = await self._direct.request(to, message, timeout_s=limit_s)
+                    reply = await self._direct.request(to, sent, timeout_s=limit_s)
             else:
-                reply = await self._direct.request(to, message, timeout_s=timeout_s)
+                reply = await self._direct.request(to, sent, timeout_s=timeout_s)
 
         if isinstance(reply, Staged) and not reply.ok:
             self.heartbeats.report_stall(to)
@@ -449,7 +368,7 @@ class Peers:
             self.clock.observe(to, reply.at_ms, reply.time, asked_at)
             if reply.voucher:
                 await self.identity.keep_voucher(to, reply.voucher)
-        return reply
+        return cast(Reply, reply)
 
     @asynccontextmanager
     async def while_alive(

@@ -13,8 +13,9 @@ from typing import Any
 from node.common.ports.errors import PeerUnreachable
 from node.common.ports.transport import TOGETHER_MAX, Answers, Direct
 from node.common.tasks import cancel_all
-from node.protocol.messages import DirectReply, Query
+from node.protocol.messages import Query
 from node.protocol.model.ids import NodeId
+from node.protocol.wire import DirectReply
 
 GATHER_S = 0.005
 

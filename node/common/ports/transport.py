@@ -5,8 +5,9 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from node.common.ports.stored import Stored
-from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, Message, Query
+from node.protocol.messages import AnyDownload, Message, Query
 from node.protocol.model.ids import NodeId
+from node.protocol.wire import DirectReply, DirectRequest
 
 
 @dataclass(frozen=True, slots=True)

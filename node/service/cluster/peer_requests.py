@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, replace
-from typing import assert_never
 
 from node.cluster.membership.rejoin_source import RejoinSource
 from node.cluster.membership.vouchers import Vouchers
@@ -16,10 +15,6 @@ from node.protocol.messages import (
     AnyDownload,
     CheckCopy,
     Delegate,
-    DirectReply,
-    DirectRequest,
-    Download,
-    DownloadFile,
     Enrol,
     History,
     HookCursors,
@@ -41,6 +36,7 @@ from node.protocol.messages import (
 )
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.queries import FileQuery, Latest, Locate, LockQuery, PullQuery, UseQuery
+from node.protocol.wire import DirectReply, DirectRequest
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
 from node.service.cluster.peer_history import PeerHistory
@@ -131,9 +127,7 @@ class PeerService:
                 return await self.rejoins.records(sender, message)
             case HookCursors():
                 return await self.hooks.page(message)
-            case Download() | DownloadFile():
-                raise TypeError("a download is answered by on_download")
-        assert_never(message)
+        raise TypeError(f"{type(message).__name__} is not answered with a message")
 
     async def _status(self, sender: NodeId, query: Query) -> Status:
         if self.fence.unrestored(query.repository):

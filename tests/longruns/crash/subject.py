@@ -23,8 +23,6 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import (
     TINY_PACK_BYTES_MAX,
     Commit,
-    DirectReply,
-    DirectRequest,
     Download,
     History,
     HistoryEntry,
@@ -39,6 +37,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.snapshot import Snapshot
+from node.protocol.wire import DirectReply, DirectRequest
 from node.records.access.rules import Credential
 from node.runtime.adapters import Adapters
 from node.runtime.runtime import Runtime

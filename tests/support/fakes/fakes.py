@@ -52,8 +52,6 @@ from node.common.ports.transport import Answers, MessageSink, TaggedMessage
 from node.protocol.messages import (
     TINY_PACK_BYTES_MAX,
     AnyDownload,
-    DirectReply,
-    DirectRequest,
     DownloadFile,
     InlinePack,
     Message,
@@ -70,6 +68,7 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
 from node.protocol.reads.staleness import Instant
+from node.protocol.wire import DirectReply, DirectRequest
 from tests.support.fakes.files import MemoryFiles
 
 LATENCY_S = 0.001

@@ -81,7 +81,8 @@ def test_every_message_kind_round_trips(message: Message) -> None:
 
 
 def test_every_message_kind_has_a_sample_and_a_table_entry() -> None:
-    assert {type(message) for message in EVERY_KIND} == set(get_args(Message)) == set(BY_MESSAGE)
+    assert {type(message) for message in EVERY_KIND} == set(BY_MESSAGE)
+    assert all(isinstance(message, Message) for message in EVERY_KIND)
     assert {kind.message for kind in TRANSPORT_REQUESTS} == set(get_args(TransportRequest))
     assert {kind.message for kind in TRANSPORT_REPLIES} == set(get_args(TransportReply))
     assert len({kind.word for kind in KINDS}) == len(KINDS)

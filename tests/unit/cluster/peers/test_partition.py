@@ -17,8 +17,9 @@ from node.cluster.peers.partition import (
 )
 from node.common.ports.errors import NoAnswer
 from node.common.ports.transport import DirectAnswer
-from node.protocol.messages import Claim, DirectReply, DirectRequest, Download, Ping, Pong, Query
+from node.protocol.messages import Claim, Download, Ping, Pong, Query
 from node.protocol.model.ids import Ballot, NodeId
+from node.protocol.wire import DirectReply, DirectRequest
 from tests.support.asgi import ask
 from tests.support.fakes.fakes import FakePeers, Network, pack_of
 from tests.support.fakes.service import FakeService, make_config
