@@ -105,11 +105,11 @@ async def find(
     """Finds a transaction, for REST and the web UI. Returns ``None`` if it does not exist or is
     hidden from the caller. Both cases take the same steps, so a client cannot tell them apart.
     Raises the same errors as ``Outcomes.at``."""
-    judged_by = service.access.state
-    if base is not None and not judged_by.lists.get(base.repository):
+    state = service.access.state
+    if base is not None and not state.lists.get(base.repository):
         # The client has given a name in place of the ID.
-        name = judged_by.detour(base.repository) or base.repository
-        base = replace(base, repository=judged_by.lists.id_of(name))
+        name = state.detour(base.repository) or base.repository
+        base = replace(base, repository=state.lists.id_of(name))
 
     record = await service.outcomes.transaction(txn, by=by, earlier=admin)
     if record is None and service.outcomes.is_mistyped(txn):
@@ -125,10 +125,7 @@ async def find(
 
     if record is None:
         await _confirm_rights(service.access, by)
-        if service.access.state is not judged_by:
-            record = await service.outcomes.transaction(txn, by=by, earlier=admin)
-    if record is None:
-        await service.outcomes.require_searchable(txn)
+        record = await service.outcomes.transaction(txn, by=by, earlier=admin, conclusive=True)
     return record
 
 

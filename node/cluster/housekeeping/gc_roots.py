@@ -10,13 +10,14 @@ import asyncio
 from dataclasses import replace
 
 from node.cluster.peers.clocks import TIMEOUT_S
+from node.cluster.peers.fan_out import ask_peers
 from node.cluster.peers.peers import Peers
 from node.cluster.replica.parts import Environment
-from node.common.ports.errors import StorageError, TransportError
+from node.common.ports.errors import StorageError
 from node.common.ports.journal import Journal
-from node.protocol.messages import History, HistoryEntry, HistoryPage
+from node.protocol.messages import History, HistoryEntry
 from node.protocol.model.change import Request
-from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.metadata_refs import STATUSES_PREFIX
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
@@ -57,7 +58,7 @@ class _VotersStamps:
     def __init__(self, peers: Peers, voters: VoterSet) -> None:
         self._peers = peers
         self._voters = voters
-        self._asked = set(peers.others.intersection(voters.nodes) - peers.heartbeats.unanswering)
+        self._skipped = peers.heartbeats.unanswering
 
     async def committed_before(self, entry: HistoryEntry, cutoff_ms: float) -> bool:
         """Whether a majority of the voters, including this node, recorded this history entry at or
@@ -71,20 +72,20 @@ class _VotersStamps:
             return False
         change = entry.change
         question = History(change.repository, change.base.version, limit=1, with_packs=False)
-        pages = await asyncio.gather(*(self._query(peer, question) for peer in sorted(self._asked)))
-        entries = [entry, *(page.entries[0] for page in pages if page and page.entries)]
+        replies = await ask_peers(
+            self._peers,
+            question,
+            timeout_s=TIMEOUT_S,
+            among=self._voters.nodes,
+            skipped=self._skipped,
+        )
+        self._skipped |= replies.missing
+        entries = [entry, *(page.entries[0] for page in replies.by_node.values() if page.entries)]
         times = [
             each.committed_at_ms for each in entries if each.change.position == change.position
         ]
         old = [at_ms for at_ms in times if at_ms <= cutoff_ms]
         return len(old) >= len(self._voters.nodes) or len(set(old)) >= self._voters.majority
-
-    async def _query(self, peer: NodeId, question: History) -> HistoryPage | None:
-        try:
-            return await self._peers.request(peer, question, timeout_s=TIMEOUT_S)
-        except TransportError:
-            self._asked.discard(peer)
-            return None
 
 
 async def kept_by_mark(journal: Journal, register: Register) -> int:

@@ -16,9 +16,10 @@ import structlog
 from msgspec.structs import replace
 
 from node.cluster.peers.catalog import Edit
+from node.cluster.peers.fan_out import ask_each
 from node.cluster.peers.fencing import Fence
 from node.cluster.replica.parts import ClusterView, Environment
-from node.common.ports.errors import NodeError, TransportError
+from node.common.ports.errors import NodeError
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId
 from node.protocol.model.reasons import Reason
@@ -106,16 +107,11 @@ class NodeListKeeper:
     async def survey(self) -> dict[NodeId, Pong]:
         """Pings all peers now, and returns the replies. Peers that do not answer are omitted."""
         peers = self._cluster.peers
-        pongs = {}
-
-        async def query(peer: NodeId) -> None:
-            with suppress(TransportError):
-                pongs[peer] = await peers.request(
-                    peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S
-                )
-
-        await asyncio.gather(*map(query, self._nodes.others))
-        return pongs
+        replies = await ask_each(
+            self._nodes.others,
+            lambda peer: peers.request(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S),
+        )
+        return replies.by_node
 
     def obstacle(self, node: NodeId, pongs: Mapping[NodeId, Pong]) -> str:
         """Returns why a peer cannot accept repositories, or an empty string."""

@@ -1,19 +1,16 @@
 """Queries all other nodes for their acceptor records of the given repositories, since any node may
 now be a voter (P14)."""
 
-import asyncio
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from dataclasses import replace
 
 import structlog
 from msgspec import structs
 
+from node.cluster.peers.fan_out import ask_each
 from node.cluster.peers.peers import Peers
 from node.cluster.replica.parts import ClusterView
-from node.common.ports.errors import TransportError
 from node.common.ports.journal import Journal
-from node.common.tasks import cancel_all
 from node.config import Config
 from node.protocol.messages import AcceptorPage, AcceptorRecords
 from node.protocol.model.ids import NodeId, RepoId
@@ -46,30 +43,23 @@ async def survey(
     """
     me = config.me
     question = AcceptorRecords(incarnation, "", repositories=tuple(first_voters))
-    pages: dict[NodeId, AcceptorPage] = {}
 
-    async def query(node: NodeId) -> None:
-        with suppress(TransportError):
-            page = await cluster.peers.request(node, question, timeout_s=ANSWER_S)
-            if isinstance(page, AcceptorPage) and page.granted:
-                cluster.peers.epochs.learn(each for each in page.seen if each[0] != me)
-                if cluster.peers.epochs.accept(node, page.epoch) or sources is not None:
-                    pages[node] = page
-                else:
-                    log.warning("outdated source skipped", peer=node, kind=type(page).__name__)
+    async def query(node: NodeId) -> AcceptorPage | None:
+        page = await cluster.peers.request(node, question, timeout_s=ANSWER_S)
+        if not page.granted:
+            return None
+        cluster.peers.epochs.learn(each for each in page.seen if each[0] != me)
+        if cluster.peers.epochs.accept(node, page.epoch) or sources is not None:
+            return page
+        log.warning("outdated source skipped", peer=node, kind=type(page).__name__)
+        return None
 
-    def is_undecided() -> bool:
-        return any(isinstance(verdict, Wait) for _, verdict in _verdicts(me, first_voters, pages))
+    def decide_all(pages: Mapping[NodeId, AcceptorPage]) -> bool:
+        verdicts = _verdicts(me, first_voters, pages)
+        return not any(isinstance(verdict, Wait) for _, verdict in verdicts)
 
     nodes = cluster.nodes.others if first_voters else ()
-    asking = {asyncio.create_task(query(node)) for node in nodes}
-    try:
-        while asking and is_undecided():
-            done, asking = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)
-            await asyncio.gather(*done)
-    finally:
-        await cancel_all(asking)
-
+    pages = (await ask_each(nodes, query, suffice=decide_all)).by_node
     accept_loss = sources is not None and sources <= pages.keys()
     verdicts = dict(_verdicts(me, first_voters, pages, accept_loss=accept_loss))
     if any(isinstance(verdict, Restore) for verdict in verdicts.values()):

@@ -5,17 +5,18 @@ then the nodes chosen by placement, then all other nodes. If an answer names a n
 node queries those voters next.
 """
 
-import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from hashlib import sha256
 
 from cachetools import FIFOCache
 
 from node.cluster.peers.catalog import Catalog
+from node.cluster.peers.fan_out import ask_each
 from node.cluster.peers.nodes import Nodes
 from node.cluster.peers.peers import Peers
-from node.common.ports.errors import NodeError, NoMajority, ReadUnavailable
+from node.common.ports.errors import NoMajority, ReadUnavailable
 from node.config import Config
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
@@ -94,12 +95,8 @@ class Locator:
         found: dict[RepoId, Location] = {}
         asked: dict[RepoId, set[NodeId]] = {repository: set() for repository in repositories}
         while questions := self._next_round(asked, found):
-            queries = [
-                self._query(node, Locate(tuple(ids), fresh, sizes))
-                for node, ids in questions.items()
-            ]
-            answers = await asyncio.gather(*queries)
-            for node, locations in zip(questions, answers, strict=True):
+            replies = await ask_each(questions, partial(self._query, questions, fresh, sizes))
+            for node, locations in replies.by_node.items():
                 for location in locations:
                     repository = location.repository
                     known = self.known.get(location.repository)
@@ -135,15 +132,14 @@ class Locator:
             yield from self._catalog.wanted(repository)
             yield from self._nodes.others
 
-    async def _query(self, node: NodeId, question: Locate) -> Sequence[Location]:
-        try:
-            if node == self._config.me:
-                return (await self.answer(question)).found
-            # A fresh answer may wait for slow voters.
-            read_s = self._config.timing.limit_s if question.fresh else self._config.read_timeout_s
-            limit_s = QUERY_TIMEOUT_S + read_s
-            async with self._peers.while_alive(node, QUERY_TIMEOUT_S, limit_s):
-                answer = await self._peers.request(node, question, timeout_s=limit_s)
-        except NodeError:
-            return ()
-        return answer.found if isinstance(answer, Locations) else ()
+    async def _query(
+        self, questions: Mapping[NodeId, Sequence[RepoId]], fresh: bool, sizes: bool, node: NodeId
+    ) -> Sequence[Location]:
+        question = Locate(tuple(questions[node]), fresh, sizes)
+        if node == self._config.me:
+            return (await self.answer(question)).found
+        # A fresh answer may wait for slow voters.
+        read_s = self._config.timing.limit_s if fresh else self._config.read_timeout_s
+        limit_s = QUERY_TIMEOUT_S + read_s
+        async with self._peers.while_alive(node, QUERY_TIMEOUT_S, limit_s):
+            return (await self._peers.request(node, question, timeout_s=limit_s)).found

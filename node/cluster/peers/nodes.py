@@ -156,9 +156,16 @@ class Nodes:
 
     def may_hold_majority(self, nodes: Collection[NodeId]) -> bool:
         """Whether placement allows these nodes to be a majority of some repository's voters."""
+        return any(len(nodes) > count // 2 for count in self._copies_near(nodes))
+
+    def may_hold_all(self, nodes: Collection[NodeId]) -> bool:
+        """Whether placement allows these nodes to be all of some repository's voters."""
+        return any(len(nodes) >= count for count in self._copies_near(nodes))
+
+    def _copies_near(self, nodes: Collection[NodeId]) -> list[int]:
+        """Returns how many voters a repository has in the region of each of these nodes."""
         regions = {self.region_of(node) for node in nodes}
-        counts = (self._copies(each if each in self.regions else self.home) for each in regions)
-        return any(len(nodes) > count // 2 for count in counts)
+        return [self._copies(each if each in self.regions else self.home) for each in regions]
 
     def _copies(self, region: str) -> int:
         active = len(self._candidates[region])

@@ -1,14 +1,12 @@
 """Checks whether a copy is complete, before a handover (P3) and before a replaced copy is deleted
 (P8, P13)."""
 
-import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Protocol
 
+from node.cluster.peers.fan_out import ask_each
 from node.cluster.peers.peers import Peers
 from node.cluster.replica.parts import NodeActivity, Storage
-from node.common.ports.errors import NodeError
 from node.common.ports.objects import ObjectStore
 from node.config import Config
 from node.protocol.consensus.set_aside import SetAside
@@ -91,12 +89,11 @@ async def check_readiness(
     question = CheckCopy(copy.register.repository, effect.base, lost=lost)
 
     async def query(node: NodeId) -> None:
-        with suppress(NodeError):
-            if node == config.me:
-                missing = await shortfall(storage, copy, effect.base.version, question.lost)
-            else:
-                missing = (await peers.request(node, question, timeout_s=2 * WAIT_S)).missing
-            if not missing:
-                feed(Ready(node, effect.base))
+        if node == config.me:
+            missing = await shortfall(storage, copy, effect.base.version, question.lost)
+        else:
+            missing = (await peers.request(node, question, timeout_s=2 * WAIT_S)).missing
+        if not missing:
+            feed(Ready(node, effect.base))
 
-    await asyncio.gather(*map(query, effect.voters.nodes))
+    await ask_each(effect.voters.nodes, query)

@@ -14,9 +14,10 @@ from hashlib import sha256
 
 import structlog
 
+from node.cluster.peers.fan_out import ask_peers
 from node.cluster.peers.peers import Peers
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
-from node.common.ports.errors import Busy, ListUnreadable, StorageError, TransportError
+from node.common.ports.errors import Busy, ListUnreadable, StorageError
 from node.common.ports.journal import Journal
 from node.common.ports.uses import Coverage, UseFile
 from node.protocol.model.ids import NodeId
@@ -78,14 +79,14 @@ class LastUses:
         query = UseQuery(tuple(identities.values()))
         others = self._peers.others
         reports: dict[NodeId, UseReport] = {}
-
-        async def ask(peer: NodeId) -> None:
-            with suppress(TransportError):
-                reports[peer] = await self._peers.request(peer, query, timeout_s=QUERY_TIMEOUT_S)
-
-        with suppress(TimeoutError, Busy):
-            async with asyncio.timeout(QUERY_TIMEOUT_S), self._querying.turn(ANY, client):
-                await asyncio.gather(*map(ask, others - self._peers.silent))
+        ends_at = self._peers.clock.now() + QUERY_TIMEOUT_S
+        with suppress(Busy):
+            async with self._querying.turn(ANY, client):
+                left_s = ends_at - self._peers.clock.now()
+                replies = await ask_peers(
+                    self._peers, query, timeout_s=QUERY_TIMEOUT_S, limit_s=left_s
+                )
+                reports = replies.by_node
         found = combined(
             query.credentials, [await self.report(query), *map(reports.get, others)], self._today
         )

@@ -3,11 +3,11 @@
 A node asks only for the cursors of events that it is waiting for, so idle hooks cause no traffic.
 """
 
-import asyncio
 from collections.abc import Collection, Mapping, Sequence
 
 import structlog
 
+from node.cluster.peers.fan_out import ask_each
 from node.cluster.peers.peers import Peers
 from node.cluster.replica.parts import Environment
 from node.common.ports.errors import TransportError
@@ -59,8 +59,12 @@ class Exchange:
 
     async def ask(self, questions: Mapping[NodeId, HookCursors]) -> dict[NodeId, HookCursorPage]:
         """Merges the peers' answers, and returns them. A peer that does not answer is omitted."""
-        pages = await asyncio.gather(*(self._ask(*each) for each in questions.items()))
-        return {peer: page for peer, page in zip(questions, pages, strict=True) if page}
+        replies = await ask_each(questions, lambda peer: self._ask(peer, questions[peer]))
+        for page in replies.by_node.values():
+            await self.merge(page.cursors)
+            for pause in page.pauses:
+                self._pauses.merge(pause)
+        return replies.by_node
 
     async def ask_all(
         self, question: HookCursors, among: Collection[NodeId] | None = None
@@ -73,11 +77,7 @@ class Exchange:
 
     async def _ask(self, peer: NodeId, question: HookCursors) -> HookCursorPage | None:
         try:
-            page = await self._peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
+            return await self._peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
         except TransportError as error:
             log.debug("asked for hook marks again in the next round", peer=peer, error=str(error))
             return None
-        await self.merge(page.cursors)
-        for pause in page.pauses:
-            self._pauses.merge(pause)
-        return page

@@ -13,6 +13,7 @@ from itertools import batched
 
 import structlog
 
+from node.cluster.peers.fan_out import ask_each
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.ports.errors import NodeError, ReadUnavailable
@@ -96,26 +97,22 @@ class BorrowedFiles:
 
     async def _ask_all(self, query: FileQuery) -> set[Digest]:
         nodes = {self._me, *self._cluster.peers.others}
-        answers = await asyncio.gather(*(self._ask(node, query) for node in nodes))
-        copies = min(self._cluster.nodes.replicas or len(nodes), len(nodes))
-        if answers.count(None) >= copies:
+        replies = await ask_each(sorted(nodes), lambda node: self._ask(node, query))
+        if self._cluster.nodes.may_hold_all(replies.missing):
             reason = "too few nodes can tell whether other repositories use them"
             log.warning("large files not dropped", repository=query.lender, reason=reason)
             return {file.sha256 for file in query.files}
-        return {name for answer in answers for name in answer or ()}
+        return {name for names in replies.by_node.values() for name in names}
 
     async def _ask(self, node: NodeId, query: FileQuery) -> tuple[Digest, ...] | None:
-        """Returns ``None`` if the node cannot answer, or runs a release that does not search."""
+        """Returns ``None`` if the node is silent, or runs a release that does not search."""
         assert isinstance(query.lender, str)
         peers = self._cluster.peers
         while node not in peers.silent:
-            try:
-                if node == self._me:
-                    report = await self.report(query.files, query.lender)
-                else:
-                    report = await peers.request(node, query, timeout_s=2 * ANSWER_S)
-            except NodeError:
-                return None
+            if node == self._me:
+                report = await self.report(query.files, query.lender)
+            else:
+                report = await peers.request(node, query, timeout_s=2 * ANSWER_S)
             if not report.is_searching:
                 return report.borrowed if isinstance(report.borrowed, tuple) else None
         return None

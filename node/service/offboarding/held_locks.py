@@ -1,16 +1,15 @@
 """Finds the Git LFS locks of accounts in all repositories.
 Locks are stored with their repositories, so every node is asked."""
 
-import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from node.cluster.peers.fan_out import ask_peers
 from node.cluster.replica.parts import ClusterView
-from node.common.ports.errors import TransportError
 from node.common.ports.journal import Journal
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.lfs import Lock
-from node.protocol.queries import LOCKS_PAGE_MAX, LockPage, LockQuery
+from node.protocol.queries import LOCKS_PAGE_MAX, LockQuery
 
 QUERY_TIMEOUT_S = 3.0
 
@@ -25,27 +24,12 @@ class HeldLocks(NamedTuple):
 async def held_locks(journal: Journal, cluster: ClusterView, query: LockQuery) -> HeldLocks:
     """Returns the next locks, in the order of their repositories' IDs and their paths.
     They may be in deleted repositories."""
-    peers = cluster.peers
-    nodes = cluster.nodes
-
-    async def ask(peer: NodeId) -> LockPage | None:
-        if peer in peers.silent:
-            return None
-        try:
-            return await peers.request(peer, query, timeout_s=QUERY_TIMEOUT_S)
-        except TransportError:
-            return None
-
-    others = sorted(peers.others)
-    pages = dict(zip(others, await asyncio.gather(*map(ask, others)), strict=True))
+    replies = await ask_peers(cluster.peers, query, timeout_s=QUERY_TIMEOUT_S)
     everything = [
         *await journal.locks(query),
-        *(each for page in pages.values() if page for each in page.locks),
+        *(each for page in replies.by_node.values() for each in page.locks),
     ]
     found = sorted(dict.fromkeys(everything), key=lambda each: (each[0], each[1].path))
-    unasked = (
-        []
-        if nodes.copies >= len(nodes.members)
-        else [peer for peer, page in pages.items() if page is None]
-    )
+    has_every_repository = cluster.nodes.copies >= len(cluster.nodes.members)
+    unasked = [] if has_every_repository else sorted(replies.missing)
     return HeldLocks(found[:LOCKS_PAGE_MAX], len(found) >= LOCKS_PAGE_MAX, unasked)

@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from node.cluster.membership.rejoin_source import RejoinSource
+from node.cluster.peers.fan_out import ask_each
 from node.cluster.replica.parts import ClusterView, Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.ports.errors import NodeError, RepositoryAbsent
@@ -95,9 +96,16 @@ class Survey:
         for repository, location in found.items():
             for node in location.voters.nodes:
                 asked[node].append(repository)
-        answers = await asyncio.gather(*(self._locate(node, ids) for node, ids in asked.items()))
+        peers = self._cluster.peers
+        replies = await ask_each(
+            asked.keys() & {self._config.me, *peers.others},
+            lambda node: self._locate(node, asked[node]),
+            skipped=peers.silent,
+        )
         agreeing = Counter(
-            (each.repository, each.voters) for answer in answers for each in answer.found
+            (each.repository, each.voters)
+            for answer in replies.by_node.values()
+            for each in answer.found
         )
 
         def passes(repository: RepoId) -> bool:
@@ -108,13 +116,9 @@ class Survey:
 
     async def _locate(self, node: NodeId, repositories: Sequence[RepoId]) -> Locations:
         question = Locate(tuple(repositories))
-        with suppress(NodeError):
-            if node == self._config.me:
-                return await self._cluster.locator.answer(question)
-            if node in self._cluster.peers.others - self._cluster.peers.silent:
-                answer = await self._cluster.peers.request(node, question, timeout_s=ANSWER_S)
-                return answer if isinstance(answer, Locations) else Locations(())
-        return Locations(())
+        if node == self._config.me:
+            return await self._cluster.locator.answer(question)
+        return await self._cluster.peers.request(node, question, timeout_s=ANSWER_S)
 
     # ------------------------------------------------------------ one repository
 
@@ -171,24 +175,19 @@ class Survey:
         )
 
     async def _statuses(self, repository: RepoId, silent_too: bool) -> dict[NodeId, Status]:
-        statuses = dict[NodeId, Status]()
-
-        async def query(node: NodeId) -> None:
-            with suppress(NodeError):
-                if node != self._config.me:
-                    statuses[node] = await self._cluster.peers.request(
-                        node, Query(repository), timeout_s=ANSWER_S
-                    )
-                elif self._storage.fence.unrestored(repository):
-                    source = RejoinSource(self._storage, self._cluster, self._replicas)
-                    statuses[node] = await source.abstain(repository)
-                else:
-                    statuses[node] = (await self._replicas.get(repository)).status()
+        async def query(node: NodeId) -> Status:
+            if node != self._config.me:
+                return await self._cluster.peers.request(
+                    node, Query(repository), timeout_s=ANSWER_S
+                )
+            if self._storage.fence.unrestored(repository):
+                source = RejoinSource(self._storage, self._cluster, self._replicas)
+                return await source.abstain(repository)
+            return (await self._replicas.get(repository)).status()
 
         skipped = frozenset() if silent_too else self._cluster.peers.heartbeats.unanswering
         nodes = (self._config.me, *self._cluster.nodes.others)
-        await asyncio.gather(*(query(node) for node in nodes if node not in skipped))
-        return statuses
+        return (await ask_each(nodes, query, skipped=skipped)).by_node
 
     def successors(self, repository: RepoId) -> list[RepoId]:
         """The complete copies of this repository created by unfinished recoveries."""

@@ -205,13 +205,11 @@ class Directory:
         if question is None:
             return
         with suppress(TransportError):
-            page: object
             if feed.node == self._config.me:
                 page = await self.latest_page(question)
             else:
                 peers = self._cluster.peers
                 page = await peers.request(feed.node, question, timeout_s=QUERY_TIMEOUT_S)
-            assert isinstance(page, LatestPage)
             feed.rows.extend(map(Changed._make, page.rows))
         if len(feed.rows) == question.limit:
             feed.question = Latest(feed.rows[-1].sequence, LOCATIONS_MAX)

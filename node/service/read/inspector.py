@@ -1,21 +1,23 @@
 """Describes one repository: the state of its copies, its history and its size."""
 
-import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+from node.cluster.peers.fan_out import ask_peers
 from node.cluster.repair.read_repair import ReadRepair
 from node.cluster.replica.history import HistoryReader
 from node.cluster.replica.parts import ClusterView, Storage
 from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.stamps import Stamp
-from node.common.ports.errors import RepositoryAbsent, TransportError
+from node.common.ports.errors import RepositoryAbsent
 from node.config import Config
 from node.protocol.messages import HistoryEntry, Query, Status
-from node.protocol.model.ids import NodeId, Position, RepoId
+from node.protocol.model.ids import NodeId, Position
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Reads
+
+QUERY_TIMEOUT_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,22 +59,13 @@ class Inspector:
             replica = await self._replicas.get(name.key)
             own = replica.status()
             voters = replica.register.voters.nodes
-            peers = [node for node in voters if node != self._config.me]
-            answers = await asyncio.gather(*(self._status_of(peer, name.key) for peer in peers))
-        statuses: dict[NodeId, Status | None] = {
-            self._config.me: own,
-            **dict(zip(peers, answers, strict=True)),
-        }
-        known = [status.committed for status in statuses.values() if status is not None]
+            replies = await ask_peers(
+                self._cluster.peers, Query(name.key), timeout_s=QUERY_TIMEOUT_S, among=voters
+            )
+        statuses = {self._config.me: own, **replies.by_node}
+        known = [status.committed for status in statuses.values()]
         top = max(known, key=lambda position: position.version)
-        return [_view(node, statuses[node], top) for node in voters]
-
-    async def _status_of(self, peer: NodeId, repository: RepoId) -> Status | None:
-        if peer in self._cluster.peers.silent:
-            return None
-        with suppress(TransportError):
-            return await self._cluster.peers.request(peer, Query(repository), timeout_s=1.0)
-        return None
+        return [_view(node, statuses.get(node), top) for node in voters]
 
     async def history(
         self,

@@ -52,14 +52,16 @@ class Outcomes:
         self._settling = Settling(env, journal, cluster)
 
     async def transaction(
-        self, txn: TxnId, *, by: Credential, earlier: bool = False
+        self, txn: TxnId, *, by: Credential, earlier: bool = False, conclusive: bool = False
     ) -> TransactionRecord | None:
         """Finds the transaction's record on this node or a peer, and prefers a settled record. Only
         the sender and those with a role in the repository may see a record. Unless ``earlier`` is
         true, a record is also hidden if it predates the repository's last deletion. A lookup takes
-        the same steps whether the record is hidden or missing."""
+        the same steps whether the record is hidden or missing. Pass ``conclusive`` before answering
+        that a transaction does not exist (``Records.find``)."""
         self._replicas.check()
-        record = await self._records.find(txn, partial(self._shown, by, earlier=earlier))
+        shown = partial(self._shown, by, earlier=earlier)
+        record = await self._records.find(txn, shown, conclusive=conclusive)
         # Only a voter has the history that shows whether the record predates a deletion.
         if record is not None:
             await require_local(record.repository)
@@ -70,10 +72,6 @@ class Outcomes:
         if not looks_like_txn(txn):
             return not self._entropy.has_txn_form(txn)
         return self._journal.levels.current.allows(Feature.TXN_CHECKSUMS) and not has_checksum(txn)
-
-    async def require_searchable(self, txn: TxnId) -> None:
-        """Call this before answering that a transaction does not exist."""
-        await self._records.require_searchable(txn)
 
     async def _shown(
         self, by: Credential, record: TransactionRecord, *, earlier: bool = False
@@ -124,7 +122,9 @@ class Outcomes:
                 fate = await self._settling.fate(replica, txn, base.version, may_settle=may_settle)
                 if known is None and fate.kind is OutcomeKind.ABORTED:
                     # The repository may be mistyped, and the true one may be on other nodes.
-                    await self._records.require_searchable(txn)
+                    known = await self._records.find(txn, counts, conclusive=True)
+                    if known is not None and known.repository != base.repository:
+                        return None
                 return await self._checked(txn, base, fate, counts)
 
         if known.repository != base.repository:

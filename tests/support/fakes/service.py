@@ -448,7 +448,7 @@ class FakeService:
         return [self.registers[key] for key in found[:limit]]
 
     async def transaction(
-        self, txn: TxnId, *, by: Credential, earlier: bool = False
+        self, txn: TxnId, *, by: Credential, earlier: bool = False, conclusive: bool = False
     ) -> TransactionRecord | None:
         self._called(f"transaction {txn}")
         record = self.records.get(txn)
@@ -466,9 +466,6 @@ class FakeService:
 
     def is_mistyped(self, txn: TxnId) -> bool:
         return False
-
-    async def require_searchable(self, txn: TxnId) -> None:
-        pass
 
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
         self._called(f"outcome of {txn} at {base.repository} {base.version}")

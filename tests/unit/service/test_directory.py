@@ -6,6 +6,7 @@ import asyncio
 import pytest
 
 from api.rest.repositories import _listed
+from node.cluster.peers.fan_out import ask_peers
 from node.common.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
@@ -162,15 +163,14 @@ async def test_the_replicas_are_listed_although_a_handover_commits_meanwhile(mon
     async with Placed() as cluster:
         inspector = cluster[cluster.first].service.inspector
         before = cluster.voters().nodes
-        status_of = inspector._status_of
         asked = asyncio.Event()
 
-        async def late(*question):
+        async def late(*question, **limits):
             asked.set()
             await cluster.moved()
-            return await status_of(*question)
+            return await ask_peers(*question, **limits)
 
-        monkeypatch.setattr(inspector, "_status_of", late)
+        monkeypatch.setattr("node.service.read.inspector.ask_peers", late)
         listing = asyncio.create_task(inspector.replicas(NAME))
         await asked.wait()
         await cluster.begin_move()

@@ -6,14 +6,14 @@ received the request. If there is no record, the transaction is reported as unkn
 "aborted" (C6).
 """
 
-import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 import msgspec
 
+from node.cluster.peers.fan_out import ask_peers, covers_every_repository
 from node.cluster.peers.peers import Peers
 from node.cluster.replica.transactions.recorder import (
     Transactions,
@@ -21,10 +21,10 @@ from node.cluster.replica.transactions.recorder import (
     first_try,
     from_history,
 )
-from node.common.ports.errors import ReadUnavailable, StorageError, TransportError
+from node.common.ports.errors import ReadUnavailable, StorageError
 from node.common.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.messages import Transaction
+from node.protocol.messages import Transaction, TransactionReport
 from node.protocol.model.ids import NodeId, TxnId, is_forwarded
 from node.protocol.model.reasons import as_text
 
@@ -72,26 +72,33 @@ class Records:
         record = await self._own(txn)
         return msgspec.json.encode(record, enc_hook=as_text).decode() if record else ""
 
-    async def find(self, txn: TxnId, shown: Shown = _any) -> TransactionRecord | None:
+    async def find(
+        self, txn: TxnId, shown: Shown = _any, *, conclusive: bool = False
+    ) -> TransactionRecord | None:
         """Return the most complete record of a transaction. A record with a final outcome is
         preferred. Only the node that received the request has all votes and phases. If that node's
         record is unavailable, a record is built from history.
 
         ``shown`` must not query peers, because a hidden record must take the same lookup steps as a
-        missing record."""
+        missing record.
+
+        With ``conclusive``, ``None`` means that no such transaction has committed. If one could
+        have escaped the search, this raises ``ReadUnavailable``, whether or not it exists."""
         own = await self._own(txn)
         if own is not None and own.phases_ms and certain(own) and await shown(own):
             return own
 
-        live = sorted(self._peers.others - self._peers.silent)
-        answers = await asyncio.gather(*(self._of_peer(peer, txn) for peer in live))
-        known = [record for record in (own, *answers) if record is not None]
+        replies = await ask_peers(self._peers, Transaction(txn), timeout_s=QUERY_TIMEOUT_S)
+        records = (own, *map(_decoded, replies.by_node.values()))
+        known = [record for record in records if record is not None]
         best = max(
             known,
             key=lambda record: (certain(record), bool(record.phases_ms), len(record.votes)),
             default=None,
         )
         if best is None or not await shown(best):
+            if conclusive:
+                await self._require_whole(replies.missing)
             return None
         if own is None or certain(own) or not certain(best):
             return best
@@ -105,27 +112,18 @@ class Records:
                 self._journal.keep_transaction(best)
         return best
 
-    async def require_searchable(self, txn: TxnId) -> None:
-        """Raises ``ReadUnavailable`` if a committed transaction could have escaped ``find``. This
-        node may lack history, and its peers the same part, or a majority of some repository's
-        voters may not answer. The result does not depend on whether the transaction exists."""
-
-        async def answers(peer: NodeId) -> bool:
-            with suppress(TransportError):
-                await self._peers.request(peer, Transaction(txn), timeout_s=QUERY_TIMEOUT_S)
-                return True
-            return False
-
+    async def _require_whole(self, missing: Collection[NodeId]) -> None:
+        """This node may lack history, and its peers the same part, or a majority of some
+        repository's voters may not have answered."""
         if await self._journal.with_skipped("", 1):
             raise ReadUnavailable(
                 "the transaction was not found, but this node is still downloading old history; "
                 "try again, or ask another node"
             )
-        live = self._peers.others - self._peers.silent
-        unanswered = len(self._peers.others) - sum(await asyncio.gather(*map(answers, live)))
-        if unanswered > 1:
+        if not covers_every_repository(self._peers, missing):
+            silent = ", ".join(sorted(missing))
             raise ReadUnavailable(
-                f"the transaction was not found, but {unanswered} nodes did not answer; try again"
+                f"the transaction was not found, but {silent} did not answer; try again"
             )
 
     async def follows(self, record: TransactionRecord, deleted_at: int) -> bool:
@@ -158,9 +156,9 @@ class Records:
             return kept
         return replace(told, phases_ms=kept.phases_ms, votes=told.votes or kept.votes)
 
-    async def _of_peer(self, peer: NodeId, txn: TxnId) -> TransactionRecord | None:
-        with suppress(TransportError, msgspec.MsgspecError):
-            report = await self._peers.request(peer, Transaction(txn), timeout_s=QUERY_TIMEOUT_S)
-            if report.record:
-                return msgspec.json.decode(report.record, type=TransactionRecord)
+
+def _decoded(report: TransactionReport) -> TransactionRecord | None:
+    try:
+        return msgspec.json.decode(report.record, type=TransactionRecord) if report.record else None
+    except msgspec.MsgspecError:
         return None

@@ -8,17 +8,15 @@ The check does not read the content. A damaged copy counts until a download or a
 the damage.
 """
 
-import asyncio
 from collections.abc import Collection, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 
+from node.cluster.peers.fan_out import ask_peers
 from node.cluster.peers.peers import Peers
 from node.cluster.replica.parts import Environment, Storage
 from node.cluster.replica.transfer.bucket_copies import BucketCopies
 from node.cluster.replica.transfer.file_copies import FileCopies
-from node.common.ports.errors import FileLost, ReadUnavailable, StorageError, TransportError
-from node.protocol.model.ids import NodeId
+from node.common.ports.errors import FileLost, ReadUnavailable, StorageError
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.protocol.queries import FILES_MAX, FileQuery
@@ -92,18 +90,10 @@ class FileAvailability:
         Voters that do not answer are left out."""
         if await self._copies.recent_damage.includes(file):
             return True
-
-        async def ask(peer: NodeId) -> bool:
-            with suppress(TransportError):
-                report = await self._peers.request(peer, FileQuery((file,)), timeout_s=PEER_S)
-                return file.sha256 in report.damaged
-            return False
-
-        return any(await asyncio.gather(*map(ask, self._answering & set(register.voters.nodes))))
-
-    @property
-    def _answering(self) -> frozenset[NodeId]:
-        return self._peers.others - self._peers.silent
+        replies = await ask_peers(
+            self._peers, FileQuery((file,)), timeout_s=PEER_S, among=register.voters.nodes
+        )
+        return any(file.sha256 in report.damaged for report in replies.by_node.values())
 
     async def _check_bucket(self, files: Sequence[LargeFile], found: Unavailable) -> None:
         if files and self.in_bucket.is_configured:
@@ -125,22 +115,16 @@ class FileAvailability:
             sought = set(files)
             unsearched.add(self._me)
 
-        async def ask(peer: NodeId) -> None:
-            with suppress(TransportError, TimeoutError):
-                sought.difference_update(await self._held_by(peer, tuple(sought)))
-                unsearched.discard(peer)
-
-        for peers in (voters, self._peers.others - voters):
+        for among in (voters, self._peers.others - voters):
             if sought:
-                await asyncio.gather(*map(ask, sorted(peers & self._answering)))
+                query = FileQuery(tuple(sought))
+                replies = await ask_peers(self._peers, query, timeout_s=PEER_S, among=among)
+                held = {name for report in replies.by_node.values() for name in report.held}
+                sought = {file for file in sought if file.sha256 not in held}
+                unsearched.difference_update(replies.by_node)
 
         if sought and unsearched:
             found.unknown |= sought
             found.reason = f"no answer from {', '.join(sorted(unsearched))}"
         else:
             found.lost |= sought
-
-    async def _held_by(self, peer: NodeId, files: tuple[LargeFile, ...]) -> set[LargeFile]:
-        report = await self._peers.request(peer, FileQuery(files), timeout_s=PEER_S)
-        held = set(report.held)
-        return {file for file in files if file.sha256 in held}

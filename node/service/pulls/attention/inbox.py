@@ -11,15 +11,13 @@ have not answered cannot be a majority of any repository's voters.
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
+from node.cluster.peers.fan_out import ask_each, covers_every_repository
 from node.cluster.replica.parts import ClusterView
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.common.lru_cache import LruCache
-from node.common.ports.errors import NodeError
-from node.common.tasks import cancel_all
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.queries import PULLS_MAX, CopyPulls, PullQuery, PullReport
 from node.records.access.rules import Who
@@ -152,28 +150,22 @@ class Inbox:
         return inbox.matches(state, query, pulls)
 
     async def _ask(self, query: PullQuery) -> dict[NodeId, PullReport]:
-        reports: dict[NodeId, PullReport] = {}
         peers = self._peers
-        nodes = {self._nodes.me, *peers.others} - (peers.silent - peers.late)
 
-        async def ask(node: NodeId) -> None:
-            with suppress(NodeError, TimeoutError):
-                if node == self._nodes.me:
-                    async with asyncio.timeout(QUERY_TIMEOUT_S):
-                        reports[node] = await self.local.report(query)
-                else:
-                    reports[node] = await peers.request(node, query, timeout_s=QUERY_TIMEOUT_S)
+        async def ask(node: NodeId) -> PullReport:
+            if node != self._nodes.me:
+                return await peers.request(node, query, timeout_s=QUERY_TIMEOUT_S)
+            async with asyncio.timeout(QUERY_TIMEOUT_S):
+                return await self.local.report(query)
 
-        tasks = [asyncio.create_task(ask(node)) for node in nodes]
-        try:
-            _, running = await asyncio.wait(tasks, timeout=PATIENCE_S)
-            while running and not self._suffice(reports):
-                _, running = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
-            for task in set(tasks) - running:
-                task.result()
-        finally:
-            await cancel_all(tasks)
-        return reports
+        replies = await ask_each(
+            {self._nodes.me, *peers.others},
+            ask,
+            skipped=peers.silent - peers.late,
+            suffice=self._suffice,
+            patience_s=PATIENCE_S,
+        )
+        return replies.by_node
 
     def _suffice(self, reports: Mapping[NodeId, PullReport]) -> bool:
         """Whether a majority of the voters of every repository has answered for it."""
@@ -183,15 +175,9 @@ class Inbox:
         for node, report in reports.items():
             for repository in report.unread:
                 unread[repository].add(node)
-        if any(self._was_moving(node) for node in missing):
+        if not covers_every_repository(self._peers, missing):
             return False
-        return not any(map(self._nodes.may_hold_majority, (missing, *unread.values())))
-
-    def _was_moving(self, node: NodeId) -> bool:
-        """A node that was still handing out copies may have repositories with fewer voters than
-        placement wants."""
-        pong = self._peers.pongs.get(node)
-        return bool(pong and pong.progress and pong.progress.incoming)
+        return not any(map(self._nodes.may_hold_majority, unread.values()))
 
 
 def _copies_in(reports: Mapping[NodeId, PullReport]) -> list[CopyPulls]:

@@ -1,0 +1,141 @@
+"""Tests how a node asks several nodes at once, and how it judges an answer without some of them."""
+
+import asyncio
+from dataclasses import fields
+from unittest.mock import AsyncMock, MagicMock, Mock
+
+import pytest
+
+from node.cluster.peers.fan_out import ask_each, ask_peers, covers_every_repository
+from node.common.ports.errors import PeerUnreachable, ReadUnavailable, StorageError
+from node.protocol.messages import AnyDownload, Query, Transaction
+from node.protocol.model.ids import TxnId
+from node.protocol.queries import FileQuery
+from node.protocol.wire import DirectRequest
+from node.records.access.rules import Credential
+from node.service.cluster.peer_requests import PeerService
+from tests.support.fakes.fakes import LATENCY_S
+from tests.support.in_process.moves import Placed
+from tests.support.in_process.regions import Regions
+from tests.support.in_process.runtime import NAME, A, B, C, cluster_with_repository, simulated
+from tests.support.values.broker import EVERY_KIND
+from tests.support.values.lfs import file_of
+
+
+def answering_after(delays_s):
+    async def ask(node):
+        await asyncio.sleep(delays_s[node])
+        return node
+
+    return ask
+
+
+@simulated
+async def test_nodes_that_fail_decline_or_are_skipped_are_missing():
+    errors = {"down": PeerUnreachable("down"), "broken": StorageError("bad"), "slow": TimeoutError}
+
+    async def ask(node):
+        if node in errors:
+            raise errors[node]
+        return None if node == "unable" else ()
+
+    replies = await ask_each([*errors, "unable", "skipped", "well"], ask, skipped={"skipped"})
+    assert replies.by_node == {"well": ()}
+    assert replies.missing == {*errors, "unable", "skipped"}
+
+
+@simulated
+async def test_replies_keep_the_order_of_the_nodes():
+    replies = await ask_each([C, A, B], answering_after({A: 2, B: 1, C: 3}))
+    assert list(replies.by_node) == [C, A, B]
+
+
+@pytest.mark.parametrize(
+    ("limits", "answered", "took_s"),
+    [
+        ({"suffice": bool}, [A], 1),
+        ({"suffice": bool, "patience_s": 3}, [A, B], 3),
+        ({"suffice": lambda replies: B in replies, "patience_s": 1.5}, [A, B], 2),
+        ({"limit_s": 5}, [A, B], 5),
+        ({"patience_s": 100}, [A, B, C], 60),
+    ],
+)
+@simulated
+async def test_slow_nodes_are_awaited_only_while_they_are_needed(limits, answered, took_s):
+    now = asyncio.get_running_loop().time
+    began_at = now()
+    tasks = asyncio.all_tasks()
+    replies = await ask_each([A, B, C], answering_after({A: 1, B: 2, C: 60}), **limits)
+    assert list(replies.by_node) == answered
+    assert now() - began_at == pytest.approx(took_s, abs=0.01)
+    assert asyncio.all_tasks() == tasks
+
+
+@simulated
+async def test_a_programming_error_is_not_taken_for_a_missing_node():
+    with pytest.RaisesGroup(KeyError):
+        await ask_each([A, B], answering_after({A: 1}))
+
+
+@simulated
+async def test_one_of_three_voters_may_be_missing_but_not_two():
+    async with cluster_with_repository(settle_s=1) as cluster:
+        peers = cluster[A].runtime.cluster.peers
+        await cluster[C].crash()
+        replies = await ask_peers(peers, Query(NAME.key), timeout_s=1)
+        assert list(replies.by_node) == [B]
+        assert replies.missing == {C}
+        assert covers_every_repository(peers, {C})
+        assert not covers_every_repository(peers, {B, C})
+
+
+@simulated
+async def test_a_transaction_is_not_called_unknown_while_its_only_copy_is_down():
+    async with Placed(3, replicas=1) as cluster:
+        outcome = await cluster.push(cluster.first, 2, 1)
+        await cluster[cluster.first].crash()
+        outcomes = cluster[cluster.second].service.outcomes
+        with pytest.raises(ReadUnavailable, match=f"{cluster.first} did not answer"):
+            await outcomes.transaction(outcome.txn, by=Credential(), conclusive=True)
+
+
+@simulated
+async def test_only_the_nodes_that_a_search_has_reached_make_it_conclusive():
+    async with cluster_with_repository(settle_s=1) as cluster:
+        lost = set()
+
+        def lose_first_queries(sender, to, message):
+            if isinstance(message, Transaction) and to not in lost:
+                lost.add(to)
+                return None
+            return LATENCY_S
+
+        cluster.network.rule = lose_first_queries
+        outcomes = cluster[A].service.outcomes
+        with pytest.raises(ReadUnavailable, match=f"{B}, {C} did not answer"):
+            await outcomes.transaction(TxnId("tx-404"), by=Credential(), conclusive=True)
+        await cluster.settle(10)
+        assert await outcomes.transaction(TxnId("tx-404"), by=Credential(), conclusive=True) is None
+
+
+@simulated
+async def test_large_files_stay_while_all_nodes_of_a_smaller_region_are_down():
+    """A repository whose home is there has only two voters."""
+    async with Regions() as cluster:
+        borrowed = cluster[A].runtime.serving.borrowed
+        query = FileQuery((file_of(b"logo"),), lender=NAME.key)
+        await cluster[cluster.replica].crash()
+        assert await borrowed._ask_all(query) == set()
+        await cluster[cluster.neighbor].crash()
+        assert await borrowed._ask_all(query) == {file_of(b"logo").sha256}
+
+
+async def test_every_direct_request_has_a_handler():
+    parts = {field.name: AsyncMock() for field in fields(PeerService)}
+    parts["peers"] = MagicMock()
+    parts["fence"] = Mock()
+    parts["history"].keepalives = Mock()
+    service = PeerService(**parts)
+    for message in EVERY_KIND:
+        if isinstance(message, DirectRequest) and not isinstance(message, AnyDownload):
+            assert await service.on_question(A, message) is not None
