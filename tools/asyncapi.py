@@ -11,8 +11,7 @@ of that kind, or several.
 """
 
 from collections.abc import Sequence
-from dataclasses import fields
-from inspect import cleandoc, getdoc
+from inspect import cleandoc, get_annotations, getdoc
 from typing import Any
 
 import msgspec
@@ -337,7 +336,7 @@ def _anything() -> dict[str, Any]:
 
 def _about(kind: Kind) -> dict[str, Any]:
     """Returns the header schemas for an envelope with one message of this kind."""
-    names = {field.name for field in fields(kind.message)}
+    names = get_annotations(kind.message)
     found: dict[str, Any] = {"repository": {"type": "string"}}
     if "ballot" in names:
         pattern = r"^[0-9]+\.[A-Za-z0-9._-]*\.[0-9]+$"

@@ -21,7 +21,7 @@ from node.common.ports.errors import DamagedPart, MembersChanged, StorageError, 
 from node.common.tasks import Tasks, cancel_all
 from node.protocol.effects import Note, Wake
 from node.protocol.events import Tick
-from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrol, Enrolment
+from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrolment
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.recovery.rejoin import (
@@ -40,6 +40,7 @@ from node.protocol.recovery.rejoin import (
     Restored,
 )
 from node.protocol.recovery.rejoin_states import RejoinStep
+from node.protocol.wire import DirectRequest
 
 log = structlog.get_logger()
 
@@ -148,7 +149,7 @@ class Rejoining:
             case Note(reason):
                 log.info("still rejoining", reason=reason)
 
-    async def _request(self, to: NodeId, message: Enrol | AcceptorRecords) -> None:
+    async def _request(self, to: NodeId, message: DirectRequest[Enrolment | AcceptorPage]) -> None:
         try:
             answer = await self._cluster.peers.request(to, message, timeout_s=ANSWER_S)
         except TransportError as error:
