@@ -8,7 +8,7 @@ from typing import NamedTuple
 from node.cluster.replica.history import HistoryReader
 from node.cluster.replica.old_records import OldRecords
 from node.cluster.replica.replicas import Replicas
-from node.protocol.model.change import RefUpdate, Request
+from node.protocol.model.change import Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
 from node.records.access.log import Touched, touched_by, with_entries
@@ -16,11 +16,10 @@ from node.records.access.records import (
     ACCESS_REPOSITORY,
     Record,
     RecordRefused,
-    Removed,
     decode,
     name_of,
-    tag_of,
 )
+from node.records.access.renames import moved_record
 
 
 class RecordEdit(NamedTuple):
@@ -67,21 +66,17 @@ class RecordHistory:
                 update = next((each for each in request.updates if each.ref == tag), None)
                 if update is None:
                     continue
-                moved = _renamed(request, update) or update
                 old, new = touched_by(request)
                 try:
                     before = await self._read(register, version, tag, update.old, old)
-                    after = await self._read(register, version, tag, moved.new, new)
-                    if isinstance(after, Removed):
-                        record = _update_of(request, after.renamed_to)
-                        if record:
-                            moved = record
-                            after = await self._read(register, version, record.ref, record.new, new)
+                    after = await self._read(register, version, tag, update.new, new)
+                    if moved := moved_record(request, update, after):
+                        tag = moved.ref
+                        after = await self._read(register, version, tag, moved.new, new)
                 except RecordRefused:  # the record was damaged, and an admin has since replaced it
                     return
                 at = datetime.fromtimestamp(request.at_ms / 1000, UTC)
-                yield RecordEdit(before, after, at, request.actor, moved.ref)
-                tag = moved.ref
+                yield RecordEdit(before, after, at, request.actor, tag)
 
     async def _requests(
         self, register: Register, versions: range
@@ -104,19 +99,3 @@ class RecordHistory:
         if wanted - blobs.keys():
             raise RecordLost
         return with_entries(decode(name_of(tag), blobs[oid]), touched, blobs)
-
-
-def _update_of(request: Request, owner: str) -> RefUpdate | None:
-    """Finds the record of a renamed account, which is written together with the tombstone of its
-    former name (N8)."""
-    return next((each for each in request.updates if each.ref == tag_of(owner)), None)
-
-
-def _renamed(request: Request, update: RefUpdate) -> RefUpdate | None:
-    """Detects a rename, which deletes a repository's record and writes it under the new name in one
-    request (N4)."""
-    folder = tag_of("owner/name").removesuffix("owner/name")
-    others = [each for each in request.updates if each.ref.startswith(folder) and not each.deletes]
-    if update.deletes and update.ref.startswith(folder) and len(others) == 1:
-        return others[0]
-    return None

@@ -10,8 +10,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice
 
-import msgspec
-
 from node.cli.client.disk_lists import ReadBlobs
 from node.cli.diagnose.audit.cluster import list_blobs, list_updates, owner_names
 from node.cli.diagnose.audit.history import History
@@ -31,7 +29,8 @@ from node.records.access.records import (
     quota_of,
     tag_of,
 )
-from node.records.catalog.repositories import ENTRY_PREFIX, decode_entry, entry_tag, key_of
+from node.records.access.renames import listed_names
+from node.records.catalog.repositories import entry_tag
 from node.storage.journal.codec import read_change
 from node.storage.journal.inspection import PAGE
 
@@ -69,7 +68,8 @@ def governing(
 
     names = {each for each in selected.patterns if not each.endswith("*")}
     for change, blobs in _changes_to(history, read, set(map(entry_tag, selected.ids))):
-        names.update(_names_in(change, blobs, selected.ids))
+        listed = listed_names(list_updates(change), blobs)
+        names.update(each.name for each in listed if each.name and each.repository in selected.ids)
     owners = with_all_names({name.partition("/")[0] for name in names})
 
     named = set[str]()
@@ -80,17 +80,6 @@ def governing(
     for each in _records(history, read, named - owners):
         named |= with_all_names(_members(each.before).keys() | _members(each.after).keys())
     return Governing(owners, named, history.covers(ACCESS))
-
-
-def _names_in(change: Change, blobs: Blobs, ids: Collection[str]) -> Iterator[str]:
-    """Yields the names that the list has given to these repositories before and after a change."""
-    for update in list_updates(change):
-        if update.ref.startswith(ENTRY_PREFIX) and key_of(update.ref) in ids:
-            for oid in (update.old, update.new):
-                with suppress(msgspec.DecodeError):
-                    listing = decode_entry(blobs.get(oid, b"")).listing
-                    if listing and listing.key:
-                        yield listing.key
 
 
 def _records(history: History, read: ReadBlobs, names: Collection[str]) -> Iterator[RecordChange]:
