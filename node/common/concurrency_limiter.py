@@ -38,15 +38,16 @@ ANY = RepoId("")
 
 
 @dataclass(slots=True, eq=False)
-class _Waiter:
-    key: RepoId
+class _Waiter[Key]:
+    key: Key
     client: str
     turn: asyncio.Future[None]
 
 
-class ConcurrencyLimiter:
+class ConcurrencyLimiter[Key = RepoId]:
     """Limits the concurrency of one kind of work.
-    ``what`` names that work in refusals, such as "pushes" or "reads"."""
+    ``what`` names that work in refusals, such as "pushes" or "reads". ``Key`` identifies what
+    has a share of its own, which is a repository unless ``each`` names something else."""
 
     def __init__(
         self,
@@ -57,9 +58,9 @@ class ConcurrencyLimiter:
         waiting: int,
         wait_s: float,
         limit_s: float = LIMIT_S,
-        advances: Callable[[RepoId], bool] = lambda key: False,
+        advances: Callable[[Key], bool] = lambda key: False,
         each: str = "repository",
-        charged: Callable[[RepoId], str] = lambda key: "",
+        charged: Callable[[Key], str] = lambda key: "",
     ) -> None:
         """A repository may run ``at_once_each`` requests at once, and may fill half of the queue. A
         client may fill half of the node's queue, and half of a repository's queue. ``each`` names
@@ -79,13 +80,13 @@ class ConcurrencyLimiter:
         self._limit_s = max(wait_s, limit_s)
         self._advances = advances
         self._ended_at = -math.inf
-        self._ended_at_by_key: dict[RepoId, float] = {}
+        self._ended_at_by_key: dict[Key, float] = {}
         """When a request last ended, for each repository that has waiting requests."""
         self._charged = charged
         self._shares = FairShares(at_once)
-        self._shares_by_key: dict[RepoId, FairShares] = {}
-        self._waiters: deque[_Waiter] = deque()
-        self._waiting_by_key: Counter[RepoId] = Counter()
+        self._shares_by_key: dict[Key, FairShares] = {}
+        self._waiters: deque[_Waiter[Key]] = deque()
+        self._waiting_by_key: Counter[Key] = Counter()
         self._waiting_by_client: Counter[str] = Counter()
         self.refused = 0
 
@@ -111,7 +112,7 @@ class ConcurrencyLimiter:
     def load(self) -> Load:
         return Load(self._shares.used, len(self._waiters), self._at_once, self.refused)
 
-    def check(self, key: RepoId, client: str = "") -> None:
+    def check(self, key: Key, client: str = "") -> None:
         """Raises ``Busy`` if a request would be refused now, so that the caller can avoid reading
         the request's body."""
         if self.is_free(key, client):
@@ -134,9 +135,7 @@ class ConcurrencyLimiter:
             )
 
     @asynccontextmanager
-    async def turn(
-        self, key: RepoId, client: str = "", waited_s: float = 0.0
-    ) -> AsyncIterator[None]:
+    async def turn(self, key: Key, client: str = "", waited_s: float = 0.0) -> AsyncIterator[None]:
         """Wait for a turn, and hold it within the context. ``waited_s`` is how long the request has
         waited for earlier turns.
 
@@ -150,7 +149,7 @@ class ConcurrencyLimiter:
         finally:
             self.release(key, client)
 
-    def is_free(self, key: RepoId, client: str = "") -> bool:
+    def is_free(self, key: Key, client: str = "") -> bool:
         client = client or self._charged(key)
         shares = self._shares_by_key.get(key)
         return (shares is None or shares.admits(client)) and self._shares.admits(client)
@@ -162,7 +161,7 @@ class ConcurrencyLimiter:
     def _client_share(self) -> int:
         return max(1, self._waiting_each // 2)
 
-    def _waits_too_often(self, key: RepoId, client: str) -> bool:
+    def _waits_too_often(self, key: Key, client: str) -> bool:
         waits = self._waiting_by_client[client]
         share = self._client_share
         if waits < share:
@@ -170,7 +169,7 @@ class ConcurrencyLimiter:
         here = sum(waiter.client == client for waiter in self._waiters if waiter.key == key)
         return here >= share or waits >= self._waiting_each
 
-    async def acquire(self, key: RepoId, client: str, waited_s: float) -> None:
+    async def acquire(self, key: Key, client: str, waited_s: float) -> None:
         """Like ``turn``, for a caller that calls ``release`` itself."""
         self.check(key, client)
         client = client or self._charged(key)
@@ -202,14 +201,14 @@ class ConcurrencyLimiter:
             self._abandon(waiter)
             raise
 
-    def _last_end(self, key: RepoId) -> float:
+    def _last_end(self, key: Key) -> float:
         """When a request last ended that was in the way of this repository's requests."""
         shares = self._shares_by_key.get(key)
         if shares and shares.used >= shares.size:
             return self._ended_at_by_key.get(key, -math.inf)
         return self._ended_at
 
-    def _abandon(self, waiter: _Waiter) -> None:
+    def _abandon(self, waiter: _Waiter[Key]) -> None:
         """Removes a waiter that gave up.
         If that waiter was just granted a turn, the turn passes to the next waiter."""
         if waiter.turn.done():
@@ -217,14 +216,14 @@ class ConcurrencyLimiter:
         else:
             self._dequeue(waiter)
 
-    def enter(self, key: RepoId, client: str) -> None:
+    def enter(self, key: Key, client: str) -> None:
         """Takes a turn at once, even beyond the limits."""
         if key not in self._shares_by_key:
             self._shares_by_key[key] = FairShares(self._at_once_each)
         self._shares_by_key[key].take(client)
         self._shares.take(client)
 
-    def release(self, key: RepoId, client: str) -> None:
+    def release(self, key: Key, client: str) -> None:
         client = client or self._charged(key)
         self._shares.release(client)
         self._shares_by_key[key].release(client)
@@ -242,7 +241,7 @@ class ConcurrencyLimiter:
             self.enter(waiter.key, waiter.client)
             waiter.turn.set_result(None)
 
-    def _next(self) -> _Waiter | None:
+    def _next(self) -> _Waiter[Key] | None:
         """Returns the waiter that goes next, among those that may run."""
         shares = self._shares
         ranks = {each: shares.rank(each) for each in self._waiting_by_client if shares.admits(each)}
@@ -258,7 +257,7 @@ class ConcurrencyLimiter:
                 found_rank = rank
         return found
 
-    def _dequeue(self, waiter: _Waiter) -> None:
+    def _dequeue(self, waiter: _Waiter[Key]) -> None:
         self._waiters.remove(waiter)
         _decrement(self._waiting_by_key, waiter.key)
         _decrement(self._waiting_by_client, waiter.client)
@@ -275,7 +274,7 @@ def owner_in(repository: RepoId) -> str:
     return repository.partition("/")[0]
 
 
-def _decrement[Name: str](counts: Counter[Name], name: Name) -> None:
+def _decrement[Name](counts: Counter[Name], name: Name) -> None:
     counts[name] -= 1
     if not counts[name]:
         del counts[name]

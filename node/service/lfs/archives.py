@@ -17,7 +17,7 @@ from tarfile import BLOCKSIZE, XGLTYPE, XHDTYPE, HeaderError, TarInfo
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.ports.errors import ArchiveRefused, FetchFailed, TooSlow
 from node.common.ports.stored import Stored, as_bytes
-from node.protocol.model.ids import Digest, RepoId
+from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import SIZES, LargeFile, file_named_by
 from node.protocol.model.register import Register
 from node.records.access.rules import Credential
@@ -49,7 +49,7 @@ class LargeFileArchives:
     def __init__(self, access: Access, files: LargeFileService) -> None:
         self._access = access
         self._files = files
-        self._limiter = ConcurrencyLimiter(
+        self._limiter = ConcurrencyLimiter[str](
             "archives of folders or with large files",
             at_once=ARCHIVES_MAX,
             at_once_each=ARCHIVES_EACH_MAX,
@@ -102,7 +102,7 @@ class LargeFileArchives:
         batch = list[Member | bytes]()
         batch_bytes = 0
         parts = self._parts(Reader(tar), find, modified_at)
-        async with aclosing(tar), self._limiter.turn(RepoId(client)), aclosing(parts):
+        async with aclosing(tar), self._limiter.turn(client), aclosing(parts):
             async for part in parts:
                 batch.append(part)
                 batch_bytes += len(part.headers if isinstance(part, Member) else part)

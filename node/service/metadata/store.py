@@ -108,7 +108,7 @@ class MetadataStore:
         self._quotas = quotas
         self._queues = defaultdict[tuple[RepoId, Credential, bool], _Queue](_Queue)
         """Releases have their own queue, so that statuses never wait for ``pre_receive``."""
-        self._ref_turns = ConcurrencyLimiter(
+        self._ref_turns = ConcurrencyLimiter[tuple[RepoId, RefName]](
             "writes",
             at_once=BATCHES_MAX * BATCH_MAX,
             at_once_each=1,
@@ -185,7 +185,7 @@ class MetadataStore:
         async with AsyncExitStack() as turns:
             for ref in sorted({write.edit.ref for write in batch if not write.edit.tag}):
                 waited_s = self._env.clock.now() - began_at
-                turn = self._ref_turns.turn(RepoId(f"{repository} {ref}"), waited_s=waited_s)
+                turn = self._ref_turns.turn((repository, ref), waited_s=waited_s)
                 await turns.enter_async_context(turn)
             yield
 

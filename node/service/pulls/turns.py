@@ -36,6 +36,8 @@ REST_TURNS = 4
 """Where turns are slow, a rest lasts as long as this many of them."""
 REST_S_MAX = 2.0
 
+_Key = tuple[RepoId, RefName]
+
 
 class _Streak(NamedTuple):
     turns: int = 0
@@ -50,7 +52,7 @@ class RefTurns:
     def __init__(self, wait_s: float) -> None:
         self.races = Races()
         """Its keys are repositories."""
-        self._limiter = ConcurrencyLimiter(
+        self._limiter = ConcurrencyLimiter[_Key](
             "writes of pull requests",
             at_once=TURNS_MAX,
             at_once_each=1,
@@ -58,8 +60,8 @@ class RefTurns:
             wait_s=wait_s,
             each="group of pull requests",
         )
-        self._streaks = FIFOCache[RepoId, _Streak](TURNS_MAX)
-        self._began_at: dict[RepoId, float] = {}
+        self._streaks = FIFOCache[_Key, _Streak](TURNS_MAX)
+        self._began_at: dict[_Key, float] = {}
 
     @contextmanager
     def writer(self, repository: RepoId) -> Iterator[Turns]:
@@ -72,7 +74,7 @@ class RefTurns:
 
     async def acquire(self, repository: RepoId, ref: RefName) -> None:
         """Raises ``Busy``."""
-        key = _key(repository, ref)
+        key = repository, ref
         now = asyncio.get_running_loop().time
         await self._limiter.acquire(key, "", 0.0)
         streak = self._streaks.get(key, _Streak())
@@ -93,7 +95,7 @@ class RefTurns:
         self._began_at[key] = now()
 
     def release(self, repository: RepoId, ref: RefName) -> None:
-        key = _key(repository, ref)
+        key = repository, ref
         now = asyncio.get_running_loop().time()
         held_s = now - self._began_at.pop(key)
         rest_s = min(max(REST_S, REST_TURNS * held_s), REST_S_MAX)
@@ -138,7 +140,3 @@ class Turns:
             await self._all.acquire(self._repository, ref)
             self._held.append(ref)
         return bool(missing)
-
-
-def _key(repository: RepoId, ref: RefName) -> RepoId:
-    return RepoId(f"{repository} {ref}")

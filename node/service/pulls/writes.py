@@ -157,7 +157,7 @@ class PullWriter:
         self._mentions = Mentions(reader.store, access)
         # The first write of a burst needs no credit.
         self._pacing = Pacing(share=1.0, credit_s=(READER_BURST - 1) * READER_INTERVAL_S)
-        self._limiter = ConcurrencyLimiter(
+        self._limiter = ConcurrencyLimiter[tuple[RepoId, str]](
             "writes of pull requests",
             at_once=64,
             at_once_each=OWN_AT_ONCE,
@@ -175,7 +175,7 @@ class PullWriter:
         may_push = is_trusted or right_of(self._access.state, who, repository) >= Right.WRITE
         async with (
             nullcontext() if may_push else self._paced(login),
-            self._limiter.turn(RepoId(f"{repository} {login}"), login),
+            self._limiter.turn((repository, login), login),
         ):
             with self._turns.writer(repository) as turns:
                 return await self._decide(caller, right, once, turns, client_of(who.name))

@@ -75,7 +75,7 @@ class Inbox:
         self._limiter = limiter
         self._counts = LruCache[Who, _Counted](COUNTS_MAX)
         # Counts have a queue of their own, so that no page waits behind them.
-        self._counting = ConcurrencyLimiter(
+        self._counting = ConcurrencyLimiter[str](
             "counts of pull requests",
             at_once=COUNTS_AT_ONCE,
             at_once_each=1,
@@ -95,7 +95,7 @@ class Inbox:
     async def count(self, who: Who, age_s_max: float = COUNT_FRESH_S) -> int | None:
         """Returns how many pull requests wait for the client, or ``None`` if too few nodes have
         answered. ``PULLS_MAX + 1`` stands for any higher number. Raises ``Busy``."""
-        async with self._counting.turn(RepoId(who.holder), who.holder):
+        async with self._counting.turn(who.holder, who.holder):
             known = self.known_count(who, age_s_max)
             if known is not None:
                 return known
