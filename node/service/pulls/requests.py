@@ -117,7 +117,13 @@ class Requests:
             await self._adopt(attempt, edited, forks)
             edited.pull = await self._owners.added_to(register, edited.pull, attempt.commits)
             return await self._writer.submit(
-                caller, Right.WRITE, attempt, edited, None, edited, counter
+                caller,
+                Right.WRITE,
+                attempt,
+                value=edited,
+                before=None,
+                edited=edited,
+                counter=counter,
             )
 
         return await self._writer.run(caller, Right.WRITE, once)
@@ -164,7 +170,13 @@ class Requests:
                 size = await self._reader.size_of(register, pull, attempt.commits)
                 edited.change(closed_ms=attempt.now_ms, size=size)
             return await self._writer.submit(
-                caller, Right.WRITE, attempt, edited, stored, edited, counter
+                caller,
+                Right.WRITE,
+                attempt,
+                value=edited,
+                before=stored,
+                edited=edited,
+                counter=counter,
             )
 
         return await self._writer.run(caller, Right.WRITE, once)
@@ -291,7 +303,7 @@ class Requests:
                 return Written(counter.last, attempt.register, None)
             counter = replace(counter, last=last, skipped=counter.skipped + last - counter.last)
             return await self._writer.submit(
-                caller, Right.ADMIN, attempt, last, None, None, counter
+                caller, Right.ADMIN, attempt, value=last, before=None, edited=None, counter=counter
             )
 
         return await self._writer.run(caller, Right.ADMIN, once)

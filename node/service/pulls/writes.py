@@ -274,7 +274,9 @@ class PullWriter:
             value = await change(attempt, stored, edited)
             if edited.pull == pull and not edited.comments:
                 return Written(value, attempt.register, None)
-            return await self.submit(caller, right, attempt, value, stored, edited)
+            return await self.submit(
+                caller, right, attempt, value=value, before=stored, edited=edited
+            )
 
         return await self.run(caller, right, once)
 
@@ -283,6 +285,7 @@ class PullWriter:
         caller: Caller,
         right: Right,
         attempt: Attempt,
+        *,
         value: Value,
         before: Stored | None,
         edited: Edited | None,

@@ -417,44 +417,50 @@ class Writes:
         checks_left = SUBMISSIONS_MAX - 1
         outcome = await self._submit_once(write, began_at, first=True)
         while True:
-            needs_admission = outcome.code in (Reason.RELABELED, Reason.RIGHTS_UNCONFIRMED)
-            rejection = outcome.code if outcome.kind is OutcomeKind.REJECTED else None
             has_time = self._env.clock.now() < began_at + self._env.config.timing.limit_s
-            is_counted = rejection not in _UNCOUNTED
-            may_check = checks_left > 0 if is_counted else has_time
-            revalidate = write.revalidate
+            following: WriteRequest | Outcome | None = None
             # If only this node's network is faulty, the client is better served by another node.
             if outcome.unanswered and has_time and not self._cluster.peers.network_is_faulty:
-                resubmission = await self._after_outage(write, outcome, retry)
-                if resubmission is None:
-                    break
-                write = resubmission
-                outcome = await self._submit_once(write, began_at, first=False)
-                continue
-
-            if not may_check:
-                break
-            if is_counted:
+                following = await self._after_outage(write, outcome, retry)
+            elif _rejection_in(outcome) in _UNCOUNTED:
+                following = await self._checked_again(write, outcome) if has_time else None
+            elif checks_left > 0:
                 checks_left -= 1
-            if needs_admission and write.admit is not always:
-                write = await self._with_next_txn(write, outcome)
-                await self._cluster.catalog.refresh()
-            elif rejection is Reason.SEARCH_OUTDATED and write.search:
-                write.search.outdate()
-                write = await self._with_next_txn(write, outcome)
-            elif rejection in (Reason.GC_BEGAN, Reason.LOCKS_CHANGED) and revalidate:
-                write = await self._with_next_txn(write, outcome)
-                revalidated = await revalidate(write.request.txn, rejection)
-                if isinstance(revalidated, Outcome):
-                    return revalidated
-                write = replace(revalidated, tries=write.tries)
-            else:
+                following = await self._checked_again(write, outcome)
+
+            if isinstance(following, Outcome):
+                return following
+            if following is None:
                 break
+            write = following
             outcome = await self._submit_once(write, began_at, first=False)
 
         if not outcome.reason:
             return outcome
         return outcome.with_causes(self._cluster.peers.suspicion_causes())
+
+    async def _checked_again(
+        self, write: WriteRequest, outcome: Outcome
+    ) -> WriteRequest | Outcome | None:
+        """Renews the check that ``outcome`` calls outdated. Returns what to submit next, or the
+        outcome of a failed revalidation, or ``None`` if no check is outdated."""
+        rejection = _rejection_in(outcome)
+        needs_admission = outcome.code in (Reason.RELABELED, Reason.RIGHTS_UNCONFIRMED)
+        if needs_admission and write.admit is not always:
+            write = await self._with_next_txn(write, outcome)
+            await self._cluster.catalog.refresh()
+            return write
+        if rejection is Reason.SEARCH_OUTDATED and write.search:
+            write.search.outdate()
+            return await self._with_next_txn(write, outcome)
+        revalidate = write.revalidate
+        if rejection in (Reason.GC_BEGAN, Reason.LOCKS_CHANGED) and revalidate:
+            write = await self._with_next_txn(write, outcome)
+            revalidated = await revalidate(write.request.txn, rejection)
+            if isinstance(revalidated, Outcome):
+                return revalidated
+            return replace(revalidated, tries=write.tries)
+        return None
 
     async def _after_outage(
         self, write: WriteRequest, abort: Outcome, retry: Retry
@@ -636,3 +642,7 @@ class Writes:
         self._transactions.begin(name.key, ChangeKind.UPDATE, request, write.watch)
         self._transactions.end(request.txn, outcome)
         return outcome
+
+
+def _rejection_in(outcome: Outcome) -> Reason | None:
+    return outcome.code if outcome.kind is OutcomeKind.REJECTED else None

@@ -81,8 +81,12 @@ class Problems:
         """Names one ref for each kind of failure, and counts the others."""
 
         def rank(each: FailedRef) -> tuple[float, ...]:
-            is_head = each.write.ref == self.register.head
-            return not is_head, each.error is None, not each.is_alone, -each.first_at
+            """The ref with the lowest rank says most about its kind of failure."""
+            is_side_ref = each.write.ref != self.register.head
+            is_untried = each.error is None
+            may_share_error = not each.is_alone
+            newest_first = -each.first_at
+            return is_side_ref, is_untried, may_share_error, newest_first
 
         kinds = defaultdict[object, list[FailedRef]](list)
         for each in sorted(self.failures.refs.values(), key=rank):

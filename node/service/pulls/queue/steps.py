@@ -321,7 +321,9 @@ class QueueSteps:
 
     async def _write(self, run: _Pass, stored: Stored, pull: Pull) -> Written[None] | None:
         edited = Edited(pull)
-        return await self._writer.submit(run.caller, Right.WRITE, run.attempt, None, stored, edited)
+        return await self._writer.submit(
+            run.caller, Right.WRITE, run.attempt, value=None, before=stored, edited=edited
+        )
 
 
 def _own_inputs(register: Register, pull: Pull, revision: object) -> object:
