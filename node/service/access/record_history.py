@@ -19,7 +19,7 @@ from node.records.access.records import (
     decode,
     name_of,
 )
-from node.records.access.renames import moved_record
+from node.records.catalog.rename_history import moved_record
 
 
 class RecordEdit(NamedTuple):

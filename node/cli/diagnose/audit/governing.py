@@ -29,7 +29,7 @@ from node.records.access.records import (
     quota_of,
     tag_of,
 )
-from node.records.access.renames import listed_names
+from node.records.catalog.rename_history import listed_names
 from node.records.catalog.repositories import entry_tag
 from node.storage.journal.codec import read_change
 from node.storage.journal.inspection import PAGE
