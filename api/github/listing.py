@@ -158,7 +158,7 @@ async def name_of(req: ApiRequest, number: str) -> str:
 @asynccontextmanager
 async def _turn(req: ApiRequest) -> AsyncIterator[None]:
     try:
-        async with req.backend.lists.turn(RepoId(req.client), req.client), asyncio.timeout(SCAN_S):
+        async with req.backend.lists.turn(req.client, req.client), asyncio.timeout(SCAN_S):
             yield
     except TimeoutError:
         raise problem(

@@ -15,7 +15,7 @@ from api.rest.outcomes import note, raise_aborted
 from node.common.ports.errors import PackRefused, PreReceiveFailed
 from node.common.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.names import check_writable_ref
 from node.protocol.model.reasons import Reason
 from node.service.records.notes import notes_of
@@ -63,7 +63,7 @@ async def update_ref(
     The outcome is ``None`` if the ref is already up to date.
     With a ``key``, ``build`` must search for it up to the version of ``req.register``."""
     repository = await req.target()
-    async with req.backend.turns.turn(RepoId(f"{repository.key} {ref}"), req.client):
+    async with req.backend.turns.turn(f"{repository.key} {ref}", req.client):
         for attempt in range(1, TRIES + 1):
             await req.read_repository()
             name = ref or req.register.head

@@ -30,7 +30,7 @@ from node.common.ports.errors import DiskFull, FileRefused
 from node.common.text.asset_name import NAME_LENGTH_MAX, asset_name
 from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName, RepoId
+from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import check_writable_ref
 from node.records.access.protection import protect
@@ -169,7 +169,7 @@ async def upload_asset(req: ApiRequest) -> Response:
         async for piece in pieces:
             yield piece
         # A retry must not overtake the first upload.
-        key = RepoId(f"{req.register.repository} {release.id} {asset.name}")
+        key = f"{req.register.repository} {release.id} {asset.name}"
         await stack.enter_async_context(req.backend.turns.turn(key, req.client))
         release = await _release(req)
         await check()

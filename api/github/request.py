@@ -97,7 +97,7 @@ class Backend:
         self.service = service
         self.config = config
         self.workers = workers
-        self.turns = ConcurrencyLimiter(
+        self.turns = ConcurrencyLimiter[str](
             "REST writes",
             at_once=64,
             at_once_each=1,
@@ -106,10 +106,10 @@ class Backend:
             each="ref",
         )
         """A write waits for the previous one, which gives up by itself if the voters are silent."""
-        self.lists = ConcurrencyLimiter(
+        self.lists = ConcurrencyLimiter[str](
             "lists", at_once=4, at_once_each=2, waiting=512, wait_s=10.0, each="client"
         )
-        self.queries = ConcurrencyLimiter(
+        self.queries = ConcurrencyLimiter[str](
             "GraphQL queries", at_once=8, at_once_each=2, waiting=512, wait_s=10.0, each="client"
         )
         self.pacing = Pacing(QUERY_SHARE, QUERY_CREDIT_S)

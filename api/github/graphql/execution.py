@@ -35,7 +35,6 @@ from api.github.graphql.work import LimitExceeded, RestFailed, Work
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.server.middleware import noted
-from node.protocol.model.ids import RepoId
 from node.service.github.values import Json
 
 BODY_BYTES_MAX = 512 * 1024
@@ -69,7 +68,7 @@ class _Body(Struct, rename="camel"):
 
 async def run(req: ApiRequest) -> Response:
     asked = _decoded(req)
-    async with req.backend.queries.turn(RepoId(req.client), req.client):
+    async with req.backend.queries.turn(req.client, req.client):
         work = Work(req, asked.query)
         try:
             return req.answer(await _executed(work, asked))

@@ -28,7 +28,7 @@ from node.common.ports.objects import Spool
 from node.common.ports.stored import Stored, as_bytes
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
-from node.protocol.model.ids import Digest, RepoId
+from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LargeFile, LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
@@ -89,7 +89,7 @@ class LargeFileService:
         self._writes = writes
         self._access = access
         self._small = SmallUploads(env, storage, relays, writes, access)
-        self.limiter = ConcurrencyLimiter(
+        self.limiter = ConcurrencyLimiter[str](
             "uploads",
             at_once=UPLOADS_MAX,
             at_once_each=UPLOADS_EACH_MAX,
@@ -98,7 +98,7 @@ class LargeFileService:
             each="account",
             charged=str,
         )
-        self._spools = ConcurrencyLimiter(
+        self._spools = ConcurrencyLimiter[str](
             "asset uploads",
             at_once=UPLOADS_MAX,
             at_once_each=UPLOADS_EACH_MAX,
@@ -258,7 +258,7 @@ class LargeFileService:
         txn = self._env.entropy.txn_id()
         # Limit uploads per account: a client can hold a slot indefinitely, and can create any
         # number of repositories or tokens.
-        account = RepoId(name.key if self._access.open else who.holder.partition("/")[0])
+        account = name.key if self._access.open else who.holder.partition("/")[0]
         is_exempt = restores and by.operator
         refusal = self._room_refusal(register, file) if is_exempt else self._refusal(register, file)
         if refusal:
@@ -311,7 +311,7 @@ class LargeFileService:
         """Stores a release's asset, unless ``before_storing`` raises.
         ``upload`` needs the hash before the content, so the content is spooled first."""
         checksum = sha256()
-        async with self._spools.turn(RepoId(account)):
+        async with self._spools.turn(account):
             unnamed = LargeFile(Digest(checksum.hexdigest()), size_bytes)
             refusal = (await self.offer(register, [unnamed])).get(unnamed)
             if refusal:

@@ -21,7 +21,6 @@ from cachetools import FIFOCache
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.counts import Load
 from node.common.platform.capacity import Capacity
-from node.protocol.model.ids import RepoId
 from node.service.workers.jobs import Job
 
 WAITING = 512
@@ -55,7 +54,7 @@ class Lanes:
         anonymous_waiting: int,
         anonymous_wait_s: float,
     ) -> None:
-        self.quick = ConcurrencyLimiter(
+        self.quick = ConcurrencyLimiter[str](
             what,
             at_once=quick,
             at_once_each=max(2, quick - 1),
@@ -63,7 +62,7 @@ class Lanes:
             wait_s=WAIT_S,
             each="client",
         )
-        self.long = ConcurrencyLimiter(
+        self.long = ConcurrencyLimiter[str](
             f"slow {what}",
             at_once=capacity.long_slots,
             at_once_each=max(2, capacity.long_slots // 2),
@@ -71,7 +70,7 @@ class Lanes:
             wait_s=WAIT_S,
             each="kind",
         )
-        self.anonymous = ConcurrencyLimiter(
+        self.anonymous = ConcurrencyLimiter[str](
             f"anonymous {what}",
             at_once=anonymous,
             at_once_each=anonymous,
@@ -80,7 +79,7 @@ class Lanes:
             limit_s=anonymous_wait_s,
             each="node",
         )
-        self.slow_kinds = FIFOCache[tuple[str, RepoId], bool](KINDS_MAX)
+        self.slow_kinds = FIFOCache[tuple[str, str], bool](KINDS_MAX)
         self.waited_s = dict.fromkeys(("quick", "long", "anonymous"), 0.0)
         """The total time that jobs have waited for each lane."""
 
@@ -122,7 +121,7 @@ class Slot:
         self._client = client
         self._spent = spent
         self._who = f"account {client}"
-        self._kind = RepoId(f"{job.folder} {job.walk}")
+        self._kind = f"{job.folder} {job.walk}"
         self._is_predictable = bool(job.walk)
         self._release: Callable[[], None] | None = None
         self._is_quick = False
@@ -130,10 +129,10 @@ class Slot:
     async def take(self, on_long_wait: Callable[[], object]) -> None:
         """Waits for the lane that suits the job. Raises ``Busy``."""
         if self._client is None:
-            await self._wait("anonymous", RepoId("anonymous"), "")
+            await self._wait("anonymous", "anonymous", "")
             return
         if not self._begins_in_long_lane():
-            await self._wait("quick", RepoId(self._who), self._who)
+            await self._wait("quick", self._who, self._who)
             self._is_quick = True
         # A job of the same kind may have turned out slow during the wait.
         if self._begins_in_long_lane():
@@ -177,8 +176,8 @@ class Slot:
         long = self._lanes.long
         return long.is_free(self._kind, self._who) or long.has_requests_of(self._who)
 
-    async def _wait(self, lane: str, key: RepoId, who: str) -> None:
-        limiter: ConcurrencyLimiter = getattr(self._lanes, lane)
+    async def _wait(self, lane: str, key: str, who: str) -> None:
+        limiter: ConcurrencyLimiter[str] = getattr(self._lanes, lane)
         now = asyncio.get_running_loop().time
         queued_at = now()
         before_s = self._spent.waiting_s
