@@ -7,7 +7,7 @@ from typing import NamedTuple, Self
 
 from node.protocol.model.object_format import OID_PATTERN, is_zero
 from node.service.workers.charsets import text_of
-from node.service.workers.git import SUBMODULE
+from node.service.workers.git_output import SUBMODULE
 
 NO_MODE = "000000"
 _INDEX = re.compile(rf"index ({OID_PATTERN})\.\.({OID_PATTERN})")

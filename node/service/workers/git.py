@@ -1,6 +1,8 @@
 """Runs git for one job. Every process has limits on time and output, and exits before the call that
 started it returns, unless the worker keeps it for further lookups (``processes.py``).
 
+``git_output.py`` parses what git prints.
+
 Git receives object ids; user input is never passed as an option or a revision. Paths come after
 ``--``, and are literal.
 """
@@ -21,21 +23,35 @@ from contextlib import (
     suppress,
 )
 from copy import copy
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 from math import inf
 from pathlib import Path
-from typing import IO, Any, NamedTuple
+from typing import IO, Any
 
 from dulwich.errors import ObjectFormatException
 from dulwich.objects import parse_tree
 
 from node.common.commit_graph import is_sound
-from node.common.recorder import RECORDER
-from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
+from node.protocol.model.object_format import ObjectFormat
 from node.service.workers.budget import Budget, reset_limits
-from node.service.workers.charsets import decode_field, text_of, visible
-from node.service.workers.identities import identity_in
+from node.service.workers.charsets import text_of, visible
+from node.service.workers.git_output import (
+    COMMIT_FORMAT,
+    FOLDER,
+    LINK,
+    SUBMODULE,
+    Commit,
+    Entry,
+    Header,
+    Match,
+    Matches,
+    commits_of,
+    entries_of,
+    header_of,
+    identity_fields,
+    is_record,
+)
 from node.service.workers.jobs import BEYOND_GIT, Job, Limits
 from node.service.workers.processes import GitProcess, KeptProcesses, Words
 from node.service.workers.revisions import FULL_ID
@@ -61,19 +77,10 @@ A file name in a tree can exceed the system's limit for arguments."""
 WALKS = frozenset(("blame", "for-each-ref", "log", "merge-base", "rev-list", "tag"))
 """The commands whose cost grows with the history or the number of refs (``budget.py``)."""
 
-COMMIT_FORMAT = "--format=%H%x00%P%x00%aN%x00%at%x00%ct%x00%<(400,trunc)%s%x00"
-COMMIT_FIELDS = 6
 _UNPARSED_AUTHORS = ("", "%aN", "(unknown)")
 """The placeholders that git prints for an author line that lacks a name or an email."""
-
-FOLDER = "040000"
-SUBMODULE = "160000"
-LINK = "120000"
 _MODES = frozenset(("100644", "100755", LINK, FOLDER, SUBMODULE))
 _MODE_OF_TYPE = {"commit": SUBMODULE, "tree": FOLDER}
-Match = tuple[bytes, bytes, bytes]
-"""The path, number and text of a line that ``git grep`` found."""
-_MATCH = re.compile(OID_PATTERN.encode() + rb":([^\0]*)\0(\d+)\0([^\n]*)\n")
 
 
 class Absent(Exception):
@@ -86,46 +93,6 @@ class TooMuch(Exception):
 
 class Unreadable(Exception):
     """Git failed to read something that should exist. The message comes from git."""
-
-
-@dataclass(frozen=True, slots=True)
-class Commit:
-    oid: str
-    parents: list[str]
-    author: str
-    written_at: int
-    committed_at: int
-    subject: str
-
-
-@dataclass(frozen=True, slots=True)
-class Entry:
-    """An entry of a tree. ``size`` is 0 for anything but a file."""
-
-    mode: str
-    oid: str
-    size: int
-    path: str
-
-    @property
-    def name(self) -> str:
-        return self.path.rpartition("/")[2]
-
-    @property
-    def is_folder(self) -> bool:
-        return self.mode == FOLDER
-
-    @property
-    def is_file(self) -> bool:
-        return self.mode not in (FOLDER, SUBMODULE)
-
-
-class Header(NamedTuple):
-    """What ``git cat-file`` says about an object."""
-
-    oid: str
-    kind: str
-    size: int
 
 
 class ObjectReader:
@@ -179,7 +146,7 @@ class ObjectReader:
         line = self._answers.readline()
         if not line:
             raise EOFError
-        return _header_of(line)
+        return header_of(line)
 
     def _content(self, size: int) -> bytes:
         content = self._answers.read(size)
@@ -475,7 +442,7 @@ class Git:
         if not oids:
             return commits
         with self.reader() as reader:
-            parsed = {oid: _identity_fields(reader.contents(oid)[0] or b"") for oid in oids}
+            parsed = {oid: identity_fields(reader.contents(oid)[0] or b"") for oid in oids}
         return [replace(commit, **parsed.get(commit.oid, {})) for commit in commits]
 
     def grep(
@@ -512,7 +479,7 @@ class Git:
         words = ["grep", f"--threads={threads}", "-I", "-n", "-z", *how, "-e", query, top, "--"]
         if path:
             words.append(path)
-        found = _Matches(enough)
+        found = Matches(enough)
         with git.ahead(tuple(words), walks=not regex):
             meanwhile()
             with nullcontext() if regex else self.budget.walking():
@@ -553,45 +520,8 @@ class Git:
             return None
 
 
-class _Matches:
-    """Parses the output of ``git grep`` as it arrives."""
-
-    def __init__(self, enough: Callable[[Match], bool]) -> None:
-        self.matches: list[Match] = []
-        self.suffice = False
-        self._enough = enough
-        self._unparsed = b""
-
-    def add(self, piece: bytes) -> bool:
-        """Returns whether the matches suffice."""
-        output = self._unparsed + piece
-        at = 0
-        while not self.suffice and (found := _MATCH.match(output, at)):
-            match = found[1], found[2], found[3]
-            self.matches.append(match)
-            self.suffice = self._enough(match)
-            at = found.end()
-        self._unparsed = output[at:]
-        return self.suffice
-
-
 def batches(names: Sequence[str]) -> Iterator[Sequence[str]]:
     return (names[at : at + BATCH] for at in range(0, len(names), BATCH))
-
-
-def is_record(commit: bytes) -> bool:
-    """Whether a commit holds metadata, such as a comment."""
-    headers = commit.partition(b"\n\n")[0]
-    return f"\ncommitter {RECORDER} ".encode() in headers
-
-
-def _header_of(line: bytes) -> Header | None:
-    """Parses the line with which ``cat-file`` describes an object, or says that it is missing."""
-    *words, size = line.decode(errors="replace").split() or [""]
-    if not size.isdigit():
-        return None
-    oid, kind = words
-    return Header(oid, kind, int(size))
 
 
 def _allowing_graph(environment: dict[str, str]) -> dict[str, str]:
@@ -613,49 +543,6 @@ def is_plain(path: str) -> bool:
     """Whether the path is normalized, as all paths in a tree are.
     Git rejects other paths with errors that look like damage."""
     return not {"", ".", ".."} & set(path.split("/"))
-
-
-def entries_of(output: bytes) -> list[Entry]:
-    """Parses the output of ``ls-tree -z -l``, and drops an incomplete last entry."""
-    entries = []
-    for row in output.split(b"\0")[:-1]:
-        facts, path = row.split(b"\t", 1)
-        mode, _, oid, size = facts.decode().split()
-        size_bytes = int(size) if size.isdigit() else 0
-        entries.append(Entry(mode, oid, size_bytes, text_of(path)))
-    return entries
-
-
-def commits_of(output: bytes) -> list[Commit]:
-    """Parses output in ``COMMIT_FORMAT``.
-    Git truncates a message at its first NUL, so no field contains a NUL."""
-    fields = [decode_field(field) for field in output.split(b"\0")]
-    rows = (
-        fields[at : at + COMMIT_FIELDS]
-        for at in range(0, len(fields) - COMMIT_FIELDS, COMMIT_FIELDS)
-    )
-    return [
-        Commit(
-            oid.strip(),
-            parents.split(),
-            author[:200],
-            seconds(written),
-            seconds(committed),
-            subject.rstrip()[:400],
-        )
-        for oid, parents, author, written, committed, subject in rows
-    ]
-
-
-def _identity_fields(commit: bytes) -> dict[str, Any]:
-    text = decode_field(commit)
-    author = identity_in(text, "author")
-    committer = identity_in(text, "committer")
-    return {"author": author.shown, "written_at": author.at, "committed_at": committer.at}
-
-
-def seconds(text: str) -> int:
-    return int(text) if text.isascii() and text.isdigit() and len(text) < 20 else 0
 
 
 def _failure(git: GitProcess, code: int) -> Exception:

@@ -4,7 +4,8 @@ import posixpath
 import re
 
 from node.service.workers.charsets import text_of
-from node.service.workers.git import LINK, Entry, Git, is_plain
+from node.service.workers.git import Git, is_plain
+from node.service.workers.git_output import LINK, Entry
 from node.service.workers.links import fits
 
 MARKDOWN = (

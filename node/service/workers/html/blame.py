@@ -10,7 +10,8 @@ from markupsafe import Markup
 
 from node.protocol.model.object_format import OID_PATTERN
 from node.service.workers.charsets import decode, decode_field, is_binary, visible, wide_charset
-from node.service.workers.git import Absent, Commit, Git, TooMuch, seconds
+from node.service.workers.git import Absent, Git, TooMuch
+from node.service.workers.git_output import Commit, seconds
 from node.service.workers.html import ignored_revs
 from node.service.workers.html.files import TEXT_BYTES_MAX, facts_of, is_too_long
 from node.service.workers.html.formatting import render

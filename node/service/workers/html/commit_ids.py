@@ -6,7 +6,8 @@ from typing import ClassVar
 
 import msgspec
 
-from node.service.workers.git import Git, TooMuch, is_record
+from node.service.workers.git import Git, TooMuch
+from node.service.workers.git_output import is_record
 from node.service.workers.jobs import Job, Result
 
 COMMIT_BYTES_MAX = 1024**2

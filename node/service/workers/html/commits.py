@@ -5,7 +5,8 @@ from functools import partial
 
 from node.service.workers.charsets import decode_field, visible
 from node.service.workers.comparison import Comparison
-from node.service.workers.git import SUBMODULE, Absent, Git, TooMuch, is_plain
+from node.service.workers.git import Absent, Git, TooMuch, is_plain
+from node.service.workers.git_output import SUBMODULE
 from node.service.workers.html import diffs, files
 from node.service.workers.html.containing import (
     first_commands,

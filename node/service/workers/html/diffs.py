@@ -18,7 +18,8 @@ from node.service.workers.charsets import (
     text_of,
 )
 from node.service.workers.diffs import NO_MODE, ChangedFile, patches_of
-from node.service.workers.git import LINK, SUBMODULE, Absent, Git, TooMuch
+from node.service.workers.git import Absent, Git, TooMuch
+from node.service.workers.git_output import LINK, SUBMODULE
 from node.service.workers.html.diff_syntax import Side, tokenize
 from node.service.workers.html.highlighting import Tokens
 from node.service.workers.html.rows import Row, row_html, rows_of

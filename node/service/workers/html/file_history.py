@@ -8,7 +8,8 @@ the list continues with the earlier name, starting at the parent of that commit.
 from dataclasses import dataclass, field
 
 from node.service.workers.charsets import text_of
-from node.service.workers.git import COMMIT_FIELDS, COMMIT_FORMAT, Commit, Git, TooMuch, commits_of
+from node.service.workers.git import Git, TooMuch
+from node.service.workers.git_output import COMMIT_FIELDS, COMMIT_FORMAT, Commit, commits_of
 
 LOG_BYTES_MAX = 48 * 1024**2
 """A late page lists all earlier commits too. This suffices for 80,000."""

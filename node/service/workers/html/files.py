@@ -19,7 +19,8 @@ from node.service.workers.charsets import (
     text_of,
     visible,
 )
-from node.service.workers.git import LINK, Entry, Git, TooMuch
+from node.service.workers.git import Git, TooMuch
+from node.service.workers.git_output import LINK, Entry
 from node.service.workers.html import submodules
 from node.service.workers.html.formatting import render
 from node.service.workers.html.highlighting import file_lines, is_crlf

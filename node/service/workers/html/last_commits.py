@@ -21,14 +21,8 @@ from cachetools import FIFOCache
 
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.service.workers.charsets import text_of
-from node.service.workers.git import (
-    WORD_LENGTH_MAX,
-    Commit,
-    Git,
-    ObjectReader,
-    Unreadable,
-    is_plain,
-)
+from node.service.workers.git import WORD_LENGTH_MAX, Git, ObjectReader, Unreadable, is_plain
+from node.service.workers.git_output import Commit
 from node.service.workers.html.job import PageJob
 
 WALK_S = 3.5

@@ -7,7 +7,8 @@ from typing import NamedTuple
 from node.protocol.model.candidate_refs import is_candidate
 from node.records.pulls.records import INTENTS_MAX
 from node.service.workers.charsets import decode_field, text_of
-from node.service.workers.git import Git, TooMuch, seconds
+from node.service.workers.git import Git, TooMuch
+from node.service.workers.git_output import seconds
 from node.service.workers.html.formatting import render
 from node.service.workers.html.job import PageJob, PageResult
 from node.service.workers.identities import identity_in

@@ -7,7 +7,8 @@ from operator import itemgetter
 from markupsafe import Markup, escape
 
 from node.service.workers.charsets import charset_of, decode, text_of, visible
-from node.service.workers.git import WORD_LENGTH_MAX, Git, Match
+from node.service.workers.git import WORD_LENGTH_MAX, Git
+from node.service.workers.git_output import Match
 from node.service.workers.html.formatting import render
 from node.service.workers.html.job import PageJob, PageResult
 from node.service.workers.html.markup.formats import is_rendered

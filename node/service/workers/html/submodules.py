@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from node.service.workers.git import SUBMODULE, Entry, Git
+from node.service.workers.git import Git
+from node.service.workers.git_output import SUBMODULE, Entry
 from node.service.workers.html.formatting import render
 from node.service.workers.html.job import PageJob
 from node.service.workers.links import Links

@@ -11,7 +11,8 @@ from node.service.github.values import Json, escaped
 from node.service.workers.charsets import text_of
 from node.service.workers.comparison import Comparison, merge_bases
 from node.service.workers.diffs import NO_MODE, ChangedFile
-from node.service.workers.git import Absent, Entry, Git, is_plain
+from node.service.workers.git import Absent, Git, is_plain
+from node.service.workers.git_output import Entry
 from node.service.workers.jobs import PARTIAL_CACHE_S
 from node.service.workers.objects import patches, shapes
 from node.service.workers.objects.calls import Call, CallResult, Refused

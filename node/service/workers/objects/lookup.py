@@ -6,7 +6,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from node.service.workers.charsets import decode_field
-from node.service.workers.git import Git, Header, ObjectReader, Unreadable, batches
+from node.service.workers.git import Git, ObjectReader, Unreadable, batches
+from node.service.workers.git_output import Header
 
 
 @dataclass(frozen=True, slots=True)

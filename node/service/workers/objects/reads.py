@@ -5,7 +5,8 @@ from codecs import getincrementaldecoder
 from contextlib import suppress
 
 from node.service.github.values import Json, escaped
-from node.service.workers.git import LINK, SUBMODULE, Absent, Entry, Git, Header, TooMuch
+from node.service.workers.git import Absent, Git, TooMuch
+from node.service.workers.git_output import LINK, SUBMODULE, Entry, Header
 from node.service.workers.objects import shapes
 from node.service.workers.objects.calls import Call, CallResult, Refused
 from node.service.workers.objects.lookup import headers_of, parse, types_of, valid

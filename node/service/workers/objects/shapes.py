@@ -8,7 +8,7 @@ import msgspec
 
 from node.protocol.model.object_format import ObjectFormat
 from node.service.github.values import Json, escaped, timestamp
-from node.service.workers.git import FOLDER, LINK, SUBMODULE, Entry
+from node.service.workers.git_output import FOLDER, LINK, SUBMODULE, Entry
 from node.service.workers.identities import identity_of
 from node.service.workers.links import fits
 from node.service.workers.objects.calls import Call, CallResult

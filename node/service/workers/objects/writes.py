@@ -13,7 +13,8 @@ from dulwich.objects import Blob, Commit, Tag, Tree
 
 from node.protocol.model.names import BadRefName, check_ref_format
 from node.service.github.values import Json
-from node.service.workers.git import Absent, Entry, Git
+from node.service.workers.git import Absent, Git
+from node.service.workers.git_output import Entry
 from node.service.workers.objects import calls, shapes
 from node.service.workers.objects.builder import Builder, Leaf, TreeEditor, object_id
 from node.service.workers.objects.calls import Call, CallResult, Refused, decoded

@@ -11,7 +11,8 @@ from contextlib import suppress
 from node.records.pulls.commits import Diff
 from node.service.workers.charsets import visible
 from node.service.workers.diffs import ChangedFile
-from node.service.workers.git import SUBMODULE, Git, Unreadable, is_plain
+from node.service.workers.git import Git, Unreadable, is_plain
+from node.service.workers.git_output import SUBMODULE
 from node.service.workers.html import diffs
 from node.service.workers.html.rows import Row, row_html
 from node.service.workers.jobs import PARTIAL_CACHE_S

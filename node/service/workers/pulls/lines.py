@@ -9,7 +9,8 @@ from node.protocol.model.ids import Oid
 from node.records.pulls.commits import Moved, Place
 from node.records.pulls.records import WHOLE_FILE, Anchor, Side
 from node.service.workers.diffs import NO_MODE, ChangedFile, patches_of
-from node.service.workers.git import SUBMODULE, Git, TooMuch, is_plain
+from node.service.workers.git import Git, TooMuch, is_plain
+from node.service.workers.git_output import SUBMODULE
 from node.service.workers.objects.calls import Refused
 from node.service.workers.objects.lookup import content_of, types_of
 

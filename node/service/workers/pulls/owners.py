@@ -12,7 +12,8 @@ from node.records.pulls.owners.ownership import PROBLEMS_MAX, Outline, Ownership
 from node.records.pulls.owners.paths import Changed, OwnersFile, ownership
 from node.service.workers.charsets import decode, diff_charset, text_of, visible
 from node.service.workers.comparison import merge_bases
-from node.service.workers.git import LINK, SUBMODULE, Entry, Git, TooMuch
+from node.service.workers.git import Git, TooMuch
+from node.service.workers.git_output import LINK, SUBMODULE, Entry
 from node.service.workers.objects.checkout import Changes
 from node.service.workers.pulls.jobs import PullJob
 

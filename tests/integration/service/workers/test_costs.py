@@ -14,7 +14,8 @@ from msgspec.structs import replace
 from node.service.workers import git as git_module
 from node.service.workers import processes, worker
 from node.service.workers.budget import Budget
-from node.service.workers.git import Git, Header, ObjectReader
+from node.service.workers.git import Git, ObjectReader
+from node.service.workers.git_output import Header
 from node.service.workers.html import search
 from node.service.workers.html.job import PageJob
 from node.service.workers.jobs import Limits

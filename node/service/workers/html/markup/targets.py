@@ -6,7 +6,8 @@ from collections.abc import Container
 from typing import Protocol
 from urllib.parse import parse_qs, quote, unquote, urlsplit
 
-from node.service.workers.git import Entry, Git
+from node.service.workers.git import Git
+from node.service.workers.git_output import Entry
 from node.service.workers.links import ID_PREFIX, Links, fits
 
 FOLDERS_MAX = 64
