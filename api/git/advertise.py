@@ -12,7 +12,6 @@ per ref. git orders refs by the bytes of their names; for UTF-8, ``sorted`` prod
 import asyncio
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from types import MappingProxyType
 
 from api.git.fetch_request import LsRefs
 from api.git.pkt import FLUSH_PKT, pkt, pkt_lines
@@ -138,7 +137,7 @@ def _capability(object_format: ObjectFormat) -> bytes:
 
 
 def ls_refs(
-    register: Register, asked: LsRefs, computed: Mapping[RefName, Oid] = MappingProxyType({})
+    register: Register, asked: LsRefs, computed: Mapping[RefName, Oid] = frozendict()
 ) -> Iterator[bytes]:
     """Answers the v2 command ``ls-refs``. ``computed`` has the wanted refs that are not stored."""
     head = register.refs.get(register.head)

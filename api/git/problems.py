@@ -3,7 +3,6 @@ Some types are specific to git; the others come from ``KINDS``."""
 
 from collections.abc import Mapping
 from dataclasses import replace
-from types import MappingProxyType
 
 from api.authorization import refusal
 from api.git.body import BodyMalformed, BodyRefused, BodyTimeout, BodyTooLarge
@@ -39,7 +38,7 @@ FAILURES = (
     BodyRefused,
 )
 
-GIT_KINDS: Mapping[str, ProblemType] = MappingProxyType(
+GIT_KINDS: Mapping[str, ProblemType] = frozendict(
     {
         kind.slug: kind
         for kind in (

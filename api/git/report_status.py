@@ -6,7 +6,6 @@ server does not send such lines.
 """
 
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 
 from api.addresses import transaction_path
 from api.git.pkt import FLUSH_PKT, pkt
@@ -32,7 +31,7 @@ def report(
     *,
     atomic: bool,
     url: str,
-    written_as: Mapping[str, str | None] = MappingProxyType({}),
+    written_as: Mapping[str, str | None] = frozendict(),
     omit_unknown: bool = False,
 ) -> bytes:
     """Returns the unpack status, then one line per command. If the outcome is unknown, the user is

@@ -11,7 +11,6 @@ import os
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from types import MappingProxyType
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import (
@@ -49,7 +48,7 @@ class Keyring:
         node: NodeId,
         private: Ed25519PrivateKey,
         public: Mapping[NodeId, Sequence[str]],
-        retired: Mapping[NodeId, Sequence[str]] = MappingProxyType({}),
+        retired: Mapping[NodeId, Sequence[str]] = frozendict(),
     ) -> None:
         self.node = node
         self.private = private
