@@ -336,7 +336,7 @@ def _anything() -> dict[str, Any]:
 
 def _about(kind: Kind) -> dict[str, Any]:
     """Returns the header schemas for an envelope with one message of this kind."""
-    names = get_annotations(kind.message)
+    names = set(get_annotations(kind.message))
     found: dict[str, Any] = {"repository": {"type": "string"}}
     if "ballot" in names:
         pattern = r"^[0-9]+\.[A-Za-z0-9._-]*\.[0-9]+$"
