@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from typing import override
 
 from fastapi import Response
 from starlette.types import Message, Receive, Scope, Send
@@ -45,6 +46,7 @@ class ByteStream(Response):
         del self.headers["content-length"]
         self._chunks = chunks
 
+    @override
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         # A send to a client that has left succeeds, so only ``receive`` tells.
         gone = asyncio.create_task(_disconnect(receive))

@@ -23,7 +23,7 @@ import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, override
 from urllib.parse import parse_qs, urlsplit
 
 import pika
@@ -109,11 +109,13 @@ class _Services(_AsyncioIOServicesAdapter):
     """pika's adapter for the asyncio event loop, with fixes for two pika bugs.
     It takes a broker's addresses from the node's cache."""
 
+    @override
     def getaddrinfo(
         self, host: str, port: int, on_done: Callable[..., None], *_: Any, **__: Any
     ) -> Any:
         return _Lookup(_address_records(host, port), on_done)
 
+    @override
     def create_streaming_connection(self, *arguments: Any, **named: Any) -> Any:
         """Fails at once if the broker resets a new connection.
         Unpatched, pika raises in the event loop and then times out."""

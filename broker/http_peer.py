@@ -12,6 +12,7 @@ from contextlib import nullcontext
 from functools import lru_cache
 from io import BytesIO
 from ssl import SSLContext
+from typing import override
 
 import aiohttp
 import msgspec
@@ -289,6 +290,7 @@ def _code_in(body: bytes) -> str:
 
 
 class _Request(aiohttp.ClientRequest):
+    @override
     async def send(self, conn: Connection) -> aiohttp.ClientResponse:
         # aiohttp would take the data for this request's response.
         if conn.protocol and conn.protocol.should_close:

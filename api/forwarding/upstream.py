@@ -19,7 +19,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Se
 from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import Any
+from typing import Any, override
 
 import aiohttp
 from starlette.types import Scope
@@ -241,6 +241,7 @@ class _Request(aiohttp.ClientRequest):
     """Ignores connection errors while sending, such as a close before ``100 Continue``.
     The next read reports the failure."""
 
+    @override
     async def write_bytes(self, *args: Any, **kwargs: Any) -> None:
         with suppress(ConnectionError):
             await super().write_bytes(*args, **kwargs)

@@ -26,7 +26,7 @@ import socket
 from collections import Counter
 from collections.abc import Iterable
 from enum import Enum
-from typing import Any
+from typing import Any, override
 
 import httptools
 from uvicorn.config import Config as UvicornConfig
@@ -197,6 +197,7 @@ class Connection(HttpToolsProtocol):
 
     # ------------------------------------------------------------ the socket's events
 
+    @override
     def connection_made(self, transport: BulkLayer) -> None:  # type: ignore[override]
         # asyncio sets this option only on sockets created with IPPROTO_TCP, which
         # socket.create_server omits. Without it, every response that takes two writes waits 40 ms
@@ -223,11 +224,13 @@ class Connection(HttpToolsProtocol):
         self.client = (address, 0)
         self.proxy = address if address in self._proxies else None
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         self._connections.leaving.discard(self)
         self._phase = ConnectionPhase.DISCARDING
         super().connection_lost(exc)
 
+    @override
     def data_received(self, data: bytes) -> None:  # type: ignore[override]
         if self._phase is ConnectionPhase.DISCARDING:
             self.transport.drop(len(data))
@@ -242,6 +245,7 @@ class Connection(HttpToolsProtocol):
         except httptools.HttpParserError as error:
             self._on_parse_error(error)
 
+    @override
     def eof_received(self) -> bool | None:  # type: ignore[override]
         """Keeps a half-closed connection open to send the response, unless the request is
         incomplete, or is a read by a browser or a peer. Those never half-close, so they have
@@ -261,6 +265,7 @@ class Connection(HttpToolsProtocol):
         if not self.cycle.response_started and not self.transport.is_closing():
             self.transport.close()
 
+    @override
     def resume_writing(self) -> None:
         super().resume_writing()
         self.transport.restart_pace()
@@ -314,12 +319,14 @@ class Connection(HttpToolsProtocol):
             self._renew_parser()  # the old one still waits for the body
         return data[len(body) :]
 
+    @override
     def on_message_begin(self) -> None:
         if self._phase is not ConnectionPhase.IDLE:
             raise ValueError("a request arrived before the previous one was answered")
         super().on_message_begin()
         self._enter(ConnectionPhase.HEAD)
 
+    @override
     def on_url(self, url: bytes) -> None:
         super().on_url(url)
         if self.url.startswith(_FORWARDED.encode()):
@@ -330,6 +337,7 @@ class Connection(HttpToolsProtocol):
                 f"The URL must be at most {self._limits.target_bytes_max} bytes long.",
             )
 
+    @override
     def on_header(self, name: bytes, value: bytes) -> None:
         if self._phase is ConnectionPhase.BODY:
             return  # ignore trailers: nothing reads them, and they must not be mistaken for headers
@@ -339,6 +347,7 @@ class Connection(HttpToolsProtocol):
                 "headers-too-large", f"Send at most {self._limits.header_count_max} headers."
             )
 
+    @override
     def on_headers_complete(self) -> None:
         flaw = framing_flaw(self.parser.get_method(), self.parser.get_http_version(), self.headers)
         if flaw:
@@ -351,6 +360,7 @@ class Connection(HttpToolsProtocol):
         super().on_headers_complete()
         self._enter(ConnectionPhase.BODY)
 
+    @override
     def on_body(self, body: bytes) -> None:
         self._chunks.append(body)
 
@@ -373,12 +383,14 @@ class Connection(HttpToolsProtocol):
             cycle.body = bytearray(cycle.body)
         super().on_body(body)
 
+    @override
     def on_message_complete(self) -> None:
         self._pass_body()
         self._bulk.take_back()
         self._enter(ConnectionPhase.ANSWER)
         super().on_message_complete()
 
+    @override
     def on_response_complete(self) -> None:
         self._bulk.take_back()
         if self._phase is not ConnectionPhase.ANSWER:
@@ -622,6 +634,7 @@ class Connection(HttpToolsProtocol):
         waits = is_unused or self._phase is ConnectionPhase.HEAD
         return waits and self.loop.time() - self._since < self._limits.first_request_s
 
+    @override
     def shutdown(self) -> None:
         """Starts draining: an idle connection closes at once, and a busy one after its response."""
         if self._phase in _BEFORE_BODY:

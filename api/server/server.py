@@ -22,7 +22,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, cast
+from typing import Any, cast, override
 from wsgiref.handlers import format_date_time
 
 import structlog
@@ -183,11 +183,13 @@ class FrontServer(uvicorn.Server):
         for connection in (*self.server_state.connections, *self._connections.leaving):
             cast(Connection, connection).transport.abort()
 
+    @override
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
         await super().startup(sockets=sockets)
         self._connections.served = self.server_state.connections
         self._on_started()
 
+    @override
     async def main_loop(self) -> None:
         self._tick()
         await self._exits.wait()
@@ -208,6 +210,7 @@ class FrontServer(uvicorn.Server):
         self._timer = loop.call_later(pause_s, self._tick)
         connections.expire(loop.time())
 
+    @override
     async def serve(self, sockets: list[socket.socket] | None = None) -> None:
         try:
             await super().serve(sockets=sockets)
@@ -215,6 +218,7 @@ class FrontServer(uvicorn.Server):
             if self._timer is not None:
                 self._timer.cancel()
 
+    @override
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
         log.info(
             "draining",
@@ -279,6 +283,7 @@ class FrontServer(uvicorn.Server):
         )
 
     @contextlib.contextmanager
+    @override
     def capture_signals(self) -> Iterator[None]:
         if threading.current_thread() is not threading.main_thread():
             yield

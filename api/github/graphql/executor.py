@@ -5,7 +5,7 @@ query has no tasks of its own, so it ends at its first excess, and any field can
 """
 
 from collections.abc import Awaitable, Iterable
-from typing import Any
+from typing import Any, override
 
 import msgspec
 from graphql import (
@@ -34,6 +34,7 @@ class SerialExecutor(Executor[None]):
 
     context_value: Work
 
+    @override
     def execute_fields_serially(
         self,
         parent_type: GraphQLObjectType,
@@ -60,6 +61,7 @@ class SerialExecutor(Executor[None]):
                 return results | {name: None}
         return results
 
+    @override
     async def execute_fields(
         self,
         parent_type: GraphQLObjectType,
@@ -76,6 +78,7 @@ class SerialExecutor(Executor[None]):
             results[name] = await self._completed(value)
         return results
 
+    @override
     async def complete_list_value(  # type: ignore[override]
         self,
         return_type: GraphQLList[GraphQLOutputType],
@@ -113,6 +116,7 @@ class SerialExecutor(Executor[None]):
             self.context_value.spend(size_bytes=len(msgspec.json.encode(value)))
         return value
 
+    @override
     def handle_field_error(
         self,
         raw_error: Exception,

@@ -5,7 +5,7 @@ A function's parameters are the command's arguments and options (``injection.py`
 docstring is the help text.
 """
 
-from typing import Any
+from typing import Any, override
 
 from node.cli.command.lazy import LazyGroup, SectionedGroup
 
@@ -25,6 +25,7 @@ If treated as folder names, they would start a full backup."""
 class _BackupGroup(LazyGroup):
     """``backup FOLDER`` is short for ``backup make FOLDER``."""
 
+    @override
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         if args and args[0] in LIKELY_MEANT:
             ctx.fail(

@@ -5,7 +5,7 @@ a user types. A help text is plain text, without markup.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, override
 
 from typer.core import TyperArgument, TyperCommand, TyperGroup, TyperOption
 lazy from rich.console import Console
@@ -25,9 +25,11 @@ class Row(NamedTuple):
 class Command(TyperCommand):
     """A command with this module's help."""
 
+    @override
     def format_help(self, ctx: Any, formatter: Any) -> None:
         print_help(self, ctx, {})
 
+    @override
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
         return ["[OPTIONS]", *(each.name for each in arguments_of(self.params))]
 

@@ -7,7 +7,7 @@ from collections import UserDict
 from functools import cache
 from importlib import import_module
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 import typer
 from typer.core import TyperGroup
@@ -27,6 +27,7 @@ class LazyGroup(TyperGroup):
         super().__init__(**settings)
         self._entries = self.commands = _Commands(self.commands)
 
+    @override
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
         entry = self._entries.data.get(cmd_name)
         command = f"{self.name} {cmd_name}" if ctx and ctx.parent else cmd_name
@@ -34,6 +35,7 @@ class LazyGroup(TyperGroup):
             return super().get_command(ctx, cmd_name)
         return Unavailable(command, _help_of(entry))
 
+    @override
     def format_help(self, ctx: Any, formatter: Any) -> None:
         """Lists the commands without importing them."""
         sections = dict[str, list[Row]]()

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Collection, Iterator, Mapping, MappingView, Sequence
 from contextlib import contextmanager
 from itertools import islice
-from typing import Any
+from typing import Any, override
 
 from rich.console import Console, RenderableType
 from rich.table import Table
@@ -27,6 +27,7 @@ Standard output may be unbuffered, and one system call per token would be too sl
 class _PlainConsole(Console):
     """Prints every string as text: no markup, emoji codes or control characters."""
 
+    @override
     def render_str(self, text: str, **options: Any) -> Text:
         return Text(printable_lines(text), style=options.get("style", ""))
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
-from typing import Any
+from typing import Any, override
 from weakref import WeakKeyDictionary
 
 import aiohttp
@@ -86,6 +86,7 @@ class _Pool(CachingConnector):
         self._dialer = dialer
         self._released_at: WeakKeyDictionary[object, float] = WeakKeyDictionary()
 
+    @override
     async def connect(self, req: aiohttp.ClientRequest, *args: Any, **kwargs: Any) -> Connection:
         while True:
             connection = await super().connect(req, *args, **kwargs)

@@ -12,7 +12,7 @@ import socket
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any
+from typing import Any, override
 
 import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
@@ -56,6 +56,7 @@ def refresh(url: URL) -> None:
 class _Connector(aiohttp.TCPConnector):
     """Checks certificates as ``tls.py`` says, where aiohttp would use Python's defaults."""
 
+    @override
     async def connect(self, req: aiohttp.ClientRequest, *args: Any, **kwargs: Any) -> Connection:
         has_tls_proxy = req.proxy is not None and req.proxy.scheme == "https"
         needs_default = has_tls_proxy or (req.is_ssl() and req.ssl is True)
@@ -83,6 +84,7 @@ class CachingConnector(_Connector):
         known = ADDRESSES.known(host)  # this keeps them fresh for the time after a hint
         return self._hints.get(host) or known
 
+    @override
     async def _create_connection(
         self, req: aiohttp.ClientRequest, *args: Any, **kwargs: Any
     ) -> ResponseHandler:
@@ -120,6 +122,7 @@ class UncachedResolver(AbstractResolver):
     """Always asks DNS, for servers that nothing but their address may identify.
     Their names do not use the threads that look up the peers."""
 
+    @override
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_UNSPEC
     ) -> list[ResolveResult]:
@@ -135,6 +138,7 @@ class UncachedResolver(AbstractResolver):
             for address in await self._addresses(host)
         ]
 
+    @override
     async def close(self) -> None:
         """Has nothing to release."""
 

@@ -3,7 +3,7 @@ The code has no side effects, so it can run in a thread."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, product
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from prometheus_client import ProcessCollector, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
@@ -40,6 +40,7 @@ class Text(Collector):
     def __bytes__(self) -> bytes:
         return generate_latest(self)
 
+    @override
     def collect(self) -> Iterator[Family]:
         """A metric whose value is unknown is declared, but has no sample."""
         yield from (_family(METRICS[name], series) for name, series in self._series.items())

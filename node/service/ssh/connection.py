@@ -12,6 +12,7 @@ import socket
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
+from typing import override
 
 import asyncssh
 from asyncssh.kex import get_kex_algs
@@ -139,12 +140,15 @@ class _Connection(asyncssh.SSHServerConnection):
         super().__init__(loop, options)
         self._has_room = has_room
 
+    @override
     def pause_writing(self) -> None:
         self._has_room.clear()
 
+    @override
     def resume_writing(self) -> None:
         self._has_room.set()
 
+    @override
     async def reload_config(self) -> None:
         """Does nothing, since no setting depends on the user name.
         The base method would start a thread to reload settings."""
@@ -163,9 +167,11 @@ class Server(asyncssh.SSHServer):
         self._proved = ""
         self._signed_in = False
 
+    @override
     def connection_made(self, conn: asyncssh.SSHServerConnection) -> None:
         self._connection = conn
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         if exc is not None and not isinstance(exc, asyncssh.Error | OSError):
             self.broke(exc)
@@ -177,9 +183,11 @@ class Server(asyncssh.SSHServer):
 
     # ------------------------------------------------------------ signing in
 
+    @override
     def public_key_auth_supported(self) -> bool:
         return True
 
+    @override
     async def validate_public_key(self, username: str, key: asyncssh.SSHKey) -> bool:
         """Wraps ``key.verify`` to record which key really signed, since asyncssh also calls this
         without a signature (S1)."""
@@ -201,6 +209,7 @@ class Server(asyncssh.SSHServer):
             self._connection.send_auth_banner(f"{known.remark}\n")
         return known.yes
 
+    @override
     def auth_completed(self) -> None:
         if self._proved:
             self._signed_in = ipc.send(self._line, Proved(self._proved))
@@ -208,6 +217,7 @@ class Server(asyncssh.SSHServer):
 
     # ------------------------------------------------------------ after signing in
 
+    @override
     def session_requested(self) -> asyncssh.SSHServerProcess[bytes] | bool:
         if not self._signed_in:
             return False

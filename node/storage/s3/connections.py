@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from contextvars import ContextVar
 from math import inf
-from typing import Any
+from typing import Any, override
 
 from aiohttp.connector import Connection
 
@@ -41,6 +41,7 @@ class BucketConnector(CachingConnector):
     """Aborts a connection that is given up with unsent bytes. To close it would wait for as long as
     the bucket does not read them."""
 
+    @override
     async def connect(self, *args: Any, **kwargs: Any) -> Connection:
         connection = await super().connect(*args, **kwargs)
         transport = connection.transport

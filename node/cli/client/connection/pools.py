@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from http.client import HTTPException
-from typing import Any, cast
+from typing import Any, cast, override
 
 from urllib3 import HTTPConnectionPool, HTTPSConnectionPool, PoolManager, ProxyManager
 from urllib3.connection import HTTPConnection, HTTPSConnection
@@ -67,17 +67,20 @@ class _Plain(HTTPConnection):
         super().__init__(**options)
         self.response_class = partial(PatientResponse, is_alive)  # type: ignore[assignment]
 
+    @override
     def _new_conn(self) -> socket.socket:
         sock = names.connect(self._dns_host, self.port, cast("float", self.timeout))
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return sock
 
+    @override
     def connect(self) -> None:
         try:
             super().connect()
         except (OSError, HTTPException) as error:
             raise NotConnected from error
 
+    @override
     def request(self, *arguments: Any, **options: Any) -> None:
         # A node may refuse before it has read the body. urllib3 expects that only on Unix.
         with suppress(ConnectionError):
@@ -85,6 +88,7 @@ class _Plain(HTTPConnection):
 
 
 class _Encrypted(_Plain, HTTPSConnection):
+    @override
     def connect(self) -> None:
         super().connect()
         self.is_verified = True  # urllib3 would warn if the caller has turned the check off

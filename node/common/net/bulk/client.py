@@ -3,7 +3,7 @@
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Callable
-from typing import Any
+from typing import Any, override
 
 import aiohttp
 from aiohttp.client_proto import ResponseHandler
@@ -21,12 +21,14 @@ class BulkConnector(aiohttp.TCPConnector):
     piece_bytes_max = BYTES_MAX
     """Limits the pieces in which a response arrives."""
 
+    @override
     async def connect(self, req: aiohttp.ClientRequest, *args: Any, **kwargs: Any) -> Connection:
         connection = await super().connect(req, *args, **kwargs)
         if isinstance(connection.transport, BulkLayer):
             connection.add_callback(connection.transport.take_back)
         return connection
 
+    @override
     async def _wrap_create_connection(  # type: ignore[override]
         self,
         factory: Callable[[], ResponseHandler],

@@ -11,6 +11,7 @@ lines of a ``pre`` element must come from a value.
 
 import re
 from collections.abc import Iterator
+from typing import override
 
 from jinja2.ext import Extension
 from jinja2.lexer import TOKEN_DATA, Token, TokenStream
@@ -20,9 +21,11 @@ _ENDS_WITH_START_TAG = re.compile(r"<(?!(?:br|hr|img|input|link|meta)\b)\w[^<>]*
 
 
 class LineBreaks(Extension):
+    @override
     def preprocess(self, source: str, name: str | None, filename: str | None = None) -> str:
         return _INDENTATION.sub("", source)
 
+    @override
     def filter_stream(self, stream: TokenStream) -> Iterator[Token]:
         # This is the source so far, with a question mark for each of Jinja's own tokens.
         html = ""

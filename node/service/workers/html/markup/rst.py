@@ -2,6 +2,7 @@
 A document cannot include files or URLs."""
 
 from html import escape
+from typing import override
 
 from docutils import nodes
 from docutils.core import publish_parts
@@ -36,6 +37,7 @@ class _Translator(HTMLTranslator):
     """Emits the same HTML elements as the Markdown converter, so that one stylesheet works for both
     formats."""
 
+    @override
     def visit_image(self, node: nodes.image) -> None:
         """Overridden because the base method reads a local file for ``:loading: embed``, even if
         file insertion is off."""
@@ -43,10 +45,12 @@ class _Translator(HTMLTranslator):
         self.body.append(self.emptytag(node, "img", "", src=node["uri"], **options))
         raise nodes.SkipNode
 
+    @override
     def visit_literal(self, node: nodes.literal) -> None:
         self.body.append(f"<code>{escape(node.astext())}</code>")
         raise nodes.SkipNode
 
+    @override
     def visit_literal_block(self, node: nodes.literal_block) -> None:
         text = "".join(child.astext() for child in node.children)
         language = next((name for name in node["classes"] if name != "code"), "text")
@@ -54,12 +58,14 @@ class _Translator(HTMLTranslator):
         self.body.append(f"{self.starttag(node, 'pre', '')}<code>{code}</code></pre>\n")
         raise nodes.SkipNode
 
+    @override
     def visit_problematic(self, node: nodes.problematic) -> None:
         """Shows the text of an unknown role, such as Sphinx's ``:class:``, as code."""
         role, _, text = node.astext().partition(":`")
         self.body.append(f"<code>{escape(text.removesuffix('`'))}</code>" if text else escape(role))
         raise nodes.SkipNode
 
+    @override
     def visit_system_message(self, node: nodes.system_message) -> None:
         """Shows the source of an unknown or disabled directive, without the error message."""
         for source in node.findall(nodes.literal_block):
@@ -67,6 +73,7 @@ class _Translator(HTMLTranslator):
                 self.body.append(f"<pre>{escape(source.astext())}</pre>\n")
         raise nodes.SkipNode
 
+    @override
     def visit_section(self, node: nodes.section) -> None:
         if "system-messages" in node["classes"]:
             raise nodes.SkipNode
