@@ -4,7 +4,7 @@ The nodes repair any damage themselves, and this module only reports it."""
 import time
 from contextlib import suppress
 from functools import partial
-from itertools import islice
+from itertools import batched
 from typing import TypedDict
 from urllib.parse import quote
 
@@ -178,7 +178,7 @@ def _compare(
             for each in found[repo]
         )
 
-    while page := list(islice(listed, LONG_PAGE)):
+    for page in batched(listed, LONG_PAGE, strict=False):
         answers = at_once(partial(replicas_of, url), page)
         for repo, replicas in zip(page, answers, strict=True):
             found[repo] = replicas

@@ -6,7 +6,7 @@ reflog, as any other does.
 """
 
 from contextlib import suppress
-from itertools import takewhile
+from itertools import batched, takewhile
 
 from node.cluster.housekeeping.garbage_collection import (
     GarbageCollector,
@@ -110,8 +110,7 @@ class ForkCleanup:
         if orphans:
             orphans &= await self._withheld_files(parent_id)
         names = sorted(orphans)
-        for first in range(0, len(names), FILES_PER_REQUEST_MAX):
-            drops = tuple(names[first : first + FILES_PER_REQUEST_MAX])
+        for drops in batched(names, FILES_PER_REQUEST_MAX, strict=False):
             update = LfsUpdate(drops=drops, searched=fork.position.version)
             await self._replacing.submit(ChangeKind.DROP, fork, lfs=update)
 

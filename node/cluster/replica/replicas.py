@@ -6,7 +6,7 @@ from collections import OrderedDict
 from collections.abc import Coroutine
 from contextlib import suppress
 from dataclasses import replace
-from itertools import islice
+from itertools import batched, islice
 
 import structlog
 
@@ -227,8 +227,7 @@ class Replicas:
         ]
         with suppress(TimeoutError):
             async with asyncio.timeout(LAST_SYNCS_S):
-                for first in range(0, len(unsynced), LAST_SYNCS_AT_ONCE):
-                    batch = unsynced[first : first + LAST_SYNCS_AT_ONCE]
+                for batch in batched(unsynced, LAST_SYNCS_AT_ONCE, strict=False):
                     await asyncio.gather(*(replica.sync() for replica in batch))
 
     def _load_by(

@@ -18,7 +18,7 @@ import zlib
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import chain
+from itertools import batched, chain
 from typing import NamedTuple
 
 import msgspec
@@ -105,8 +105,7 @@ class Block(NamedTuple):
 def blocks_of(oids: Sequence[Oid], blobs: Mapping[Oid, bytes]) -> list[Block]:
     """Compresses the blobs in the order of ``oids``, in which similar ones should be adjacent."""
     blocks = []
-    for first in range(0, len(oids), BLOCK_BLOBS):
-        some = oids[first : first + BLOCK_BLOBS]
+    for some in batched(oids, BLOCK_BLOBS, strict=False):
         packed = zlib.compress(msgspec.msgpack.encode([blobs[oid] for oid in some]))
         blocks.append(Block(b"".join(map(_key, some)), packed))
     return blocks

@@ -4,7 +4,7 @@ decides who may do that. ``node/service/delivery/mirrors`` updates the targets."
 import asyncio
 import secrets
 from collections.abc import Callable, Mapping, Sequence
-from itertools import islice
+from itertools import batched, islice
 
 from msgspec.structs import replace
 
@@ -140,8 +140,8 @@ class MirrorService:
         found, following = await self._hooks.visible(by, repository, after, limit, mirrors=True)
         states = MirrorStates()
         states.next = following
-        for first in range(0, len(found), PAGE):
-            states += await self._states(found[first : first + PAGE])
+        for batch in batched(found, PAGE, strict=False):
+            states += await self._states(batch)
         return states
 
     def overview(self, limit: int) -> list[MirrorState]:

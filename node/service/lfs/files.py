@@ -15,6 +15,7 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from hashlib import sha256
+from itertools import batched
 
 from node.cluster.replica.parts import Environment, Storage
 from node.cluster.replica.transfer.availability import FileAvailability
@@ -148,10 +149,8 @@ class LargeFileService:
             return register
         found = list((await self.relatives.find(register, unlisted, by)).values())
         with suppress(NodeError):
-            for first in range(0, len(found), FILES_PER_REQUEST_MAX):
-                register = await self._add(
-                    register, found[first : first + FILES_PER_REQUEST_MAX], by
-                )
+            for batch in batched(found, FILES_PER_REQUEST_MAX, strict=False):
+                register = await self._add(register, batch, by)
         return register
 
     async def _add(

@@ -12,6 +12,7 @@ sent again.
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing
+from itertools import batched
 from typing import Any
 
 import structlog
@@ -232,10 +233,8 @@ class Carrier:
         """Uploads the given large files, skipping any that the target already has (H9)."""
         listed = (await self._replicas.get(target.repository)).register.files
         lacking = [file for file in files if file.sha256 not in listed]
-        for first in range(0, len(lacking), FILES_PER_CHANGE):
-            batch = tuple(lacking[first : first + FILES_PER_CHANGE])
-            for at in range(0, len(batch), FILES_AT_ONCE):
-                together = batch[at : at + FILES_AT_ONCE]
+        for batch in batched(lacking, FILES_PER_CHANGE, strict=False):
+            for together in batched(batch, FILES_AT_ONCE, strict=False):
                 staging = (self._stage(file, target) for file in together if not file.upload)
                 results = await asyncio.gather(*staging, return_exceptions=True)
                 for error in filter(None, results):

@@ -17,6 +17,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import batched
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -257,11 +258,9 @@ class CommitKeeper:
         record: Callable[[Register, Stored], Record],
     ) -> None:
         for ref, numbers in outdated.items():
-            for at in range(0, len(numbers), RECORDS_PER_WRITE):
+            for batch in batched(numbers, RECORDS_PER_WRITE, strict=False):
                 with self._turns.writer(name.key) as turns:
-                    await self._write(
-                        name, turns, ref, numbers[at : at + RECORDS_PER_WRITE], record
-                    )
+                    await self._write(name, turns, ref, batch, record)
 
     async def _write(
         self,

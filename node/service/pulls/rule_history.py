@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from enum import IntEnum
-from itertools import groupby
+from itertools import batched, groupby
 from math import inf
 from typing import NamedTuple
 
@@ -192,8 +192,7 @@ class RuleHistory:
         versions |= {pair: edit.version for edit in edits for pair in edit.old.items()}
         pairs = [pair for pair in versions if pair[1] != ZERO_OID]
         values: dict[tuple[RefName, Oid], _Facts] = {}
-        for at in range(0, len(pairs), BLOBS_AT_ONCE):
-            batch = pairs[at : at + BLOBS_AT_ONCE]
+        for batch in batched(pairs, BLOBS_AT_ONCE, strict=False):
             wanted = {oid: versions[tag, oid] for tag, oid in batch}
             blobs = await self._old_records.blobs(records, wanted, client)
             values |= await asyncio.to_thread(_decoded, batch, blobs, ref)

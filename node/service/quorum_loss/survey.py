@@ -10,6 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from itertools import batched
 
 from node.cluster.membership.rejoin_source import RejoinSource
 from node.cluster.peers.fan_out import ask_each
@@ -60,8 +61,8 @@ class Survey:
             [each for each in ids if not catalog.is_abandoned(each)], voter
         )
         found: list[Stored] = []
-        for first in range(0, len(suspects), AT_ONCE):
-            found += await asyncio.gather(*map(self._advised, suspects[first : first + AT_ONCE]))
+        for batch in batched(suspects, AT_ONCE, strict=False):
+            found += await asyncio.gather(*map(self._advised, batch))
         listed = tuple(each for each in found if not each.has_majority or voter in each.voters)
         return StoredPage(listed, ids[-1] if len(ids) == EXAMINED_MAX else None)
 

@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
+from itertools import batched
 
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.reads import Reader
@@ -78,8 +79,8 @@ class Directory:
         size = max(limit, ROWS)
         async with aclosing(self.names(prefix, reach, after)) as pages:
             async for page in pages:
-                for first in range(0, len(page), size):
-                    ids = [each for _, each in page[first : first + size] if wanted(each)]
+                for batch in batched(page, size, strict=False):
+                    ids = [each for _, each in batch if wanted(each)]
                     found += await self.located(ids)
                     if len(found) >= limit:
                         return found[:limit]

@@ -8,7 +8,7 @@ list durably before any of its files is removed, and the next run removes the fi
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import batched
 from pathlib import Path
 
 from node.cli.backup.destination import Destination
@@ -211,8 +211,7 @@ class _Pruning:
         self._remove_manifests(pruned)
         # Otherwise a removed backup could reappear after a power cut, without its files.
         folder.store.sync("backups")
-        names = iter(self._unneeded)
-        while batch := list(islice(names, CONDEMNED_MAX)):
+        for batch in batched(self._unneeded, CONDEMNED_MAX, strict=False):
             self._remove_files(batch)
         Notes(folder).keep_only(folder.numbers())
         folder.damage.remove_outdated()

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
+from itertools import batched
 from pathlib import Path
 from typing import Any, Protocol, TypedDict
 
@@ -34,8 +35,7 @@ def absent_from[File: _Named](url: str, name: str, files: Sequence[File]) -> lis
     """Returns the large files that the repository lacks, or has lost.
     Raises ``CommandError`` and ``NodeSilent``."""
     absent: set[str] = set()
-    for first in range(0, len(files), BATCH_FILES):
-        batch = files[first : first + BATCH_FILES]
+    for batch in batched(files, BATCH_FILES, strict=False):
         # Prefer an upload query, which also reveals files that the nodes have lost. Archived
         # repositories allow only downloads.
         answer = _ask(url, name, "upload", batch)

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
-from itertools import islice
+from itertools import batched
 from textwrap import indent
 from typing import Annotated
 from urllib.parse import urlencode
@@ -110,7 +110,7 @@ def _print_table(changes: Iterable[AccessChange], output: Output) -> None:
     )
     widths = [len(name) for name in COLUMNS[:-1]]
     is_first = True
-    while batch := list(islice(rows, ROWS_AT_ONCE)):
+    for batch in batched(rows, ROWS_AT_ONCE, strict=False):
         shown = table(COLUMNS, batch)
         shown.show_header = is_first
         for number, width in enumerate(widths):

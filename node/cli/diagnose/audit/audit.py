@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
-from itertools import chain, islice
+from itertools import batched, chain, islice
 from pathlib import Path
 
 from node.cli.client.disk_lists import ReadBlobs
@@ -149,7 +149,7 @@ def write(
     ).keys()
     unlisted = (_unreadable(tag, version) for tag, version in proofs.unreadable.items())
     rows = chain(proofs.changes(history), gaps(history), unreadable, unlisted)
-    while page := list(islice(rows, PAGE)):
+    for page in batched(rows, PAGE, strict=False):
         records = [row.change for row in page if row.change and _changes_rights(row.change)]
         versions = {
             oid: change.position.version

@@ -8,7 +8,7 @@ because a rule or a member may be older than the transfer or the grant that made
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import batched
 
 from node.cli.client.disk_lists import ReadBlobs
 from node.cli.diagnose.audit.cluster import list_blobs, list_updates, owner_names
@@ -93,7 +93,7 @@ def _changes_to(
     """Yields the changes of some tags. Only those are decoded."""
     rows = history.rows(ACCESS, history.spans(ACCESS)) if tags else iter(())
     matching = (row for row in rows if any(text in tags for text in row.change.split('"')))
-    while page := list(islice(matching, PAGE)):
+    for page in batched(matching, PAGE, strict=False):
         changes = []
         for row in page:
             with suppress(JournalRefused):  # the audit reports it

@@ -4,7 +4,7 @@ Clients cannot fetch such repositories."""
 import time
 from contextlib import suppress
 from functools import partial
-from itertools import islice
+from itertools import batched
 from math import inf
 
 from node.cli.client.errors import CommandError
@@ -32,7 +32,7 @@ def repositories_complete(statuses: Statuses, *, every: bool = False) -> list[Ch
     found = list[Check]()
     missed = False
     try:
-        while page := list(islice(names, LIST_MAX)):
+        for page in batched(names, LIST_MAX, strict=False):
             commands = at_once(
                 partial(_unfinished_command, url, inf if every else time.monotonic() + SEARCH_S),
                 page,

@@ -10,6 +10,7 @@ the damage.
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
+from itertools import batched
 
 from node.cluster.peers.fan_out import ask_peers
 from node.cluster.peers.peers import Peers
@@ -70,9 +71,7 @@ class FileAvailability:
         """Returns those of a repository's ``files`` that cannot be delivered.
         Raises ``BucketFailed``."""
         found = Unavailable()
-        listed = list(files)
-        for first in range(0, len(listed), FILES_MAX):
-            page = listed[first : first + FILES_MAX]
+        for page in batched(files, FILES_MAX, strict=False):
             await self._check_disks(register, [file for file in page if not file.upload], found)
             await self._check_bucket([file for file in page if file.upload], found)
         return found

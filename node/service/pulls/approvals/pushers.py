@@ -12,6 +12,7 @@ import's, so the mark counts only on a branch to which nothing else had been pus
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import aclosing
+from itertools import batched
 from typing import NamedTuple
 
 from cachetools import FIFOCache
@@ -125,8 +126,8 @@ class Pushers:
         indexed = await self._store.entries(register, set(map(closed_ref, numbers)))
         entries = [entry for entry in indexed if entry.summary.number in numbers]
         reviewed = set()
-        for at in range(0, len(entries), READ_AT_ONCE):
-            for each in await self._store.load(register, entries[at : at + READ_AT_ONCE]):
+        for batch in batched(entries, READ_AT_ONCE, strict=False):
+            for each in await self._store.load(register, batch):
                 evidence = each.pull.evidence
                 if evidence and evidence.is_approved and evidence.approvals_required is not None:
                     reviewed.add(each.pull.number)

@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import batched
 
 from node.common.lru_cache import LruCache
 from node.common.ports.errors import EditRefused, HistorySkipped
@@ -135,8 +136,7 @@ class Attention:
         oids = [oid for each in stored for oid in each.comment_oids]
         found = {oid: remark for oid in oids if (remark := self._remarks.get(oid))}
         missing = [oid for oid in oids if oid not in found]
-        for at in range(0, len(missing), READ_AT_ONCE):
-            part = missing[at : at + READ_AT_ONCE]
+        for part in batched(missing, READ_AT_ONCE, strict=False):
             comments = await self._reader.store.comments_at(register, part)
             for oid, remark in zip(part, await _as_remarks(comments), strict=True):
                 found[oid] = self._remarks.put(oid, remark, 1 + len(remark.mentions))

@@ -12,6 +12,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
+from itertools import batched
 from typing import NamedTuple
 
 from node.cluster.replica.parts import ClusterView, Environment, Storage
@@ -301,8 +302,8 @@ class OpenPulls:
                 pulls[summary.number] = judged
             else:
                 changed.append((entry, inputs))
-        for at in range(0, len(changed), JUDGED_AT_ONCE):
-            pulls |= await self._judge(register, changed[at : at + JUDGED_AT_ONCE])
+        for batch in batched(changed, JUDGED_AT_ONCE, strict=False):
+            pulls |= await self._judge(register, batch)
             await asyncio.sleep(0)
 
         if earlier and not changed and len(pulls) == len(before):

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from io import BytesIO
-from itertools import islice
+from itertools import batched
 from typing import IO
 
 from node.common.ports.errors import PackRefused
@@ -42,7 +42,7 @@ def in_scratch_packs(scratch: ScratchRepository) -> dict[Oid, Digest]:
 def among(scratch: ScratchRepository, oids: Iterator[str]) -> dict[Oid, Digest]:
     """Finds the pointers among these objects."""
     found = dict[Oid, Digest]()
-    while batch := list(islice(oids, BLOBS_AT_ONCE)):
+    for batch in batched(oids, BLOBS_AT_ONCE, strict=False):
         listing = scratch.output(["cat-file", "--buffer", "--batch-check"], batch)
         found |= _pointers(scratch, _small_blobs(BytesIO(listing)))
     return found
@@ -50,8 +50,7 @@ def among(scratch: ScratchRepository, oids: Iterator[str]) -> dict[Oid, Digest]:
 
 def _pointers(scratch: ScratchRepository, small: Sequence[Oid]) -> dict[Oid, Digest]:
     found = dict[Oid, Digest]()
-    for first in range(0, len(small), BLOBS_AT_ONCE):
-        oids = small[first : first + BLOBS_AT_ONCE]
+    for oids in batched(small, BLOBS_AT_ONCE, strict=False):
         output = scratch.output(["cat-file", "--buffer", "--batch=%(objectsize)"], oids)
         for oid, blob in zip(oids, _contents(output), strict=True):
             if file := file_named_by(blob):
