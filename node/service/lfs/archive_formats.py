@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Iterable
 from dataclasses import dataclass
 from tarfile import BLOCKSIZE, RECORDSIZE, XGLTYPE, TarInfo
-from typing import IO, Literal, cast, override
+from typing import IO, Literal, cast
 
 from node.common.ports.errors import ArchiveRefused
 
@@ -141,7 +141,6 @@ class _ZipMember(zipfile.ZipInfo):
     __slots__ = ()
     _IS_UTF_8 = 0x800
 
-    @override
     def _encodeFilenameFlags(self) -> tuple[bytes, int]:
         flags = self.flag_bits & ~self._IS_UTF_8  # zipfile sets it for every member
         try:
