@@ -16,8 +16,8 @@ from typing import Any, Self
 from msgspec import json
 
 from node.common.ports.errors import StorageError
-from node.common.ports.hooks import Checkpoint, CursorKey
-from node.common.ports.journal import Journal
+from node.common.ports.hooks import CursorKey
+from node.common.ports.journal import FeedCursor, Journal
 from node.protocol.messages import HookCursor, MirrorProgress
 from node.protocol.model.ids import RepoId
 from node.protocol.unset import UNSET
@@ -33,7 +33,7 @@ _TABLES = (
         "CREATE TABLE IF NOT EXISTS progress (hook, repository, taken, progress, sum, PRIMARY KEY "
         "(hook, repository)) WITHOUT ROWID"
     ),
-    "CREATE TABLE IF NOT EXISTS checkpoint (journal, incarnation, sequence, sum)",
+    "CREATE TABLE IF NOT EXISTS checkpoint (timeline, horizon, sequence, sum)",
 )
 _NO_DAMAGE = ("SQLITE_FULL", "SQLITE_BUSY", "SQLITE_CANTOPEN", "SQLITE_READONLY", "SQLITE_IOERR")
 
@@ -95,11 +95,11 @@ class SqliteCursors:
 
         await self._run(delete)
 
-    async def checkpoint(self) -> Checkpoint | None:
+    async def checkpoint(self) -> FeedCursor | None:
         rows = await self._run(lambda db: _intact(db.execute("SELECT * FROM checkpoint")))
-        return Checkpoint(*rows[0]) if rows else None
+        return FeedCursor(*rows[0]) if rows else None
 
-    async def save_checkpoint(self, checkpoint: Checkpoint) -> None:
+    async def save_checkpoint(self, checkpoint: FeedCursor) -> None:
         def write(db: sqlite3.Connection) -> None:
             db.execute("DELETE FROM checkpoint")
             db.execute("INSERT INTO checkpoint VALUES (?, ?, ?, ?)", _summed(*checkpoint))

@@ -42,6 +42,7 @@ from node.common.ports.errors import (
     PermissionDenied,
     StorageError,
 )
+from node.common.ports.journal import FeedCursor
 from node.common.ports.object_checker import Finding
 from node.protocol.consensus.set_aside import Cause
 from node.protocol.model.ids import RepoId
@@ -154,8 +155,8 @@ class Scrub:
         entered service."""
         self._all_wanted = False
         self._thorough_at = float("-inf")
-        self._passed = (0, 0)
-        """The journal's incarnation and sequence when the last whole pass began."""
+        self._passed = FeedCursor()
+        """The head of the feed when the last whole pass began."""
         self._begun = asyncio.Event()
         self._wake = asyncio.Event()
         self._locks: WeakValueDictionary[RepoId, asyncio.Lock] = WeakValueDictionary()
@@ -387,19 +388,16 @@ class Scrub:
         journal = self._storage.journal
         after = ""
         found = self._state.found
-        begun = journal.identity.incarnation, journal.sequence
-        thorough = (
-            self._has_unlocated_damage
-            or begun[0] != self._passed[0]
-            or self._env.clock.now() >= self._thorough_at
-        )
+        begun = journal.feed.head
+        thorough = self._has_unlocated_damage or self._env.clock.now() >= self._thorough_at
 
         whole = True
         try:
-            changed = set() if thorough else await self._changed(self._passed[1])
+            changed = None if thorough else await self._changed()
+            thorough = changed is None
             while page := await journal.integrity.keys(after, KEYS_PAGE):
                 for repository in page:
-                    await self._counted(repository, fsck=thorough or repository in changed)
+                    await self._counted(repository, fsck=changed is None or repository in changed)
                 after = page[-1]
         except JournalDamaged as error:
             # The pass cannot continue until the journal's file has been checked.
@@ -427,13 +425,18 @@ class Scrub:
         self._state = replace(self._state, ended_at_ms=self.checked_at_ms)
         log.info("scrubbed", repositories=self._state.repositories, bytes=self._checker.pace.bytes)
 
-    async def _changed(self, since: int) -> set[RepoId]:
+    async def _changed(self) -> set[RepoId] | None:
+        """Returns what has changed since the last pass, or ``None`` if the feed cannot tell."""
         changed: set[RepoId] = set()
+        cursor = self._passed
         while True:
-            since, page = await self._storage.journal.summaries(since, KEYS_PAGE)
-            changed.update(summary.repository for summary in page)
-            if len(page) < KEYS_PAGE:
+            page = await self._storage.journal.feed.read(cursor, KEYS_PAGE)
+            if page.is_reset:
+                return None
+            changed.update(row.repository for row in page.rows)
+            if page.is_last:
                 return changed
+            cursor = page.cursor
 
     async def _counted(self, repository: RepoId, *, fsck: bool = True) -> None:
         """Checks one repository as part of a pass, and counts it."""

@@ -2,8 +2,9 @@
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
+from node.common.ports.journal import FeedCursor
 from node.common.ports.mail import MailServer
 from node.common.ports.mirrors import MirrorEdges
 from node.common.ports.reception import Reception
@@ -27,15 +28,6 @@ class Receivers(Protocol):
     async def close(self) -> None: ...
 
 
-class Checkpoint(NamedTuple):
-    """No repository whose last change is at or before ``sequence`` in this journal has an event
-    waiting."""
-
-    journal: str
-    incarnation: int
-    sequence: int
-
-
 class CursorFile(Protocol):
     """Persists cursors across restarts. A lost cursor only causes an event to be resent.
     Methods raise ``StorageError``."""
@@ -52,9 +44,9 @@ class CursorFile(Protocol):
 
     async def remove(self, hooks: Collection[str]) -> None: ...
 
-    async def checkpoint(self) -> Checkpoint | None: ...
+    async def checkpoint(self) -> FeedCursor | None: ...
 
-    async def save_checkpoint(self, checkpoint: Checkpoint) -> None: ...
+    async def save_checkpoint(self, checkpoint: FeedCursor) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)

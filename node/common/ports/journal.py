@@ -15,7 +15,7 @@ from node.protocol.consensus.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.consensus.outcome import OutcomeKind, VoterReport
 from node.protocol.consensus.set_aside import SetAside
 from node.protocol.levels import FINAL, Levels, Recorded
-from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
+from node.protocol.messages import HistoryEntry, InlinePack, Moved
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId, Position, RefName, RepoId, TxnId
@@ -95,6 +95,52 @@ class Held(NamedTuple):
     voters: VoterSet | None
     """The repository's voters, or ``None`` if the row is damaged or contains only a promise."""
     exists: bool
+
+
+class FeedCursor(NamedTuple):
+    """A place in one node's feed, which a reader may store. No feed knows the default."""
+
+    timeline: str = ""
+    horizon: int = 0
+    """The journal's newest sequence number when the cursor was issued. A journal that has lost
+    any of these changes cannot continue the cursor, even if the reader had not reached them."""
+    sequence: int = 0
+    """How far the reader has got. A reader may lower it, to read again."""
+
+
+class FeedPage(NamedTuple):
+    rows: Sequence[Held]
+    """The changed repositories as they are now, each at most once."""
+    cursor: FeedCursor
+    is_reset: bool
+    """Whether the feed cannot tell what has changed since the given cursor. This page then begins
+    a list of all repositories, and one that is not listed up to the last page has left the node."""
+
+    @property
+    def is_last(self) -> bool:
+        return self.cursor.sequence == self.cursor.horizon
+
+
+class Feed(Protocol):
+    """The repositories whose position on this node has changed, or whose copy has left.
+
+    A reader that applies the pages up to the last one knows the position of every repository in
+    the journal, whatever has happened to the node. A reader that uses newer data than a row names
+    reads once more before it stores its cursor, so that a rollback of that data resets it.
+    """
+
+    @property
+    def head(self) -> FeedCursor:
+        """The cursor of a reader that has seen everything."""
+        ...
+
+    async def read(self, cursor: FeedCursor, limit: int, *, flush: bool = True) -> FeedPage:
+        """Without ``flush``, reading causes no write, and queued commits follow later (J1)."""
+        ...
+
+    async def wait(self, cursor: FeedCursor) -> None:
+        """Returns once there is something to read. A queued commit counts once it is written."""
+        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,9 +227,7 @@ class Journal(Protocol):
         ...
 
     @property
-    def has_queued_commits(self) -> bool:
-        """Whether a commit has taken effect that ``sequence`` does not count yet (J1)."""
-        ...
+    def feed(self) -> Feed: ...
 
     @property
     def write_delay_s(self) -> float:
@@ -377,16 +421,11 @@ class Journal(Protocol):
         """Returns the most recent changes across all repositories, newest first."""
         ...
 
-    async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
-        """Summarizes a page of repositories that changed after ``since``.
-        Also returns the page's last sequence number."""
-        ...
-
     async def changed(
         self, since: int, limit: int, *, flush: bool = True
     ) -> tuple[int, Sequence[Held]]:
-        """Like ``summaries``, but also reports each repository's voters, and whether the repository
-        has left this node. Without ``flush``, queued commits are left for a later call."""
+        """Returns the last sequence number and the rows of a page of ``feed``, without a cursor's
+        guarantees. Only peers read it so, because their messages have bare sequence numbers."""
         ...
 
     async def held(self, after: str, limit: int) -> Sequence[Held]:

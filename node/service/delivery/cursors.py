@@ -13,7 +13,8 @@ from contextlib import contextmanager
 import structlog
 
 from node.common.ports.errors import StorageError
-from node.common.ports.hooks import Checkpoint, CursorFile, CursorKey
+from node.common.ports.hooks import CursorFile, CursorKey
+from node.common.ports.journal import FeedCursor
 from node.protocol.messages import HookCursor, MirrorProgress
 from node.protocol.unset import UNSET
 
@@ -74,13 +75,13 @@ class Cursors:
                 self._pruned = hooks[-1] if len(hooks) == PRUNED_MAX else ""
             return bool(self._pruned)
 
-    async def checkpoint(self) -> Checkpoint | None:
+    async def checkpoint(self) -> FeedCursor | None:
         found = None
         with self._logged():
             found = await self._file.checkpoint()
         return found
 
-    async def save_checkpoint(self, checkpoint: Checkpoint) -> None:
+    async def save_checkpoint(self, checkpoint: FeedCursor) -> None:
         async with self._turn:
             with self._logged():
                 await self._file.save_checkpoint(checkpoint)

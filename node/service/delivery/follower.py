@@ -1,4 +1,4 @@
-"""Reads the changed repositories from the journal, and queues each of them for its own hooks.
+"""Reads the changed repositories from the feed, and queues each of them for its own hooks.
 
 The hooks are looked up in records that a majority has confirmed after the change was read, so no
 hook misses a later push. A hook that appears with an earlier creation time, as after a restore,
@@ -21,8 +21,8 @@ from cachetools import FIFOCache
 
 from node.cluster.replica.parts import ClusterView, Environment
 from node.cluster.replica.replicas import Replicas
-from node.common.ports.hooks import Checkpoint, CursorKey
-from node.common.ports.journal import Held, Journal
+from node.common.ports.hooks import CursorKey
+from node.common.ports.journal import FeedCursor, Held, Journal
 from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import RefTable
@@ -65,21 +65,20 @@ class Follower:
         self._access = access
         self._cursors = cursors
         self._backlogs = backlogs
-        self._incarnation = self._sequence = 0
-        """The journal's incarnation and the last sequence number read.
-        A rejoin reuses sequence numbers, so both are needed."""
+        self._cursor = FeedCursor()
         self._reads = deque[tuple[int, int]](maxlen=READS_MAX)
         """Recent pairs of a time in milliseconds, and the sequence number that had been read by
         then."""
-        self._saved: Checkpoint | None = None
+        self._saved: FeedCursor | None = None
+        """The checkpoint: no repository before this cursor has an event waiting."""
         self._tags: RefTable | None = None
         self._mail_since_ms = 0
         self._unreadable = False
         """Whether some changes were read while a record, which may be a hook, was unreadable."""
         self._asked = FIFOCache[CursorKey, int](EXAMINED_MAX)
         """The versions that peers are waiting for."""
-        self._scanned: int | None = None
-        """The last sequence number that the running scan has read."""
+        self._scanned: FeedCursor | None = None
+        """How far the running scan has read."""
         self._needs_scan = True
 
     @property
@@ -90,32 +89,27 @@ class Follower:
     @property
     def sequence(self) -> int:
         """The last sequence number that was read."""
-        return self._sequence
+        return self._cursor.sequence
 
     async def resume(self) -> None:
-        """Continues from the stored checkpoint, unless it belongs to another journal or to a later
-        state of this one."""
-        identity = self._journal.identity
-        newest = self._journal.sequence
-        self._saved = saved = await self._cursors.checkpoint()
-        if saved and (saved.journal, saved.incarnation) == (identity.journal, identity.incarnation):
-            self._incarnation = saved.incarnation
-            self._sequence = saved.sequence if saved.sequence <= newest else 0
-            self._reads.append((self._env.clock.wall_ms(), self._sequence))
+        """Continues from the stored checkpoint."""
+        self._saved = await self._cursors.checkpoint()
+        if self._saved:
+            self._cursor = self._saved
+            self._reads.append((self._env.clock.wall_ms(), self.sequence))
 
     async def save(self) -> None:
-        """Stores a checkpoint.
-        The journal syncs each transaction before it can be read, so a crash reuses no number."""
+        """Stores a checkpoint."""
         sequence = 0
         if not self._unreadable:
-            sequence = min(self._sequence, self._backlogs.first_sequence(self._sequence))
-        checkpoint = Checkpoint(self._journal.identity.journal, self._incarnation, sequence)
+            sequence = min(self.sequence, self._backlogs.first_sequence(self.sequence))
+        checkpoint = self._cursor._replace(sequence=sequence)
         if checkpoint != self._saved and (sequence or self._saved):
             await self._cursors.save_checkpoint(checkpoint)
             self._saved = checkpoint
 
     def begin_again(self) -> None:
-        self._sequence = 0
+        self._go_back(0)
         self._tags = None
         self._reads.clear()
         self._needs_scan = True
@@ -126,23 +120,24 @@ class Follower:
             self._asked[hook_id, repository] = version
 
     async def follow(self) -> None:
-        journal = self._journal
-        if self._incarnation != journal.identity.incarnation:
-            self._incarnation = journal.identity.incarnation
-            self.begin_again()
         self._rewind()
-        if self._saved and self._sequence < self._saved.sequence:
+        if self._saved and self.sequence < self._saved.sequence:
             await self.save()
-        more = self._sequence < journal.sequence or journal.has_queued_commits
-        while more:
-            sequence, rows = await journal.changed(self._sequence, PAGE)
+        while True:
+            page = await self._journal.feed.read(self._cursor, PAGE)
+            if page.cursor == self._cursor:
+                break
+            if page.is_reset:
+                self.begin_again()
+                self._rewind()
             # The records must be as recent as these rows; a later rename adds its own row.
             await self._catalog.refresh()
             self._unreadable |= bool(self._access.state.unreadable)
-            await self._queue([(row, self._hooks_of(row)) for row in rows], self._sequence)
-            self._sequence = sequence
-            more = len(rows) == PAGE
-            self._reads.append((self._env.clock.wall_ms(), sequence))
+            await self._queue([(row, self._hooks_of(row)) for row in page.rows], self.sequence)
+            self._cursor = page.cursor
+            self._reads.append((self._env.clock.wall_ms(), self.sequence))
+            if page.is_last:
+                break
         await self._queue_asked()
         await self._scan()
 
@@ -150,14 +145,18 @@ class Follower:
         if self._scanned is None and self._needs_scan:
             self._needs_scan = False
             if has_mirrors(self._access.state):
-                self._scanned = 0
+                self._scanned = self._cursor._replace(sequence=0)
         for _ in range(SCANNED_PAGES_MAX):
             if self._scanned is None:
                 return
-            sequence, rows = await self._journal.changed(self._scanned, PAGE)
-            mirrors = [(row, _mirrors(self._hooks_of(row))) for row in rows]
-            await self._queue([each for each in mirrors if each[1]], self._scanned)
-            self._scanned = sequence if len(rows) == PAGE else None
+            page = await self._journal.feed.read(self._scanned, PAGE)
+            since = 0 if page.is_reset else self._scanned.sequence
+            mirrors = [(row, _mirrors(self._hooks_of(row))) for row in page.rows]
+            await self._queue([each for each in mirrors if each[1]], since)
+            self._scanned = None if page.is_last else page.cursor
+
+    def _go_back(self, sequence: int) -> None:
+        self._cursor = self._cursor._replace(sequence=min(self.sequence, sequence))
 
     def _rewind(self) -> None:
         """Goes back to the creation time of each hook that has appeared since the last call, and
@@ -182,7 +181,7 @@ class Follower:
                 since = min(times)
                 while self._reads and self._reads[-1][0] >= since:
                     self._reads.pop()
-                self._sequence = min(self._sequence, self._reads[-1][1] if self._reads else 0)
+                self._go_back(self._reads[-1][1] if self._reads else 0)
         self._tags = new
         self._mail_since_ms = mail_since
 

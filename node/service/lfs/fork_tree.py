@@ -11,7 +11,7 @@ from contextlib import suppress
 from itertools import islice
 
 from node.common.ports.errors import NodeError
-from node.common.ports.journal import Journal
+from node.common.ports.journal import FeedCursor, Journal
 from node.protocol.model.ids import RepoId
 
 UPDATE_S = 2.0
@@ -29,7 +29,7 @@ class ForkTree:
         self._forks: dict[RepoId, set[RepoId]] = {}
         self._skipped: dict[RepoId, None] = {}
         """The repositories whose first change is damaged or not downloaded yet, in retry order."""
-        self._incarnation = self._sequence = 0
+        self._cursor = FeedCursor()
         self._updating = asyncio.Lock()
 
     def relatives(self, repository: RepoId) -> Iterator[RepoId]:
@@ -48,18 +48,18 @@ class ForkTree:
     async def update(self) -> None:
         with suppress(TimeoutError, NodeError):
             async with asyncio.timeout(UPDATE_S), self._updating:
-                # A rejoin renumbers the journal's changes.
-                if self._incarnation != self._journal.identity.incarnation:
-                    self._incarnation = self._journal.identity.incarnation
-                    self._sequence = 0
                 for repository in list(islice(self._skipped, PAGE)):
                     await self._read(repository)
                 while True:
-                    reached, changed = await self._journal.summaries(self._sequence, PAGE)
-                    for each in changed:
-                        await self._read(each.repository)
-                    self._sequence = reached
-                    if not changed:
+                    page = await self._journal.feed.read(self._cursor, PAGE)
+                    if page.is_reset:
+                        self._parents.clear()
+                        self._forks.clear()
+                    for row in page.rows:
+                        if row.position.version:  # a copy that has left still links its relatives
+                            await self._read(row.repository)
+                    self._cursor = page.cursor
+                    if page.is_last:
                         return
 
     async def _read(self, repository: RepoId) -> None:

@@ -9,6 +9,7 @@ threads.
     group_commit.py    the writer thread, with shared fsyncs
     deferred.py        notes that wait for another fsync
     reads.py           all queries
+    feed.py            the feed of changed repositories
     read_pool.py       the reader threads
     levels.py          the format of each cluster level
     tables/            the rows of each table, with checksums
@@ -54,7 +55,7 @@ from node.common.ports.journal import (
 from node.migrations.journal_formats import convert
 from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.consensus.set_aside import SetAside
-from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
+from node.protocol.messages import HistoryEntry, InlinePack, Moved
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId, RepoId, TxnId
@@ -69,6 +70,7 @@ from node.storage.journal import reads
 from node.storage.journal.codec import to_text
 from node.storage.journal.deferred import Deferred, Notes
 from node.storage.journal.errors import NO_MEMORY
+from node.storage.journal.feed import JournalFeed
 from node.storage.journal.group_commit import LINGER_S, WAITING_MAX, GroupCommit
 from node.storage.journal.integrity.checker import SqliteIntegrity
 from node.storage.journal.integrity.path_guard import PathGuard
@@ -81,7 +83,7 @@ from node.storage.journal.startup.file_check import abandon, after_close
 from node.storage.journal.startup.members import check_members
 from node.storage.journal.startup.recovery import check_access, open_checked
 from node.storage.journal.startup.scope import Scope, mark_suspect, scope_of_start
-from node.storage.journal.tables import departures, skipped, unrestored
+from node.storage.journal.tables import departures, skipped, timelines, unrestored
 from node.storage.journal.tables.dated import dated
 from node.storage.journal.tables.epochs import SqliteEpochs, rewrite_unchanged
 from node.storage.journal.tables.followed import SqliteFollowed
@@ -89,6 +91,7 @@ from node.storage.journal.tables.named_files import count_removals
 from node.storage.journal.tables.received_list import ReceivedList
 from node.storage.journal.tables.rows import RegisterRow
 from node.storage.journal.tables.stored_list import StoredList, Totals, write_totals
+from node.storage.journal.tables.timelines import Timelines
 from node.storage.journal.tables.tree import SqliteTree
 from node.storage.journal.tables.unrestored import Unrestored
 from node.storage.journal.tables.values import read_refs
@@ -136,7 +139,15 @@ class SqliteJournal:
         self.epochs = SqliteEpochs(identity.journal, connection, left)
         self.levels = SqliteLevels(connection)
         self.files_removed = count_removals(connection)
-        self._sequence = reads.sequence(connection)
+        is_rejoining = self.epochs.member_record.state is MemberState.REJOINING
+        self.feed = JournalFeed(
+            Timelines() if is_rejoining else timelines.load(connection),
+            reads.sequence(connection),
+            self._feed_page,
+            self._flush_commits,
+        )
+        self._new_timeline: Timelines | None = None
+        """The timeline that the current transaction has begun. Writer thread only."""
         self._transactions_max = transactions_max
         # This counts the records since the last trim. It starts high to force an early trim.
         self._kept = transactions_max
@@ -169,6 +180,7 @@ class SqliteJournal:
         self.epochs.begin(
             self._writer.submit,
             self._writer.submit_unhurried,
+            self._submit_renumbering,
             self._query_history,
             self._list.dropping,
         )
@@ -176,7 +188,8 @@ class SqliteJournal:
         self._integrity = SqliteIntegrity(
             self._file,
             self._writer.submit,
-            self._alone,
+            self._submit_renumbering,
+            self._writer.alone,
             self._wal_guard.erase,
             self._damaged,
             scope=scope,
@@ -252,11 +265,7 @@ class SqliteJournal:
 
     @property
     def sequence(self) -> int:
-        return self._sequence
-
-    @property
-    def has_queued_commits(self) -> bool:
-        return self._waits(None)
+        return self.feed.head.sequence
 
     @property
     def commits(self) -> int:
@@ -522,14 +531,14 @@ class SqliteJournal:
     async def recent(self, limit: int) -> Sequence[Committed]:
         return await self._query_history(lambda db: reads.recent(db, limit))
 
-    async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
-        return await self._query_history(lambda db: reads.summaries(db, since, limit))
-
     async def changed(
         self, since: int, limit: int, *, flush: bool = True
     ) -> tuple[int, Sequence[Held]]:
         query = self._query_history if flush else self._query
         return await query(lambda db: reads.changed(db, since, limit))
+
+    async def _feed_page(self, since: int, limit: int) -> tuple[int, int, Sequence[Held]]:
+        return await self._query(lambda db: (reads.sequence(db), *reads.changed(db, since, limit)))
 
     async def held(self, after: str, limit: int) -> Sequence[Held]:
         return await self._query_history(lambda db: reads.held(db, after, limit))
@@ -601,10 +610,13 @@ class SqliteJournal:
     ) -> T:
         """Waits for queued commits to finish, then runs the query (J3).
         With ``repository``, only its commits matter."""
+        await self._flush_commits(repository)
+        return await self._query(question)
+
+    async def _flush_commits(self, repository: RepoId | None = None) -> None:
         if self._waits(repository):
             with suppress(StorageError):
                 await self.flush()
-        return await self._query(question)
 
     def _waits(self, repository: RepoId | None) -> bool:
         commits = self._queued.values() if repository is None else (self._queued.get(repository),)
@@ -633,21 +645,21 @@ class SqliteJournal:
     def _committed(self, db: sqlite3.Connection) -> None:
         self._list.committed()
         self.epochs.committed(db)
-        if self._grown or self.epochs.forgot:
-            self._sequence = reads.sequence(db)
+        if self._grown or self._new_timeline:
+            self.feed.advance(reads.sequence(db), self._new_timeline)
             self._grown = False
-            self.epochs.forgot = False
+            self._new_timeline = None
 
-    def _alone[T](self, work: Callable[[sqlite3.Connection], T]) -> asyncio.Future[T]:
-        """Runs ``work`` outside a transaction.
-        Then rereads the last sequence number, because ``work`` may drop commits."""
+    def _submit_renumbering[T](self, work: Callable[[sqlite3.Connection], T]) -> asyncio.Future[T]:
+        """Submits a write that may drop or renumber rows, and so resets the feed's readers."""
 
-        def then(db: sqlite3.Connection) -> T:
+        def renumber(db: sqlite3.Connection) -> T:
             value = work(db)
-            self._sequence = reads.sequence(db)
+            self._new_timeline = Timelines()
+            timelines.store(db, self._new_timeline)
             return value
 
-        return self._writer.alone(then)
+        return self._writer.submit(renumber)
 
     def __repr__(self) -> str:
-        return f"<SqliteJournal {self.identity.node} sequence {self._sequence} {self._writer!r}>"
+        return f"<SqliteJournal {self.identity.node} sequence {self.sequence} {self._writer!r}>"

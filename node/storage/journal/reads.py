@@ -15,7 +15,7 @@ from node.common.ports.errors import (
     JournalRefused,
 )
 from node.common.ports.journal import Changed, Committed, Held, KeySearch, Loaded, TransactionRecord
-from node.protocol.messages import HistoryEntry, InlinePack, Summary
+from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.model.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, FileTable, Lock
 from node.protocol.model.metadata_refs import INTENTS_REF
@@ -204,18 +204,10 @@ def recent(db: sqlite3.Connection, limit: int) -> list[Committed]:
     return list(map(Committed._make, db.execute(_READ_RECENT, (limit,))))
 
 
-def summaries(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list[Summary]]:
-    reached, page = changed(db, since, limit, departures=False)
-    return reached, [Summary(each.repository, each.position) for each in page]
-
-
-def changed(
-    db: sqlite3.Connection, since: int, limit: int, *, departures: bool = True
-) -> tuple[int, list[Held]]:
+def changed(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list[Held]]:
     """Returns the page's last sequence number and its changed repositories.
     An empty page has the journal's latest number."""
-    version_min = 0 if departures else 1
-    rows = db.execute(_READ_CHANGED, (since, version_min, limit)).fetchall()
+    rows = db.execute(_READ_CHANGED, (since, limit)).fetchall()
     reached = rows[-1][0] if rows else sequence(db)
     return reached, [_held(*row[1:]) for row in rows]
 
@@ -356,9 +348,7 @@ _READ_RECENT = """
         h.version, h.committed_at_ms
     FROM history h CROSS JOIN registers r USING (repository) ORDER BY h.sequence DESC LIMIT ?"""
 _HELD = "repository, version, digest, voters, present FROM registers"
-_READ_CHANGED = (
-    f"SELECT sequence, {_HELD} WHERE sequence > ? AND version >= ? ORDER BY sequence LIMIT ?"
-)
+_READ_CHANGED = f"SELECT sequence, {_HELD} WHERE sequence > ? ORDER BY sequence LIMIT ?"
 _READ_HELD = f"SELECT {_HELD} WHERE repository > ? ORDER BY repository LIMIT ?"
 _HELD_IN_SERVICE = (
     "repository, version, digest, IIF(aside = '', voters, NULL), present FROM registers"

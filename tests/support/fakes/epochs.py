@@ -28,6 +28,7 @@ class MemoryEpochs:
         rows: Rows,
         turn: Callable[[], Awaitable[None]],
         drop: Callable[[RepoId], None],
+        reset_feed: Callable[[], None],
     ) -> None:
         self.epoch = JournalEpoch(FIRST, journal, 1, f"{journal}, start 1", 0)
         self.member_record = MemberRecord(MemberState.NEW)
@@ -37,6 +38,7 @@ class MemoryEpochs:
         self._rows = rows
         self._turn = turn
         self._drop = drop
+        self._reset_feed = reset_feed
 
     def copy_to(self, other: MemoryEpochs) -> None:
         other.epoch = self.epoch
@@ -105,6 +107,7 @@ class MemoryEpochs:
             MemberState.MEMBER, named, since_ms=at_ms, tried=self.member_record.tried
         )
         self.epoch = replace(self.epoch, incarnation=incarnation)
+        self._reset_feed()
 
     async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
         await self._turn()

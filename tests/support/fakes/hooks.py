@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
 
-from node.common.ports.hooks import Checkpoint, CursorKey
+from node.common.ports.hooks import CursorKey
+from node.common.ports.journal import FeedCursor
 from node.common.ports.mail import ACCEPTED, MailReception
 from node.common.ports.reception import Reception
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -90,7 +91,7 @@ class MemoryCursors:
 
     def __init__(self) -> None:
         self.cursors: dict[tuple[str, str], HookCursor] = {}
-        self.saved: Checkpoint | None = None
+        self.saved: FeedCursor | None = None
         self.read_count = 0
 
     async def read(self, keys: Collection[CursorKey]) -> Sequence[HookCursor]:
@@ -108,10 +109,10 @@ class MemoryCursors:
             key: cursor for key, cursor in self.cursors.items() if cursor.hook not in hooks
         }
 
-    async def checkpoint(self) -> Checkpoint | None:
+    async def checkpoint(self) -> FeedCursor | None:
         return self.saved
 
-    async def save_checkpoint(self, checkpoint: Checkpoint) -> None:
+    async def save_checkpoint(self, checkpoint: FeedCursor) -> None:
         self.saved = checkpoint
 
 

@@ -30,6 +30,8 @@ class Damageable(Protocol):
 
     def repaired(self, damage: JournalDamaged) -> None: ...
 
+    def reset_feed(self) -> None: ...
+
 
 class MemoryIntegrity:
     """A repair removes the damage, and appends the damaged part to ``repaired``."""
@@ -124,7 +126,7 @@ class MemoryIntegrity:
         return True
 
     async def reindex(self) -> None:
-        return None
+        self._journal.reset_feed()
 
     async def rebuild(self) -> None:
         assert self._journal.epochs.member_record.state is MemberState.REJOINING

@@ -41,7 +41,7 @@ from node.protocol.consensus.acceptor import (
 )
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.set_aside import SetAside, harder
-from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
+from node.protocol.messages import HistoryEntry, InlinePack, Moved
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Ballot, NodeId, Position, RepoId, TxnId
@@ -53,7 +53,9 @@ from node.protocol.model.register import NO_PACKS, Register
 from node.protocol.queries import LOCKS_PAGE_MAX, LockQuery
 from node.service.write.quotas import stored_bytes
 from node.storage.journal.deferred import Deferred, Notes
+from node.storage.journal.feed import JournalFeed
 from node.storage.journal.group_commit import LINGER_S, RETRY_S
+from node.storage.journal.tables.timelines import Timelines
 from node.storage.journal.writes import check_step
 from tests.support.fakes.anti_entropy import MemoryFollowed, MemoryTree
 from tests.support.fakes.epochs import MemoryEpochs
@@ -90,7 +92,9 @@ class MemoryJournal:
         """``journal`` is the journal's UUID, which distinguishes two journals of one node."""
         self._identity = Identity(node, cluster, journal or f"journal-of-{node}", 1)
         self.levels = MemoryLevels(self._turn)
-        self.epochs = MemoryEpochs(self._identity.journal, self._records, self._turn, self._forget)
+        self.epochs = MemoryEpochs(
+            self._identity.journal, self._records, self._turn, self._forget, self.reset_feed
+        )
         self.failure: StorageError | None = None
         self.gone = ""
         self.commits = 0
@@ -104,6 +108,8 @@ class MemoryJournal:
         self._rows: dict[RepoId, Row] = {}
         self.files_removed = Counter[str]()
         self._sequence = 0
+        self._timelines = Timelines()
+        self.feed = JournalFeed(self._timelines, 0, self._feed_page, self._flush_commits)
         self._packs: dict[str, InlinePack] = {}
         self._transactions: dict[TxnId, TransactionRecord] = {}
         self._deferred = Deferred(WAITING_MAX)
@@ -116,10 +122,6 @@ class MemoryJournal:
     @property
     def sequence(self) -> int:
         return self._sequence
-
-    @property
-    def has_queued_commits(self) -> bool:
-        return any(write.later for write in self._queue)
 
     @property
     def write_delay_s(self) -> float:
@@ -156,11 +158,28 @@ class MemoryJournal:
     def crash(self) -> None:
         """Simulates a kill.
         Notes that have not been written yet are lost, and the start count increases."""
-        self.epochs.next_start()
+        self._next_start()
         self.levels.current = self.levels.current.restarted()
         self._queue.clear()
         self._deferred.drain()
         self._deferred.written()
+
+    def _next_start(self) -> None:
+        self.epochs.next_start()
+        self._begin_timeline(self._timelines.restarted(self._sequence))
+
+    def reset_feed(self) -> None:
+        """Makes every cursor unknown, as a repair does."""
+        self._begin_timeline(Timelines())
+
+    def _begin_timeline(self, timelines: Timelines) -> None:
+        self._timelines = timelines
+        self.feed.advance(self._sequence, timelines)
+
+    def _number(self) -> int:
+        self._sequence += 1
+        self.feed.advance(self._sequence)
+        return self._sequence
 
     def copy(self) -> MemoryJournal:
         """Returns a copy, like a snapshot or clone of the disk."""
@@ -174,6 +193,7 @@ class MemoryJournal:
             name: replace(row, history=dict(row.history)) for name, row in self._rows.items()
         }
         other._sequence = self._sequence
+        other._begin_timeline(self._timelines.restarted(self._sequence))
         other._packs = dict(self._packs)
         other._transactions = dict(self._transactions)
         other.damaged = dict(self.damaged)
@@ -264,13 +284,12 @@ class MemoryJournal:
         if row.register and row.register.voters.number > moved.voters.number:
             return False
         self.epochs.count()
-        self._sequence += 1
         record = AcceptorRecord(
             max(row.record.promised, Ballot(moved.voters.first_round, NodeId(""), 0))
         )
         self.files_removed.update(name[:2] for name in (row.register.files if row.register else ()))
         self._rows[repository] = Row(
-            record, Register(repository, moved.voters), sequence=self._sequence, departure=moved
+            record, Register(repository, moved.voters), sequence=self._number(), departure=moved
         )
         self._written()
         return True
@@ -495,23 +514,20 @@ class MemoryJournal:
         ]
         return sorted(found, key=lambda each: (each.at_ms, each.version), reverse=True)[:limit]
 
-    async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
+    async def _feed_page(self, since: int, limit: int) -> tuple[int, int, Sequence[Held]]:
+        return self._sequence, *self._changed(since, limit)
+
+    async def _flush_commits(self) -> None:
         self._read_history()
-        newer = sorted(
-            (row.sequence, name, row.record.committed)
-            for name, row in self._rows.items()
-            if row.sequence > since
-        )
-        page = [each for each in newer if each[2].version][:limit]
-        return page[-1][0] if page else self._sequence, [
-            Summary(name, position) for _, name, position in page
-        ]
 
     async def changed(
         self, since: int, limit: int, *, flush: bool = True
     ) -> tuple[int, Sequence[Held]]:
         if flush:
             self._read_history()
+        return self._changed(since, limit)
+
+    def _changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
         page = sorted(
             (row.sequence, name) for name, row in self._rows.items() if row.sequence > since
         )[:limit]
@@ -557,10 +573,11 @@ class MemoryJournal:
 
     async def close(self) -> None:
         await self.flush()
-        self.epochs.next_start()
+        self._next_start()
 
     def _forget(self, repository: RepoId) -> None:
         self._rows.pop(repository, None)
+        self.reset_feed()
 
     def _records(self) -> Iterator[tuple[RepoId, AcceptorRecord, VoterSet | None, bool]]:
         self._read_history()
@@ -620,8 +637,7 @@ class MemoryJournal:
         }
         if since < change.base.version:
             row.skipped = range(row.skipped.start or since + 1, change.position.version)
-        self._sequence += 1
-        row.sequence = self._sequence
+        row.sequence = self._number()
 
     def _written(self, *, counts: bool = True) -> None:
         """Finishes a journal transaction, and stores the pending notes as part of it."""

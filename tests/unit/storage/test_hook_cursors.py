@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 from structlog.testing import capture_logs
 
-from node.common.ports.hooks import Checkpoint
+from node.common.ports.journal import FeedCursor
 from node.protocol.messages import HookCursor
 from node.protocol.model.ids import RepoId
 from node.service.delivery.cursors import Cursors, key_of
@@ -21,8 +21,8 @@ KEYS = [key_of(WEB), key_of(API)]
 async def test_damaged_rows_are_ignored(tmp_path: Path) -> None:
     file = SqliteCursors(tmp_path)
     await file.save([WEB, API])
-    await file.save_checkpoint(Checkpoint("a-journal", 1, 9))
-    assert await file.checkpoint() == ("a-journal", 1, 9)
+    await file.save_checkpoint(FeedCursor("a-timeline", 12, 9))
+    assert await file.checkpoint() == ("a-timeline", 12, 9)
     with closing(sqlite3.connect(tmp_path / FILE)) as db, db:
         db.execute("UPDATE marks SET seen = 135 WHERE seen = 7")
         db.execute("UPDATE checkpoint SET sequence = 137")

@@ -40,6 +40,7 @@ class SqliteIntegrity:
         self,
         path: Path,
         submit: Submit,
+        submit_renumbering: Submit,
         alone: Submit,
         erase: Callable[[sqlite3.Connection], bool],
         damaged: Callable[[JournalDamaged], None],
@@ -52,6 +53,7 @@ class SqliteIntegrity:
         If it is set, shutdown does not mark the file as clean."""
         self._path = path
         self._submit = submit
+        self._submit_renumbering = submit_renumbering
         self._alone = alone
         self._erase = erase
         self._damaged = damaged
@@ -159,17 +161,18 @@ class SqliteIntegrity:
         return bool(await self._alone(self._erase))
 
     async def reindex(self) -> None:
-        await self._submit(repair.reindex)
+        await self._submit_renumbering(repair.reindex)
 
     async def rebuild(self) -> None:
         await self._alone(lambda db: rebuild(db, self._path))
+        await self._submit_renumbering(lambda _: None)
         await self._trust()
 
     async def repair_history(self, entry: HistoryEntry) -> None:
-        await self._submit(lambda db: repair.repair_history(db, entry))
+        await self._submit_renumbering(lambda db: repair.repair_history(db, entry))
 
     async def repair_value(self, value: Register) -> bool:
-        done: bool = await self._submit(lambda db: repair.repair_value(db, value))
+        done: bool = await self._submit_renumbering(lambda db: repair.repair_value(db, value))
         return done
 
     async def repair_index(self, repository: RepoId) -> None:

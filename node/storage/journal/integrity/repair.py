@@ -9,6 +9,7 @@ record is damaged is not repaired, because the node has lost its promises and mu
 
 import sqlite3
 from collections.abc import Iterator
+from contextlib import suppress
 
 from node.common.ports.errors import DamagedPart, JournalDamaged
 from node.protocol.consensus.set_aside import Cause, SetAside, harder
@@ -19,6 +20,7 @@ from node.protocol.model.register import Register
 from node.records.access.records import ACCESS_REPOSITORY
 from node.storage.journal.codec import read_accepted, read_change, to_text
 from node.storage.journal.tables import versions
+from node.storage.journal.tables.departures import SEQUENCE
 from node.storage.journal.tables.rows import (
     RegisterRow,
     certificate_sum,
@@ -73,7 +75,7 @@ def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
     )
     versions.thaw(db, change.repository, position.version)
     is_old = db.execute(_IS_OLD, (change.repository, position.version)).fetchone()
-    db.execute(
+    (sequence,) = db.execute(
         _REPAIR_HISTORY,
         (
             versions.old_sequence(db) if is_old else None,
@@ -81,9 +83,20 @@ def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
             position.version,
             *values,
         ),
-    )
+    ).fetchone()
+    if not is_old:
+        _renumber(db, change.repository, sequence)
     # A row with a corrupt version number could block a future change that gets the same number.
     db.execute(_DROP_BEYOND, (change.repository, change.repository))
+
+
+def _renumber(db: sqlite3.Connection, repository: RepoId, sequence: int) -> None:
+    """A missing newest change comes back under a new number. Its old one may be in use again, and
+    a page of the feed could end between two repositories with the same number."""
+    with suppress(JournalDamaged):  # ``repair_value`` then sets the number
+        row, _ = read_row(db, repository)
+        if row is not None:
+            write_row(db, row._replace(sequence=sequence))
 
 
 def repair_value(db: sqlite3.Connection, value: Register) -> bool:
@@ -211,14 +224,15 @@ def drop_obsolete(db: sqlite3.Connection) -> None:
         )
 
 
-_REPAIR_HISTORY = """
+_REPAIR_HISTORY = f"""
     INSERT INTO history (sequence, repository, version, digest, change, committed_at_ms, sum,
         certificate, certificate_sum)
-    VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)
+    VALUES (COALESCE(?, {SEQUENCE} + 1), ?, ?, ?, ?, ?, ?, ?, ?)
     ON CONFLICT (repository, version) DO UPDATE SET
     digest = excluded.digest, change = excluded.change,
     committed_at_ms = excluded.committed_at_ms, sum = excluded.sum,
-    certificate = excluded.certificate, certificate_sum = excluded.certificate_sum"""
+    certificate = excluded.certificate, certificate_sum = excluded.certificate_sum
+    RETURNING sequence"""
 _DROP_BEYOND = """
     DELETE FROM history
     WHERE repository = ? AND version > (SELECT version FROM registers WHERE repository = ?)"""

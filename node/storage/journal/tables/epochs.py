@@ -30,7 +30,7 @@ from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberStat
 from node.protocol.recovery.founding import merge_founders
 from node.protocol.recovery.incarnations import FIRST, Incarnations, merged
 from node.storage.journal.codec import epoch_from_text, epoch_to_text, read_voters
-from node.storage.journal.tables import unrestored
+from node.storage.journal.tables import timelines, unrestored
 from node.storage.journal.tables.departures import departure
 from node.storage.journal.tables.rows import AMONG, RegisterRow, among, read_row, record_of, row_sum
 
@@ -105,6 +105,7 @@ def count_start(db: sqlite3.Connection) -> None:
         "UPDATE life SET boot = boot + 1, nonce = ?, began = writes", (secrets.token_hex(8),)
     )
     _seal(db)
+    timelines.begin_next(db)
     db.execute("COMMIT")
 
 
@@ -170,16 +171,14 @@ class SqliteEpochs:
         }
         self.unrestored = left
 
-        # Only the writer thread uses these two fields.
         self._written = False
-        """Whether the current transaction raised the write count."""
-        self.forgot = False
-        """Whether the current transaction deleted history."""
+        """Whether the current transaction raised the write count. Writer thread only."""
 
     def begin(
         self,
         submit: Submit,
         submit_unhurried: Submit,
+        submit_renumbering: Submit,
         run: Run,
         dropping: Callable[[sqlite3.Connection, RepoId], None],
     ) -> None:
@@ -188,6 +187,7 @@ class SqliteEpochs:
         self._dropping = dropping
         self._submit = submit
         self._submit_unhurried = submit_unhurried
+        self._submit_renumbering = submit_renumbering
         self._run = run
 
     @property
@@ -225,7 +225,7 @@ class SqliteEpochs:
     ) -> None:
         known = merged(self.incarnations, incarnations)
         record = MemberRecord(MemberState.MEMBER, since_ms=at_ms, tried=self.member_record.tried)
-        await self._submit(lambda db: _clear(db, record, incarnation, known))
+        await self._submit_renumbering(lambda db: _clear(db, record, incarnation, known))
         self._remember(record)
         self.epoch = replace(self.epoch, incarnation=incarnation)
         self._enrolled = dict(known)
@@ -307,12 +307,11 @@ class SqliteEpochs:
             self._written = False
 
     async def forget(self, repository: RepoId) -> None:
-        await self._submit(lambda db: self._forget(db, repository))
+        await self._submit_renumbering(lambda db: self._forget(db, repository))
 
     def _forget(self, db: sqlite3.Connection, repository: RepoId) -> None:
         self._dropping(db, repository)
         _forget(db, repository)
-        self.forgot = True
 
     async def _stand(self, record: MemberRecord) -> None:
         await self._submit(lambda db: _write_member_record(db, record))
@@ -434,3 +433,5 @@ def _clear(
 def _forget(db: sqlite3.Connection, repository: RepoId) -> None:
     for table in REPOSITORY_TABLES:
         db.execute(f"DELETE FROM {table} WHERE repository = ?", (repository,))
+    # The hash tree is rebuilt. It would keep the leaf, and miss changes that reuse the numbers.
+    db.execute("DELETE FROM tree")

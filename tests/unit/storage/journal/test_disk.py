@@ -667,7 +667,7 @@ async def test_j3_a_query_is_answered_after_the_queued_commits(
         "find": lambda: journal.find(TxnId("t-create")),
         "load": lambda: journal.load(REPO, MEMBERS),
         "repositories": lambda: journal.repositories("", 10),
-        "summaries": lambda: journal.summaries(0, 10),
+        "changed": lambda: journal.changed(0, 10),
         "records": lambda: journal.epochs.records("", 10, MEMBERS),
     }[question]()
     assert later.done()

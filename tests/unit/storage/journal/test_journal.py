@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from node.common.ports.errors import StorageError
-from node.common.ports.journal import Loaded, TransactionRecord
+from node.common.ports.journal import Held, Loaded, TransactionRecord
 from node.protocol.consensus.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.consensus.outcome import OutcomeKind, VoterReport
 from node.protocol.consensus.set_aside import Cause, SetAside, harder
-from node.protocol.messages import InlinePack, Summary
+from node.protocol.messages import InlinePack
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import NO_BALLOT, ORIGIN, Position, RefName, RepoId, TxnId
@@ -384,19 +384,22 @@ async def test_repositories_are_listed_in_sorted_pages_without_refs(bench: Bench
     ]
 
 
-async def test_summaries_list_the_newest_position_of_each_repository(bench: Bench) -> None:
+async def test_peers_read_the_newest_position_of_each_repository(bench: Bench) -> None:
     first = {
         name: create(f"t-{name[-1]}", repository=RepoId(name)) for name in ("o/a", "o/b", "o/c")
     }
     await bench.commit_all(*first.values())
     later = update(first["o/a"], "t-later", point())
     await bench.commit_all(later)
-    expected = [Summary(c.repository, c.position) for c in (first["o/b"], first["o/c"], later)]
-    assert await bench.journal.summaries(0, 10) == (4, expected)
-    assert await bench.journal.summaries(0, 2) == (3, expected[:2])
-    assert await bench.journal.summaries(3, 2) == (4, expected[2:])
-    assert await bench.journal.summaries(4, 2) == (4, [])
-    assert await bench.journal.summaries(40, 2) == (4, []), (
+    expected = [
+        Held(c.repository, c.position, OTHERS, exists=True)
+        for c in (first["o/b"], first["o/c"], later)
+    ]
+    assert await bench.journal.changed(0, 10) == (4, expected)
+    assert await bench.journal.changed(0, 2) == (3, expected[:2])
+    assert await bench.journal.changed(3, 2) == (4, expected[2:])
+    assert await bench.journal.changed(4, 2) == (4, [])
+    assert await bench.journal.changed(40, 2) == (4, []), (
         "a peer that remembers more than this journal has must see it"
     )
 

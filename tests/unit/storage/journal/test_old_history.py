@@ -94,7 +94,7 @@ async def answers(journal: SqliteJournal) -> list[Any]:
         *[await journal.find(change.txns[0]) for change in CHANGES],
         await journal.find_key(REPO, "once"),
         await journal.latest(None, 10),
-        await journal.summaries(0, 10),
+        await journal.changed(0, 10),
         await journal.integrity.verify(REPO, 0),
         await journal.integrity.verify_database(0.0),
         journal.sequence,

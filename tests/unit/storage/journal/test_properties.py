@@ -253,7 +253,7 @@ async def everything(journal: Journal) -> object:
         await journal.in_doubt(),
         await journal.packs_in_use(),
         [await journal.inline_pack(pack(number)[0]) for number in (1, 2, 3)],
-        await journal.summaries(0, 100),
+        await journal.changed(0, 100),
         await journal.repositories("", 100),
         [await journal.find(txn) for change in CANDIDATES for txn in change.txns],
     )

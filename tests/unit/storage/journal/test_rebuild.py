@@ -245,10 +245,10 @@ async def test_the_sequence_number_ignores_rows_dropped_by_a_rebuild(
     await damage(journal, "UPDATE registers SET sum = sum + 1 WHERE repository = ?", REPO)
     await journal.integrity.rebuild()
     assert len(await journal.integrity.keys("", 1000)) == 300
-    assert journal.sequence == (await journal.summaries(0, 10))[0] == 0
+    assert journal.sequence == (await journal.changed(0, 10))[0] == 0
 
 
 async def test_the_sequence_number_ignores_rows_dropped_by_a_rejoin(journal: SqliteJournal) -> None:
     await journal.mark_rejoining("damaged", 1)
     await journal.epochs.forget(REPO)
-    assert journal.sequence == (await journal.summaries(0, 10))[0] == 0
+    assert journal.sequence == (await journal.changed(0, 10))[0] == 0
