@@ -17,6 +17,7 @@ from node.cluster.peers.fan_out import ask_each
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.ports.errors import NodeError, ReadUnavailable
+from node.common.ports.journal import FeedCursor
 from node.common.tasks import Tasks
 from node.protocol.model.ids import Digest, NodeId, RepoId
 from node.protocol.model.lfs import LargeFile
@@ -47,14 +48,12 @@ class BorrowedFiles:
         tasks: Tasks,
     ) -> None:
         self._me = env.config.me
-        self._journal = storage.journal
+        self._feed = storage.journal.feed
         self._cluster = cluster
         self._replicas = replicas
         self._missing = missing
         self._tasks = tasks
-        self._incarnation = 0
-        self._sequence = 0
-        """The last sequence number that was read from this incarnation of the journal."""
+        self._cursor = FeedCursor()
         self._unsearched = set[RepoId]()
         self._unlisted: dict[RepoId, frozenset[Digest]] = {}
         """The files that each repository has pointers to and does not list, if there are any."""
@@ -137,19 +136,17 @@ class BorrowedFiles:
         return not self._unsearched
 
     async def _read_changes(self) -> None:
-        incarnation = self._journal.identity.incarnation
-        if incarnation != self._incarnation:  # a rejoin reuses sequence numbers
-            self._incarnation = incarnation
-            self._sequence = 0
-            self._unsearched.clear()
-            self._unlisted.clear()
         while True:
-            self._sequence, rows = await self._journal.changed(self._sequence, PAGE)
-            for row in rows:
+            page = await self._feed.read(self._cursor, PAGE)
+            self._cursor = page.cursor
+            if page.is_reset:
+                self._unsearched.clear()
+                self._unlisted.clear()
+            for row in page.rows:
                 if row.exists and not row.repository.startswith(f"{SYSTEM}/"):
                     self._unsearched.add(row.repository)
                 else:
                     self._unsearched.discard(row.repository)
                     self._unlisted.pop(row.repository, None)
-            if len(rows) < PAGE:
+            if page.is_last:
                 return

@@ -118,7 +118,7 @@ def within[T](journal: SqliteJournal, work: Callable[[sqlite3.Connection], T]) -
 
 def alone(journal: SqliteJournal, statement: str) -> asyncio.Future[list[Any]]:
     """Runs a statement that SQLite does not allow inside a transaction."""
-    return journal._alone(lambda db: db.execute(statement).fetchall())
+    return journal._writer.alone(lambda db: db.execute(statement).fetchall())
 
 
 def connection(journal: SqliteJournal) -> sqlite3.Connection:
