@@ -22,7 +22,7 @@ from node.protocol.model.names import RepositoryName, looks_like_txn
 from node.records.access.reach import Reach
 from node.records.access.records import SYSTEM
 from node.records.access.rules import Right, right_to_record
-from node.records.access.search import FIELDS, LENGTH_MAX, Search
+from node.records.access.search import FIELDS, LENGTH_MAX, RepositoryFilter
 
 SHOWN = 50
 PAGES_MAX = 1000
@@ -47,7 +47,7 @@ async def index(req: PageRequest) -> Page | Response:
             f"A search can have at most {LENGTH_MAX} characters. Use fewer words.",
         )
 
-    search = Search.parse(wanted)
+    search = RepositoryFilter.parse(wanted)
     after = req.query("after") or req.query("described_after")
     count = RECENT_MAX + 1 if after else page * SHOWN + 1
     found, has_older = await _readable(req, _test(req, owner, search), count)
@@ -84,7 +84,7 @@ async def index(req: PageRequest) -> Page | Response:
     )
 
 
-def _test(req: PageRequest, owner: str, search: Search) -> Callable[[str], bool]:
+def _test(req: PageRequest, owner: str, search: RepositoryFilter) -> Callable[[str], bool]:
     """Returns a predicate: whether the repository of a lower-case name belongs in the list."""
 
     def fits(name: str) -> bool:
@@ -118,7 +118,7 @@ async def _readable(
 
 
 async def _older(
-    req: PageRequest, owner: str, search: Search, recent: Collection[RepoId]
+    req: PageRequest, owner: str, search: RepositoryFilter, recent: Collection[RepoId]
 ) -> tuple[list[Changed], dict[str, str]]:
     """Returns the next matches that are not in ``recent``, and the query parameter that continues
     the list, if there is more.

@@ -16,7 +16,7 @@ from node.cluster.repair.scrub import Scrub
 from node.cluster.replica.history import HistoryReader
 from node.cluster.replica.old_records import OldRecords
 from node.cluster.replica.replicas import Replicas
-from node.cluster.replica.transactions.lookup import Records
+from node.cluster.replica.transactions.lookup import TransactionLookup
 from node.cluster.replica.transfer.distribute import Distributor
 from node.cluster.replica.transfer.relay import Relays
 from node.common.ports.identity import ShowVoucher
@@ -42,7 +42,7 @@ class Replication:
     def __init__(self, base: Base, show_voucher: ShowVoucher | None, grace_s: float) -> None:
         env, storage, cluster, activity = base.parts
         self.replicas = Replicas(env, storage, cluster, activity)
-        self.records = Records(storage.journal, cluster.peers, activity.transactions)
+        self.records = TransactionLookup(storage.journal, cluster.peers, activity.transactions)
         self.distributor = Distributor(env, cluster)
         self.history = HistoryReader(storage.journal, cluster.peers)
         self.old_records = OldRecords(self.replicas, activity.files, storage.store.files)

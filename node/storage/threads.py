@@ -20,7 +20,7 @@ from node.storage.errors import refusal
 log = structlog.get_logger()
 
 
-class Job[T](asyncio.Future[T]):
+class UncancellableWork[T](asyncio.Future[T]):
     """A future for work that cannot be cancelled.
     If the awaiting task is cancelled, it still waits for the work to end."""
 
@@ -49,10 +49,12 @@ class Threads:
         """
         return await asyncio.wrap_future(self._submit(partial(function, *args, **kwargs)))
 
-    def finish[**P, T](self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Job[T]:
+    def finish[**P, T](
+        self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs
+    ) -> UncancellableWork[T]:
         """Like ``run``, but if the caller is cancelled, waits for ``function`` to finish before
         raising the cancellation."""
-        job: Job[T] = Job()
+        job: UncancellableWork[T] = UncancellableWork()
         future = self._submit(partial(function, *args, **kwargs))
         future.add_done_callback(partial(_resolve, job))
         return job
@@ -80,7 +82,7 @@ def _translated[T](work: Callable[[], T]) -> T:
         raise refusal(error) from error
 
 
-def _resolve[T](job: Job[T], done: Future[T]) -> None:
+def _resolve[T](job: UncancellableWork[T], done: Future[T]) -> None:
     error = done.exception()
     if error is None:
         deliver = partial(job.set_result, done.result())

@@ -12,7 +12,7 @@ from api.github.repositories import summary
 from api.problems import problem
 from node.protocol.model.ids import RepoId, number_of
 from node.protocol.model.names import RepositoryName
-from node.records.access.search import Search
+from node.records.access.search import RepositoryFilter
 from node.records.access.terms import Term
 from node.service.github.values import Json
 
@@ -24,7 +24,7 @@ _REPOSITORY = (
     "autoMergeAllowed:allow_auto_merge deleteBranchOnMerge:delete_branch_on_merge"
 )
 _DETAILS = "createdAt:created_at updatedAt:updated_at pushedAt:pushed_at isFork:fork diskUsage:size"
-_ANY = Search()
+_ANY = RepositoryFilter()
 
 
 def repository(shown: Json, *, listed: bool = False) -> Json:
@@ -92,7 +92,7 @@ async def selected(
     qualifiers: list[str],
     first: int,
     after: str | None,
-    search: Search = _ANY,
+    search: RepositoryFilter = _ANY,
 ) -> Json:
     req = work.req
 

@@ -8,7 +8,7 @@ from api.github.graphql.objects import Resolvers, connection, page_of, window
 from api.github.graphql.work import SCAN_CALLS, RestFailed, Work
 from api.problems import problem
 from node.protocol.model.names import RepositoryName, check_owner
-from node.records.access.search import FIELDS, LENGTH_MAX, Search
+from node.records.access.search import FIELDS, LENGTH_MAX, RepositoryFilter
 from node.records.pulls import people
 from node.records.pulls.inbox import REQUESTS
 from node.records.pulls.search import PullSearch
@@ -50,7 +50,7 @@ async def _for_repositories(work: Work, query: str, first: int, after: str | Non
         for word in words
         if word not in _QUALIFIERS and not word.startswith(("user:", "org:", "in:"))
     )
-    search = Search.parse(" ".join(rest), fields)
+    search = RepositoryFilter.parse(" ".join(rest), fields)
     is_known = fields <= FIELDS and not any(
         ":" in text or text.startswith("-") for text in search.texts
     )

@@ -37,7 +37,7 @@ LONG_PERIOD = (
 
 
 @dataclass(frozen=True, slots=True)
-class Search:
+class PeriodSearch:
     """The versions of a period, among those up to ``version``. Some may be of other times."""
 
     version: int
@@ -120,7 +120,7 @@ class HistoryReader:
             size = min(2 * size, PAGE_MAX)
             await asyncio.sleep(0)
 
-    async def search(self, register: Register, period: Period) -> Search:
+    async def search(self, register: Register, period: Period) -> PeriodSearch:
         """Finds the versions of a period with the two searches of ``period.py``. Read them with
         ``with_neighbors``, and select the requests by their times."""
         repository = register.repository
@@ -150,7 +150,7 @@ class HistoryReader:
                 "so it may miss changes that a wrong clock has put there; ask another node"
             )
         # An empty range still shows where the period would be.
-        return Search(register.position.version, [bisected, *spans], notes, is_final)
+        return PeriodSearch(register.position.version, [bisected, *spans], notes, is_final)
 
     async def version_before(self, register: Register, at_ms: float) -> int:
         """Returns the last version that was written before this time, by bisection. Different

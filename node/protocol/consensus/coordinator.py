@@ -38,7 +38,7 @@ from node.protocol.consensus.proposal import Proposal, ProposalKind
 from node.protocol.consensus.reach import Reach
 from node.protocol.consensus.recent_keys import RecentKeys
 from node.protocol.consensus.set_aside import SetAside
-from node.protocol.consensus.turns import Turns
+from node.protocol.consensus.turns import CoordinatorPauses
 from node.protocol.effects import (
     Aborted,
     Alarm,
@@ -137,7 +137,7 @@ class Coordinator:
         self.keys = RecentKeys(register.position.version)
         self._activity = Activity(self._reach, timing)
         self._delegations = Delegations(self._clients, self._reach, self._activity, timing)
-        self._turns = Turns(self._reach, self._clients, self._activity, timing, spread)
+        self._turns = CoordinatorPauses(self._reach, self._clients, self._activity, timing, spread)
         self._early_claims = EarlyClaims(timing)
 
         self._intake: Intake | None = None

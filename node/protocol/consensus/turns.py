@@ -17,7 +17,7 @@ from node.protocol.timing import Timing
 LOSSES_MAX = 10
 
 
-class Turns:
+class CoordinatorPauses:
     """The pauses of one coordinator. ``spread`` is a per-node value in [0, 1) that adds jitter."""
 
     def __init__(

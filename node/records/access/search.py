@@ -1,9 +1,9 @@
 """Finds repositories by name, description and topic.
 
-``Search.matches`` decides, from the name and the record. ``Search.narrowed`` only saves work: it
-uses the index of words (``terms.py``) to reduce the names that a client might read to those that
-might match. It reads no term of a repository outside the client's reach, so neither the results,
-nor the place where a page ends, nor the work depends on a hidden repository.
+``RepositoryFilter.matches`` decides, from the name and the record. ``RepositoryFilter.narrowed``
+only saves work: it uses the index of words (``terms.py``) to reduce the names that a client might
+read to those that might match. It reads no term of a repository outside the client's reach, so
+neither the results, nor the place where a page ends, nor the work depends on a hidden repository.
 """
 
 from collections.abc import Iterator, Sequence
@@ -27,7 +27,7 @@ FIELDS = frozenset(("name", "description", "topics"))
 
 
 @dataclass(frozen=True, slots=True)
-class Search:
+class RepositoryFilter:
     """Matches a repository that has all ``topics``, and each of the ``texts`` in one of the
     ``fields``.
 

@@ -18,7 +18,7 @@ from node.cluster.housekeeping.usage import Usage
 from node.cluster.replica.history import HistoryReader
 from node.cluster.replica.parts import ClusterView, Environment, NodeActivity
 from node.cluster.replica.replicas import Replicas
-from node.cluster.replica.transactions.lookup import Records
+from node.cluster.replica.transactions.lookup import TransactionLookup
 from node.common.ports.journal import Committed, Journal, TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import HistoryEntry
@@ -111,7 +111,7 @@ class NodeOverview:
         cluster: ClusterView,
         activity: NodeActivity,
         replicas: Replicas,
-        records: Records,
+        records: TransactionLookup,
         disk: Disk,
         usage: Usage,
     ) -> None:

@@ -12,7 +12,7 @@ from msgspec import structs
 from node.cluster.repair.anti_entropy import AntiEntropy
 from node.cluster.replica.parts import ClusterView, Storage
 from node.cluster.replica.replicas import Replicas
-from node.cluster.replica.transactions.lookup import Records
+from node.cluster.replica.transactions.lookup import TransactionLookup
 from node.common.ports.errors import HistorySkipped, NodeError
 from node.common.ports.journal import Held
 from node.common.tasks import Tasks
@@ -75,7 +75,7 @@ class PeerHistory:
         storage: Storage,
         cluster: ClusterView,
         replicas: Replicas,
-        records: Records,
+        records: TransactionLookup,
         anti_entropy: AntiEntropy,
         last_uses: LastUses,
         tasks: Tasks,

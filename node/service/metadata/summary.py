@@ -21,7 +21,7 @@ from node.service.metadata.statuses import combined_state, latest
 _WORST_FIRST = ("error", "failure", "pending", "success")
 
 
-class Check(NamedTuple):
+class ContextReports(NamedTuple):
     """The current reports of one context."""
 
     counted: Sequence[Status]
@@ -37,7 +37,7 @@ class Check(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    checks: Sequence[Check]
+    checks: Sequence[ContextReports]
 
     @property
     def state(self) -> State:
@@ -65,16 +65,16 @@ class Summarizer:
             [self._check(last, by_context[last.context.casefold()]) for last in latest(found)]
         )
 
-    def _check(self, last: Status, reports: Sequence[Status]) -> Check:
+    def _check(self, last: Status, reports: Sequence[Status]) -> ContextReports:
         lists = self._reporters.get(last.context.casefold())
         if not lists:
-            return Check([last])
+            return ContextReports([last])
         counted = {
             status
             for reporters in lists
             for status in latest_counted(reports, reporters, self._judge)
         }
-        return Check(_worst_first(counted), None if last in counted else last)
+        return ContextReports(_worst_first(counted), None if last in counted else last)
 
 
 def _worst_first(statuses: Iterable[Status]) -> list[Status]:

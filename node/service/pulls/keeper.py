@@ -46,7 +46,7 @@ from node.service.pulls.store import (
     open_ref,
     tips_of,
 )
-from node.service.pulls.turns import RefTurns, Turns
+from node.service.pulls.turns import HeldTurns, RefTurns
 from node.service.pulls.writes import BACKOFF, as_cluster
 from node.service.read.contents import RepositoryContents
 from node.service.read.incomplete import why_incomplete
@@ -265,7 +265,7 @@ class CommitKeeper:
     async def _write(
         self,
         name: RepositoryName,
-        turns: Turns,
+        turns: HeldTurns,
         index: RefName,
         numbers: Sequence[int],
         record: Callable[[Register, Stored], Record],

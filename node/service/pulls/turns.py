@@ -64,9 +64,9 @@ class RefTurns:
         self._began_at: dict[_Key, float] = {}
 
     @contextmanager
-    def writer(self, repository: RepoId) -> Iterator[Turns]:
+    def writer(self, repository: RepoId) -> Iterator[HeldTurns]:
         """Yields the turns of one write, and releases them at its end."""
-        turns = Turns(self, repository)
+        turns = HeldTurns(self, repository)
         try:
             yield turns
         finally:
@@ -104,7 +104,7 @@ class RefTurns:
         self._limiter.release(key, "")
 
 
-class Turns:
+class HeldTurns:
     """The turns that one write holds. It takes the branch first, and then the hidden refs in the
     order of their names, which prevents deadlocks. Methods raise ``Busy``."""
 

@@ -41,7 +41,7 @@ from node.service.pulls.attention.mentions import Mentions, NewMentions
 from node.service.pulls.reads import PullReader
 from node.service.pulls.remembered_commits import RememberedCommits
 from node.service.pulls.store import Prepared, Stored, written_refs
-from node.service.pulls.turns import RefTurns, Turns
+from node.service.pulls.turns import HeldTurns, RefTurns
 from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency, Reads
 from node.service.routing import Elsewhere
@@ -86,7 +86,7 @@ class Attempt:
     who: Who
     now_ms: int
     commits: Commits
-    turns: Turns
+    turns: HeldTurns
     key: str | None = None
     receipt: Receipt | None = None
     """It is set as the attempt proceeds, if there is a key."""
@@ -195,7 +195,7 @@ class PullWriter:
         self._pacing.charge(login, max(0.0, interval_s - READER_INTERVAL_S))
 
     async def _decide[Value](
-        self, caller: Caller, right: Right, once: Try[Value], turns: Turns, client: str
+        self, caller: Caller, right: Right, once: Try[Value], turns: HeldTurns, client: str
     ) -> Written[Value]:
         clock = self._env.clock
         races = self._turns.races

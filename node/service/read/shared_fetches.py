@@ -71,7 +71,7 @@ class _WaitingAnswer:
     since: float
 
 
-class Turns:
+class FetchSlots:
     """Limits how many answers are produced at once.
     A shared answer is charged to the requester with the fewest turns."""
 
@@ -191,7 +191,7 @@ class Fetches:
     def __init__(
         self, turns_max: int, clock: Clock, store: ObjectStore, free_bytes_min: int
     ) -> None:
-        self._turns = Turns(turns_max, clock)
+        self._turns = FetchSlots(turns_max, clock)
         self._clock = clock
         self._store = store
         self._free_bytes_min = free_bytes_min

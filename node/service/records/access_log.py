@@ -9,7 +9,7 @@ from itertools import pairwise
 
 from cachetools import FIFOCache
 
-from node.cluster.replica.history import HistoryReader, Search
+from node.cluster.replica.history import HistoryReader, PeriodSearch
 from node.cluster.replica.old_records import OldRecords
 from node.common.period import ALWAYS, Period, latest_ms, union, with_neighbors
 from node.common.ports.errors import HistorySkipped, RepositoryAbsent
@@ -48,7 +48,7 @@ class AccessLogReader:
         self._history = history
         self._old_records = old_records
         self._reads = reads
-        self._searches = FIFOCache[Period, Search](SEARCHES_MAX)
+        self._searches = FIFOCache[Period, PeriodSearch](SEARCHES_MAX)
         """The searches of first pages, which the following pages reuse."""
 
     async def page(

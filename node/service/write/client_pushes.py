@@ -27,7 +27,7 @@ from node.records.access.rules import Credential, Decision, Right, Ruling, Who
 from node.records.catalog.repositories import Resolved
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
-from node.service.write.command import Command, PushRequest, Refusals, Search
+from node.service.write.command import Command, CopySearch, PushRequest, Refusals
 from node.service.write.protection import ProtectionVerdict, Protector, StatusRequirement
 from node.service.write.push import Pushes
 from node.service.write.pusher import ClientPusher, Pusher
@@ -65,7 +65,7 @@ class ClientPushes:
         if request.arrival is None:
             return await self._push(request, by)
 
-        async def push(search: Search) -> Outcome:
+        async def push(search: CopySearch) -> Outcome:
             return await self._push(replace(request, search=search), by)
 
         who = self._access.judge(by, Right.WRITE, request.name.key).who

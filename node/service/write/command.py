@@ -56,7 +56,7 @@ class Arrival:
     """The credential's name in history."""
 
 
-class Search(Protocol):
+class CopySearch(Protocol):
     """A search of history for the earlier copies of a push, which continues while the push waits
     (D6)."""
 
@@ -92,7 +92,7 @@ class PushRequest:
     """See ``Request.note``."""
     searched_to: int | None = None
     """See ``Submitted.searched_to``."""
-    search: Search | None = None
+    search: CopySearch | None = None
     """Supplies ``searched_to`` for a push with an ``arrival``."""
     arrival: Arrival | None = None
     """Set if the push came over HTTP, so that it may be the repeat of an earlier one (D1)."""

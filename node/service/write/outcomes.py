@@ -14,7 +14,7 @@ from functools import partial
 
 from node.cluster.replica.parts import ClusterView, Environment
 from node.cluster.replica.replicas import Replicas
-from node.cluster.replica.transactions.lookup import Records, Shown
+from node.cluster.replica.transactions.lookup import Shown, TransactionLookup
 from node.cluster.replica.transactions.recorder import first_try, from_history
 from node.cluster.replica.transactions.settling import Fate, Settling
 from node.common.concurrency_limiter import ConcurrencyLimiter
@@ -39,7 +39,7 @@ class Outcomes:
         journal: Journal,
         cluster: ClusterView,
         replicas: Replicas,
-        records: Records,
+        records: TransactionLookup,
         access: Access,
         limiter: ConcurrencyLimiter,
     ) -> None:
@@ -58,7 +58,7 @@ class Outcomes:
         the sender and those with a role in the repository may see a record. Unless ``earlier`` is
         true, a record is also hidden if it predates the repository's last deletion. A lookup takes
         the same steps whether the record is hidden or missing. Pass ``conclusive`` before answering
-        that a transaction does not exist (``Records.find``)."""
+        that a transaction does not exist (``TransactionLookup.find``)."""
         self._replicas.check()
         shown = partial(self._shown, by, earlier=earlier)
         record = await self._records.find(txn, shown, conclusive=conclusive)

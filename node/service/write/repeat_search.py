@@ -42,7 +42,7 @@ The coordinator remembers only so many keys."""
 
 
 class RepeatSearch:
-    """The search for the earlier copies of one push. It implements ``command.Search``."""
+    """The search for the earlier copies of one push. It implements ``command.CopySearch``."""
 
     def __init__(
         self,

@@ -35,7 +35,7 @@ from node.protocol.model.register import Register
 from node.records.access.rules import Credential
 from node.records.catalog.repositories import has_other_end, requested_name
 from node.service.read.reads import Reads
-from node.service.write.command import PUSH_KEY_PREFIX, Arrival, Command, Search, select
+from node.service.write.command import PUSH_KEY_PREFIX, Arrival, Command, CopySearch, select
 from node.service.write.identical_pushes import IdenticalPushes, find_identical
 from node.service.write.push_copies import (
     AT_OTHER_END,
@@ -109,7 +109,9 @@ class Repeats:
             client_under_name = under_this_name(client, listing)
             replica.advertisements.note(client_under_name, version, now)
 
-    async def once(self, arrival: Arrival, push: Callable[[Search], Awaitable[Outcome]]) -> Outcome:
+    async def once(
+        self, arrival: Arrival, push: Callable[[CopySearch], Awaitable[Outcome]]
+    ) -> Outcome:
         """Calls ``push`` unless that could write a push twice, and returns an outcome that is true
         of all copies. Raises what ``push`` raises if no copy has written anything."""
         try:

@@ -12,7 +12,7 @@ from node.protocol.model.judged_locks import JudgedLocks
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
 from node.service.write.client_wait import ClientWait
-from node.service.write.command import Search
+from node.service.write.command import CopySearch
 
 Admit = Callable[[], Awaitable[object]]
 """Raises ``AccessRefused`` unless this change is allowed now.
@@ -34,7 +34,7 @@ class WriteRequest:
     after: int | None = None
     judged_head: RefName | None = None
     searched_to: int | None = None
-    search: Search | None = None
+    search: CopySearch | None = None
     """Supplies ``searched_to`` whenever the write gets its slot."""
     judged_locks: JudgedLocks | None = None
     distinct_paths: frozenset[str] = frozenset()

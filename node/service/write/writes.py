@@ -16,7 +16,7 @@ from node.cluster.replica.delegation import may_delegate
 from node.cluster.replica.host import ReplicaHost
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.replicas import Replicas
-from node.cluster.replica.transactions.lookup import Records
+from node.cluster.replica.transactions.lookup import TransactionLookup
 from node.cluster.replica.transactions.recorder import Transactions
 from node.cluster.replica.transactions.times import Stopwatch
 from node.common.batcher import Batcher
@@ -81,7 +81,7 @@ class Writes:
         cluster: ClusterView,
         transactions: Transactions,
         replicas: Replicas,
-        records: Records,
+        records: TransactionLookup,
         disk: Disk,
         read_repair: ReadRepair,
         reads: Reads,

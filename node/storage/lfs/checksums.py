@@ -22,7 +22,7 @@ ATTRIBUTE = "user.gitquorum.xxh3"
 """With its value, this fits into an inode of ext4 or XFS, so a note takes no block."""
 
 
-class Check:
+class ChecksumPass:
     """One pass over a file's content. Without a note, it is a full check of the SHA-256."""
 
     def __init__(self, file: LargeFile, note: bytes = b"") -> None:

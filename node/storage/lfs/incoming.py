@@ -13,7 +13,7 @@ from node.common.ports.large_files import SYNC_BYTES
 from node.common.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync, write_all
-from node.storage.lfs.checksums import Check, write_note
+from node.storage.lfs.checksums import ChecksumPass, write_note
 from node.storage.page_cache import is_cached, start_write_back
 from node.storage.threads import Threads
 
@@ -39,7 +39,7 @@ class DiskIncomingFile:
         self._target = target
         self._threads = threads
         self._spare_bytes = spare_bytes
-        self._check = Check(file)
+        self._check = ChecksumPass(file)
         self._descriptor: int | None = None
         """Kept open after the first write, because ``fsync`` on a new descriptor may not report an
         earlier write error."""

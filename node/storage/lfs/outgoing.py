@@ -18,10 +18,10 @@ from node.common.net.bulk.piece_size import PieceSize
 from node.common.ports.errors import DiskRefused, FileRefused
 from node.common.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
-from node.storage.lfs.checksums import Check, read_note, write_note
+from node.storage.lfs.checksums import ChecksumPass, read_note, write_note
 from node.storage.lfs.incoming import PIECE_BYTES
 from node.storage.page_cache import is_cached
-from node.storage.threads import Job, Threads, wait_shielded
+from node.storage.threads import Threads, UncancellableWork, wait_shielded
 
 DAMAGED = ".damaged"
 STEP_BYTES_MIN = 1024**2
@@ -47,8 +47,8 @@ class OutgoingFile:
         self._read_to = offset
         self._piece_size = PieceSize(bytes_max=STEP_BYTES)
         """A slow client gets small pieces, which are still in the page cache when it takes them."""
-        self._check: Check | None = None
-        self._sent: Check | None = None
+        self._check: ChecksumPass | None = None
+        self._sent: ChecksumPass | None = None
         self._sent_bytes = 0
         self._opened: IO[bytes] | None = None
 
@@ -82,11 +82,11 @@ class OutgoingFile:
             if self._opened is not None:
                 self._opened.close()
 
-    def _read_ahead(self, piece_bytes: int) -> Job[bytes]:
+    def _read_ahead(self, piece_bytes: int) -> UncancellableWork[bytes]:
         size = min(max(piece_bytes, STEP_BYTES_MIN), STEP_BYTES)
         return self._threads.finish(self._step, size)
 
-    async def _verify(self, check: Check) -> None:
+    async def _verify(self, check: ChecksumPass) -> None:
         """Raises unless the bytes that were read are the file's.
         Only a full check can find that the file is damaged."""
         if check.passed and not check.is_full:
@@ -113,10 +113,10 @@ class OutgoingFile:
         self._sent.update(content)
         self._sent_bytes += len(content)
 
-    async def _check_fully(self) -> Check:
+    async def _check_fully(self) -> ChecksumPass:
         # If the caller does not wait for this check, the next read begins with a full one.
         await self._threads.finish(self._note, b"")
-        check = Check(self._file)
+        check = ChecksumPass(self._file)
         for first in range(0, self._file.size_bytes, STEP_BYTES):
             await self._threads.finish(self._read_step, first, STEP_BYTES, check)
         return check
@@ -139,13 +139,13 @@ class OutgoingFile:
         first = self._read_to
         if first == 0:
             note = b"" if self._fully else read_note(self._descriptor())
-            self._check = Check(self._file, note)
+            self._check = ChecksumPass(self._file, note)
             # Any note makes it a fast check. It is compared with the first check, not the note.
-            self._sent = Check(self._file, bytes(16))
+            self._sent = ChecksumPass(self._file, bytes(16))
         self._read_to, piece = self._read_step(first, size, self._check)
         return piece if len(piece) == self._read_to - first else b""
 
-    def _read_step(self, at: int, size: int, check: Check | None) -> tuple[int, bytes]:
+    def _read_step(self, at: int, size: int, check: ChecksumPass | None) -> tuple[int, bytes]:
         """Returns the end of the step, and its last piece."""
         end = min(at + size, self._file.size_bytes)
         while at < end:

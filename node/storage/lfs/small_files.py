@@ -13,7 +13,7 @@ from pathlib import Path
 from node.common.ports.errors import FileRefused
 from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync, write_all
-from node.storage.lfs.checksums import Check, write_note
+from node.storage.lfs.checksums import ChecksumPass, write_note
 from node.storage.page_cache import write_back
 
 
@@ -42,7 +42,7 @@ def _write_parts(files: Sequence[SmallFile]) -> None:
     with ExitStack() as stack:
         descriptors = []
         for each in files:
-            check = Check(each.file)
+            check = ChecksumPass(each.file)
             check.update(each.content)
             if len(each.content) != each.file.size_bytes or not check.passed:
                 raise FileRefused("the content does not match its SHA-256")

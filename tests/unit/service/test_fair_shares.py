@@ -17,7 +17,7 @@ from node.common.tasks import cancel_all
 from node.service.access import last_uses
 from node.service.delivery import sender
 from node.service.lfs import missing
-from node.service.read.shared_fetches import Turns
+from node.service.read.shared_fetches import FetchSlots
 from node.service.workers.lanes import Lanes
 from tests.support.fakes.fakes import FakeObjects, LoopClock
 from tests.support.fakes.hooks import HANGS
@@ -131,13 +131,13 @@ class Answer:
 
 @simulated
 async def test_the_fetches_let_another_account_in():
-    turns = Turns(16, LoopClock())
+    turns = FetchSlots(16, LoopClock())
     assert await slots_of_greedy(lambda client, _: turns.turn(Answer(client)), 40) == 16
 
 
 @simulated
 async def test_a_queued_fetch_starts_when_an_account_with_nothing_running_joins_it():
-    turns = Turns(2, LoopClock())
+    turns = FetchSlots(2, LoopClock())
     shared = Answer("bob")
 
     async def fetch():
@@ -169,7 +169,7 @@ async def test_the_memory_for_large_requests_lets_another_account_in():
 
 @simulated
 async def test_the_repository_tokens_of_one_owner_leave_the_reserve_to_others():
-    turns = Turns(4, LoopClock())
+    turns = FetchSlots(4, LoopClock())
     budget = Budget(BYTES_MAX // 4, waiting_max=8)
     limiter = ConcurrencyLimiter.for_node("packs", at_once=4, wait_s=1)
 

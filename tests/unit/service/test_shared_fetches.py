@@ -285,14 +285,14 @@ async def test_a_fetch_that_waits_for_a_repository_check_holds_no_slot() -> None
 @simulated
 async def test_the_queue_order_is_computed_once_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
     """Computing the order separately for each of 2,000 waiting fetches would overload the node."""
-    order = shared_fetches.Turns._order
+    order = shared_fetches.FetchSlots._order
     found = list[float]()
 
-    def counted(turns: shared_fetches.Turns) -> object:
+    def counted(turns: shared_fetches.FetchSlots) -> object:
         found.append(LoopClock().now())
         return order(turns)
 
-    monkeypatch.setattr(shared_fetches.Turns, "_order", counted)
+    monkeypatch.setattr(shared_fetches.FetchSlots, "_order", counted)
     node = Node(turns=1)
     heard = list[object]()
 

@@ -28,7 +28,7 @@ from node.cli.diagnose.audit.cluster import (
 )
 from node.cli.diagnose.audit.coverage import Coverage
 from node.cli.diagnose.audit.governing import Governing, governing
-from node.cli.diagnose.audit.history import History
+from node.cli.diagnose.audit.history import AuditedHistory
 from node.cli.diagnose.audit.lines import Line, Writer
 from node.cli.diagnose.audit.proof import Checked, Proofs, gaps
 from node.cli.diagnose.audit.rights import Rights
@@ -125,7 +125,7 @@ def write(
 ) -> int:
     """Writes the audit, and returns the number of entries that failed verification."""
     rights = Rights()
-    history = History(journal, wanted.period if wanted.quick else ALWAYS)
+    history = AuditedHistory(journal, wanted.period if wanted.quick else ALWAYS)
     if history.period != wanted.period and history.total >= LONG_HISTORY:
         reporter.progress(
             f"verifying all {history.total:,} changes; to skip other times, add --quick"
@@ -196,7 +196,7 @@ def write(
 
 
 def _read_access(
-    history: History, proofs: Proofs, rights: Rights, read: ReadBlobs, reporter: Reporter
+    history: AuditedHistory, proofs: Proofs, rights: Rights, read: ReadBlobs, reporter: Reporter
 ) -> list[Checked]:
     """Gives ``proofs`` the lists, and ``rights`` the present records.
     Returns a flaw for each unreadable record."""

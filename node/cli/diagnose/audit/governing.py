@@ -12,7 +12,7 @@ from itertools import batched
 
 from node.cli.client.disk_lists import ReadBlobs
 from node.cli.diagnose.audit.cluster import list_blobs, list_updates, owner_names
-from node.cli.diagnose.audit.history import History
+from node.cli.diagnose.audit.history import AuditedHistory
 from node.common.ports.errors import JournalRefused
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Oid
@@ -59,7 +59,7 @@ class Governing:
 
 
 def governing(
-    history: History, read: ReadBlobs, renames: Mapping[str, str], selected: Selection
+    history: AuditedHistory, read: ReadBlobs, renames: Mapping[str, str], selected: Selection
 ) -> Governing:
     """The changes are not verified here, because a forged one could only select more."""
 
@@ -82,13 +82,15 @@ def governing(
     return Governing(owners, named, history.covers(ACCESS))
 
 
-def _records(history: History, read: ReadBlobs, names: Collection[str]) -> Iterator[RecordChange]:
+def _records(
+    history: AuditedHistory, read: ReadBlobs, names: Collection[str]
+) -> Iterator[RecordChange]:
     for change, blobs in _changes_to(history, read, set(map(tag_of, names))):
         yield from (each for each in changes_of(change, blobs) if each.name in names)
 
 
 def _changes_to(
-    history: History, read: ReadBlobs, tags: Collection[str]
+    history: AuditedHistory, read: ReadBlobs, tags: Collection[str]
 ) -> Iterator[tuple[Change, Blobs]]:
     """Yields the changes of some tags. Only those are decoded."""
     rows = history.rows(ACCESS, history.spans(ACCESS)) if tags else iter(())

@@ -30,7 +30,7 @@ Spans = list[tuple[int, int]]
 """The ``start`` and ``stop`` of some ranges of versions."""
 
 
-class History:
+class AuditedHistory:
     """The changes of a period, and their neighbors."""
 
     def __init__(self, journal: JournalReader, period: Period = ALWAYS) -> None:

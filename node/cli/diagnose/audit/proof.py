@@ -24,7 +24,7 @@ from nacl.signing import VerifyKey
 from node.cli.client.disk_lists import ReadBlobs, lists_of, renames_of
 from node.cli.client.disk_map import DiskMap
 from node.cli.diagnose.audit.cluster import list_updates
-from node.cli.diagnose.audit.history import History
+from node.cli.diagnose.audit.history import AuditedHistory
 from node.common.crypto.keys import read_public, verify_by
 from node.common.period import ALWAYS, latest_ms
 from node.common.ports.errors import JournalDamaged, JournalRefused
@@ -103,7 +103,7 @@ class Proofs:
                 if key not in known
             ]
 
-    def read_lists(self, history: History, read: ReadBlobs) -> Present:
+    def read_lists(self, history: AuditedHistory, read: ReadBlobs) -> Present:
         """Reads the lists and the renames from all history of ``gitquorum/access``.
         Call this before ``changes``, as a change may precede its repository's entry."""
         oids: DiskMap[RefName, Oid] = DiskMap(Oid)
@@ -131,7 +131,7 @@ class Proofs:
         self.unreadable.update((tag, versions[tag]) for tag in missing)
         return present
 
-    def read_present(self, history: History, read: ReadBlobs) -> Present | None:
+    def read_present(self, history: AuditedHistory, read: ReadBlobs) -> Present | None:
         """Like ``read_lists``, but reads the present tags of ``gitquorum/access``.
         Returns ``None`` if they cannot be proven without the history."""
         self._handed_to.clear()
@@ -152,8 +152,8 @@ class Proofs:
             self.trust(decode_nodes(self.lists.cluster[NODES_KEY]))
         return present
 
-    def changes(self, history: History) -> Iterator[Checked]:
-        """Checks the rows of ``History.merged``. Memory use is constant."""
+    def changes(self, history: AuditedHistory) -> Iterator[Checked]:
+        """Checks the rows of ``AuditedHistory.merged``. Memory use is constant."""
         self._handed_to.clear()
         if history.period == ALWAYS:
             yield from (self._check(history, row) for row in history.merged())
@@ -199,7 +199,7 @@ class Proofs:
                     self.unreadable[NODES_TAG] = change.position.version
 
     def _skip(
-        self, history: History, repository: str, span: range, read: ReadBlobs | None = None
+        self, history: AuditedHistory, repository: str, span: range, read: ReadBlobs | None = None
     ) -> None:
         """Checks only the handovers among these versions. They are found by bisection, since each
         certificate names its voters. With ``read``, also learns the keys of the new voters."""
@@ -217,7 +217,7 @@ class Proofs:
                 return
             span = range(last + 1, span.stop)
 
-    def _trust_last_nodes(self, history: History, span: range, read: ReadBlobs) -> None:
+    def _trust_last_nodes(self, history: AuditedHistory, span: range, read: ReadBlobs) -> None:
         """Searches backward for a change to the list of nodes. It usually caused the handover."""
         while span:
             rows = history.rows(ACCESS, [span[-inspection.PAGE :]])
@@ -228,11 +228,11 @@ class Proofs:
                     return
             span = span[: -inspection.PAGE]
 
-    def _proven(self, history: History, repository: str, version: int) -> Change | None:
+    def _proven(self, history: AuditedHistory, repository: str, version: int) -> Change | None:
         row = history.at(repository, version)
         return self._check(history, row).change if row else None
 
-    def _check(self, history: History, row: inspection.ChangeRow) -> Checked:
+    def _check(self, history: AuditedHistory, row: inspection.ChangeRow) -> Checked:
         _, repository, version, text, certificate = row
         try:
             change = read_change(text)
@@ -250,7 +250,7 @@ class Proofs:
 
     def _flaw(
         self,
-        history: History,
+        history: AuditedHistory,
         repository: str,
         version: int,
         change: Change,
@@ -282,7 +282,7 @@ class Proofs:
         return certificate.flaw(voters, self._verify) or ""
 
     def _unproven_by_later(
-        self, history: History, change: Change, believed: Sequence[VoterSet]
+        self, history: AuditedHistory, change: Change, believed: Sequence[VoterSet]
     ) -> str:
         """Verifies an uncertified change using a later change's certificate.
         Returns why that failed, or an empty string."""
@@ -313,7 +313,7 @@ class Proofs:
         return verify_by(self._keys.get(node, ()), message, signature)
 
 
-def gaps(history: History) -> Iterator[Checked]:
+def gaps(history: AuditedHistory) -> Iterator[Checked]:
     """Yields the repositories with missing changes.
     The changes in a damaged block of old history count as missing."""
     if history.is_restoring:
@@ -327,7 +327,7 @@ def gaps(history: History) -> Iterator[Checked]:
         yield Checked(repository, version, None, flaw)
 
 
-def _voters_at(history: History, repository: str, version: int) -> str:
+def _voters_at(history: AuditedHistory, repository: str, version: int) -> str:
     """Returns the unverified digest of the voters that decided a version, or an empty string.
     If the change has no certificate, or is missing, the following changes tell."""
     spans = [range(version, version + 1), range(version + 1, HIGHEST)]

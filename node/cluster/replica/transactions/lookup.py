@@ -59,7 +59,7 @@ async def _any(record: TransactionRecord) -> bool:
     return True
 
 
-class Records:
+class TransactionLookup:
     """Looks up transactions on this node and its peers."""
 
     def __init__(self, journal: Journal, peers: Peers, transactions: Transactions) -> None:

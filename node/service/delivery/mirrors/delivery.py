@@ -56,7 +56,7 @@ from node.service.delivery.mirrors.history import (
 )
 from node.service.delivery.mirrors.plan import Permits, Plan, plan_of
 from node.service.delivery.mirrors.problems import Problems
-from node.service.delivery.mirrors.writer import Writer
+from node.service.delivery.mirrors.writer import MirrorWriter
 
 PASSES_MAX = 3
 WATCH_S = 0.25
@@ -343,8 +343,8 @@ class MirrorDelivery:
             newest=register,
         )
 
-    def _writer(self, update: Update, failures: Failures) -> Writer:
-        return Writer(
+    def _writer(self, update: Update, failures: Failures) -> MirrorWriter:
+        return MirrorWriter(
             edges=self._edges.mirrors,
             register=update.register,
             remote=update.remote,

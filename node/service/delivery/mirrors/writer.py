@@ -45,7 +45,7 @@ _IMPLIED_PREFIXES = ("refs/", "refs/tags/", "refs/heads/")
 Errors = dict[RefWrite, MirrorFailed]
 
 
-class Writer:
+class MirrorWriter:
     """Methods raise ``NodeError``, whatever ``check`` raises, and ``MirrorFailed`` if the whole
     target fails."""
 

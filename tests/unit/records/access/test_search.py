@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from node.records.access.reach import EVERYTHING, Reach
 from node.records.access.records import Group, RepositoryRecord, User, encode, tag_of
 from node.records.access.rules import Right, Who, right_to_record
-from node.records.access.search import FIELDS, Search
+from node.records.access.search import FIELDS, RepositoryFilter
 from node.records.access.state import AccessState
 
 DESCRIBED = FIELDS - {"name"}
@@ -24,7 +24,7 @@ def state_of(records) -> AccessState:
 
 
 def candidates(
-    search: Search, access: AccessState, reach: Reach, prefix: str = "", after: str = ""
+    search: RepositoryFilter, access: AccessState, reach: Reach, prefix: str = "", after: str = ""
 ) -> list[str]:
     return [name for name, _ in search.narrowed(access, reach).parts(prefix, after)]
 
@@ -35,14 +35,14 @@ def candidates(
 def test_a_query_matches_parts_of_the_name_and_words_of_the_description_and_topics(
     query: str,
 ) -> None:
-    assert Search.parse(query).matches("acme/shop", RECORD)
+    assert RepositoryFilter.parse(query).matches("acme/shop", RECORD)
 
 
 @pytest.mark.parametrize(
     "query", ["ployment", "dep", "deploys", "api other", "topic:machine", "topic:", "++"]
 )
 def test_a_query_does_not_match_other_parts_of_words_or_of_topics(query: str) -> None:
-    assert not Search.parse(query).matches("acme/shop", RECORD)
+    assert not RepositoryFilter.parse(query).matches("acme/shop", RECORD)
 
 
 _WORD = st.sampled_from(["go", "deploy", "deployment", "ü", "x1"])
@@ -74,7 +74,7 @@ _RECORDS = st.dictionaries(
 def test_the_index_finds_every_readable_match_and_ignores_hidden_repositories(
     records, query, holder, prefix, after
 ) -> None:
-    search = Search.parse(query or "topic:go", DESCRIBED)
+    search = RepositoryFilter.parse(query or "topic:go", DESCRIBED)
     access = state_of(records)
     who = Who("", Right.READ, holder)
     readable = {
@@ -113,5 +113,7 @@ def test_the_rarest_word_bounds_the_work(monkeypatch: pytest.MonkeyPatch) -> Non
         return page
 
     monkeypatch.setattr(access.index, "terms", recorded_terms)
-    assert candidates(Search.parse("common rare", DESCRIBED), access, reach) == ["acme/r250"]
+    assert candidates(RepositoryFilter.parse("common rare", DESCRIBED), access, reach) == [
+        "acme/r250"
+    ]
     assert 0 < len(read) < 50

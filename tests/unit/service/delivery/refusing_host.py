@@ -19,7 +19,7 @@ from node.service.delivery.mirrors.failures import Failures
 from node.service.delivery.mirrors.history import Span
 from node.service.delivery.mirrors.plan import Permits, Plan, plan_of
 from node.service.delivery.mirrors.problems import Problems
-from node.service.delivery.mirrors.writer import Writer
+from node.service.delivery.mirrors.writer import MirrorWriter
 
 MAIN = "refs/heads/main"
 REPOSITORY = "acme/web"
@@ -220,7 +220,7 @@ class Mirrored:
         host = self.host
         ours = {ref: SimpleNamespace(oid=oid) for ref, oid in self.refs.items()}
         plan = plan_of(ours, host.theirs, bool, self._span, PERMITS, bool)
-        writer = Writer(
+        writer = MirrorWriter(
             edges=MirrorEdges(host, host, None),
             register=self._register,
             remote=REMOTE,

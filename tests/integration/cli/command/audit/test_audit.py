@@ -17,7 +17,7 @@ from node.__main__ import main
 from node.cli.command.audit.writers import Csv, Json, Text
 from node.cli.diagnose.audit.audit import patiently, records_of
 from node.cli.diagnose.audit.cluster import list_blobs
-from node.cli.diagnose.audit.history import History
+from node.cli.diagnose.audit.history import AuditedHistory
 from node.cli.diagnose.audit.proof import Proofs
 from node.cli.diagnose.journals import reading
 from node.common.period import Period
@@ -242,9 +242,11 @@ def test_unexpected_voter_sets_must_be_trusted_explicitly(recorded: Recorded, di
     signed."""
     fewer = recorded.config.model_copy(update={"members": recorded.config.members[:2]})
     with reading(disk) as journal:
-        assert all("--members" in each.flaw for each in Proofs(fewer).changes(History(journal)))
+        assert all(
+            "--members" in each.flaw for each in Proofs(fewer).changes(AuditedHistory(journal))
+        )
         more = Proofs(recorded.config, [["node-1"]])
-        assert not any(each.flaw for each in more.changes(History(journal)))
+        assert not any(each.flaw for each in more.changes(AuditedHistory(journal)))
 
 
 def test_the_audit_supports_text_and_csv_output(

@@ -12,7 +12,7 @@ import pytest
 
 from node.cli.command.audit.writers import Json
 from node.cli.diagnose.audit import audit
-from node.cli.diagnose.audit.history import History
+from node.cli.diagnose.audit.history import AuditedHistory
 from node.cli.diagnose.journals import reading
 from node.common.period import Period
 from node.records.access import parts
@@ -152,7 +152,7 @@ async def test_the_node_may_start_write_and_compress_during_an_audit(
     small_blocks(monkeypatch)
     await keep(recorded.entries[:30], tmp_path)
     with reading(tmp_path) as reader:
-        rows = History(reader).merged()
+        rows = AuditedHistory(reader).merged()
         versions = [next(rows).version]
         await keep(recorded.entries[30:], tmp_path)
         journal = SqliteJournal.open(tmp_path, node=A, cluster="test")

@@ -11,7 +11,7 @@ from node.cli.command.audit.writers import Json
 from node.cli.command.output import Output
 from node.cli.diagnose.audit.audit import proofs_for
 from node.cli.diagnose.audit.cluster import list_blobs
-from node.cli.diagnose.audit.history import History
+from node.cli.diagnose.audit.history import AuditedHistory
 from node.cli.diagnose.audit.proof import Proofs
 from node.cli.diagnose.journals import reading
 from node.common import period
@@ -114,7 +114,7 @@ def test_the_audit_does_not_trust_founder_keys_read_from_the_audited_disk(
     )
     proofs = proofs_for(config, recorded.nodes, (), Output())
     with reading(tmp_path) as journal:
-        history = History(journal)
+        history = AuditedHistory(journal)
         proofs.read_lists(history, lambda oids: recorded.blobs)
         assert {not each.flaw for each in proofs.changes(history)} == {proven}
 
@@ -152,7 +152,7 @@ def test_the_audit_finds_list_entries_that_were_archived_meanwhile(recorded, tmp
     for read in (Proofs.read_lists, Proofs.read_present):
         proofs = Proofs(recorded.config)
         with reading(tmp_path) as journal:
-            read(proofs, History(journal), from_archives)
+            read(proofs, AuditedHistory(journal), from_archives)
         assert proofs.lists.name_of("bob/web") == "bob/site"
         assert not proofs.unreadable
 
