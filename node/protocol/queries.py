@@ -178,7 +178,8 @@ class PullQuery(DirectRequest["PullReport"]):
     access_version: int
     """The receiver applies names and rights that are at least this new."""
     repositories: tuple[RepoId, ...] = ()
-    """If set, the reply has only these repositories, and has them even if no request matches."""
+    """If set, the reply has only these repositories, and has them even if no pull request
+    matches."""
 
     def __post_init__(self) -> None:
         if len(self.repositories) > LOCATIONS_MAX:
@@ -234,7 +235,7 @@ class OpenPull:
 
 @dataclass(frozen=True, slots=True)
 class CopyPulls:
-    """The matching requests in one voter's copy of a repository, which may be behind."""
+    """The matching pull requests in one voter's copy of a repository, which may be behind."""
 
     repository: RepoId
     version: int
@@ -245,8 +246,8 @@ class CopyPulls:
 @wire("pull-report", 8 * MIB)
 @dataclass(frozen=True, slots=True)
 class PullReport(DirectReply):
-    """The reply to ``PullQuery``, with the most recently updated requests. It has one more than
-    ``PULLS_MAX`` of a kind if there are more."""
+    """The reply to ``PullQuery``, with the most recently updated pull requests. It has one more
+    than ``PULLS_MAX`` of a kind if there are more."""
 
     copies: tuple[CopyPulls, ...]
     unread: tuple[RepoId, ...]

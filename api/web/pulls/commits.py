@@ -1,4 +1,4 @@
-"""The tab with a request's commits."""
+"""The tab with a pull request's commits."""
 
 from http import HTTPStatus
 

@@ -1,4 +1,4 @@
-"""A request's conversation, with its merge box, and the forms that are on that page."""
+"""A pull request's conversation, with its merge box, and the forms that are on that page."""
 
 import asyncio
 import heapq

@@ -1,4 +1,4 @@
-"""The pages that change a request's title, description and base, or one of its comments."""
+"""The pages that change a pull request's title, description and base, or one of its comments."""
 
 from collections.abc import Iterable, Mapping
 

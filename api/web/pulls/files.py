@@ -1,4 +1,4 @@
-"""The Files tab: a request's diff, with threads and drafts below their lines."""
+"""The Files tab: a pull request's diff, with threads and drafts below their lines."""
 
 import asyncio
 from collections import defaultdict

@@ -95,7 +95,7 @@ async def of_commit(req: PageRequest, page: Page) -> Page:
 
 
 async def _open_by_head(req: PageRequest) -> dict[str, list[Summary]]:
-    """If the requests cannot be read, the page is shown without them."""
+    """If the pull requests cannot be read, the page is shown without them."""
     try:
         return await req.service.pulls.advice.open_by_head(req.register)
     except NodeError:

@@ -1,4 +1,5 @@
-"""A repository's list of requests, newest first, with the state of their reviews and statuses."""
+"""A repository's list of pull requests, newest first, with the state of their reviews and
+statuses."""
 
 import re
 from collections.abc import Sequence
@@ -110,7 +111,7 @@ async def _review_state(req: PageRequest, pull: Pull) -> tuple[str, str, bool]:
 
 
 async def obstacle(req: PageRequest, pull: Pull) -> tuple[str, str] | None:
-    """Returns a tone and words if the open request cannot land as it is. Raises ``Busy``."""
+    """Returns a tone and words if the open pull request cannot land as it is. Raises ``Busy``."""
     if not req.service.pulls.reader.has_branches(req.register, pull):
         return "warn", "A branch was deleted"
     commits = quick_commits_of(req)
@@ -148,7 +149,7 @@ async def _verdict_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
 
 
 async def approval_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
-    """Sums up the judgment of an open request that has approvals, and no veto."""
+    """Sums up the judgment of an open pull request that has approvals, and no veto."""
     reader = req.service.pulls.reader
     access = req.service.access.state
     try:

@@ -1,4 +1,4 @@
-"""The box that says what a request lacks, and that merges it (``pull_merge.html``).
+"""The box that says what a pull request lacks, and that merges it (``pull_merge.html``).
 
 It shows the service's judgment. Its forms name the head and the base that it has shown, so they
 never act on a change that the viewer has not seen.
@@ -71,7 +71,7 @@ class Reviewer(NamedTuple):
 class Box:
     reviewers: Sequence[Reviewer] = ()
     is_judged: bool = False
-    """Whether the request is open, and the node had the time to judge it."""
+    """Whether the pull request is open, and the node had the time to judge it."""
     unmet: Sequence[Unmet] = ()
     is_exempt: bool = False
     is_passing: bool = True
@@ -95,7 +95,7 @@ class Box:
     can_delete: bool = False
     ended_base: EndedBase | None = None
     other_base: str = ""
-    """The base with which a closed request can be reopened, if its own was deleted."""
+    """The base with which a closed pull request can be reopened, if its own was deleted."""
     auto: AutoMerge = field(default_factory=AutoMerge)
 
     @property

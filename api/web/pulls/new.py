@@ -1,5 +1,5 @@
-"""The page that opens a request, and shows what it will contain.
-If the branch has an open request already, the page leads there."""
+"""The page that opens a pull request, and shows what it will contain.
+If the branch has an open pull request already, the page leads there."""
 
 from markupsafe import Markup
 from starlette.responses import RedirectResponse, Response

@@ -1,4 +1,5 @@
-"""The threads on a request's lines (``pull_threads.html``), and the buttons that answer them."""
+"""The threads on a pull request's lines (``pull_threads.html``), and the buttons that answer
+them."""
 
 import asyncio
 from collections.abc import Mapping, Sequence

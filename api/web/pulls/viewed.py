@@ -1,4 +1,4 @@
-"""The request that a page shows, and the header that its tabs share (``pull_header.html``)."""
+"""The pull request that a page shows, and the header that its tabs share (``pull_header.html``)."""
 
 from contextlib import suppress
 from dataclasses import dataclass
@@ -50,7 +50,7 @@ class Viewer:
 
 @dataclass(frozen=True, slots=True)
 class Viewed:
-    """A request with its branches' present tips. Templates know it as ``view``."""
+    """A pull request with its branches' present tips. Templates know it as ``view``."""
 
     stored: Stored
     size: Size
@@ -68,7 +68,7 @@ def number_of(req: PageRequest) -> int:
 
 
 async def viewed(req: PageRequest) -> Viewed:
-    """Reads the request whose number is in the address. Raises ``NodeError``."""
+    """Reads the pull request whose number is in the address. Raises ``NodeError``."""
     reader = req.service.pulls.reader
     stored = await reader.get(req.register, number_of(req))
     size = stored.pull.size

@@ -26,7 +26,7 @@ class Diff(Struct, frozen=True):
 
 class Comparison(Struct, frozen=True):
     forks: tuple[Oid, ...]
-    """The merge bases. The request shows the diff from the first."""
+    """The merge bases. The pull request shows the diff from the first."""
     size: Size
 
 

@@ -12,7 +12,8 @@ Decision = Literal["approved", "changes_requested", "review_required"]
 def review_decision(
     access: AccessState, pull: Pull, judged: tuple[MergeFacts, Judgment] | None = None
 ) -> Decision | None:
-    """Only an approval that counts makes a request approved. A closed one is not ``judged``."""
+    """Only an approval that counts makes a pull request approved. A closed one is not
+    ``judged``."""
     if any(each.verdict == "changes_requested" for each in standing_verdicts(access, pull)):
         return "changes_requested"
     if judged is None:

@@ -28,7 +28,7 @@ from node.records.pulls.records import (
 
 @dataclass(slots=True)
 class Edited:
-    """A request's next record, and the comments that it adds or replaces."""
+    """A pull request's next record, and the comments that it adds or replaces."""
 
     pull: Pull
     comments: list[Comment] = field(default_factory=list)
@@ -47,7 +47,7 @@ class Edited:
         return self.pull.number * IDS_PER_REQUEST + self.pull.last_id
 
     def put(self, comment: Comment, *, is_exempt: bool = False) -> None:
-        """Adds or replaces a comment. One that is exempt may exceed the request's limits."""
+        """Adds or replaces a comment. One that is exempt may exceed the pull request's limits."""
         check_body(comment.body)
         entry = CommentEntry(comment.id, comment.kind, len(msgspec.json.encode(comment)))
         before = {each.id: each for each in self.pull.comments}

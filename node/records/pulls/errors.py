@@ -10,11 +10,11 @@ class PullAbsent(NodeError):
 
 
 class NotMergeable(NodeError):
-    """The request does not meet a requirement. The message says what to do."""
+    """The pull request does not meet a requirement. The message says what to do."""
 
 
 class HeadMoved(NodeError):
-    """The request's branch is not at the commit that the caller has named."""
+    """The pull request's branch is not at the commit that the caller has named."""
 
 
 class AlreadyWritten(NodeError):

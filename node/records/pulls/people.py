@@ -108,7 +108,7 @@ def _as_client(access: AccessState, login: str) -> Who | None:
 def disqualification(
     access: AccessState, pull: Pull, login: str, repository: RepoId, makers: Mapping[str, Makers]
 ) -> str:
-    """Returns why this person cannot be the request's second person, or an empty string.
+    """Returns why this person cannot be the pull request's second person, or an empty string.
     ``makers`` has the repository's credentials that are among the pushers."""
     if is_among(access, login, [pull.author]):
         return "is the pull request's author"

@@ -43,7 +43,7 @@ class PullSearch:
     reviewer: str = ""
     """An account from which a review is requested."""
     withholds_requests: bool = False
-    """Whether ``reviewer`` matches only the requests that guests see."""
+    """Whether ``reviewer`` matches only the pull requests that guests see."""
     reviewed_by: str = ""
     draft: bool | None = None
     words: tuple[str, ...] = ()

@@ -1,9 +1,9 @@
 """Finds the events of pull requests in a repository's history.
 
-A write of a request leaves a note there (``pulls/notes.py``). A push leaves none, and knows nothing
-of requests: it gives a ``synchronize`` event for each request that was open on its branch at that
-version. The move of a candidate's branch gives a ``merge_group`` event. A restore, a recovery and
-an import write no notes, so they announce nothing.
+A write of a pull request leaves a note there (``pulls/notes.py``). A push leaves none, and knows
+nothing of pull requests: it gives a ``synchronize`` event for each request that was open on its
+branch at that version. The move of a candidate's branch gives a ``merge_group`` event. A restore, a
+recovery and an import write no notes, so they announce nothing.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence, Set
@@ -35,7 +35,7 @@ OpenOn = Callable[[Set[str]], Awaitable[Sequence[Summary]]]
 
 
 class Pushed(NamedTuple):
-    """A push to the branch of an open request, or the move of its candidate's branch."""
+    """A push to the branch of an open pull request, or the move of its candidate's branch."""
 
     base: str
     old: Oid
@@ -62,7 +62,8 @@ class RequestHistory:
         self._wanted = hook.request_events
         self._matches = lookup(dict.fromkeys(hook.refs or ("refs/*",), "reported"))
         self._bases: dict[RefName, dict[int, str]] = {}
-        """For each branch, the numbers and the bases of its requests that are open at ``end``."""
+        """For each branch, the numbers and the bases of its pull requests that are open at
+        ``end``."""
         self.known_until = start
         """``_bases`` has all branches that are pushed up to this version."""
 
@@ -115,7 +116,8 @@ class RequestHistory:
         ]
 
     def _acts(self, request: Request) -> Iterator[tuple[int, int, Act, Note | Pushed]]:
-        """Yields each act with its request's number, and its place among that request's acts."""
+        """Yields each act with its pull request's number, and its place among that request's
+        acts."""
         if note := notes.of(request):
             self._set(note.number, note.head, note.base, is_open=note.state == "open")
             for index, act in enumerate(note.acts, start=1):

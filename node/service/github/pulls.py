@@ -33,7 +33,7 @@ _ISSUE_FIELDS = """
 
 @dataclass(frozen=True, slots=True)
 class PullShapes:
-    """Describes the requests of one repository."""
+    """Describes the pull requests of one repository."""
 
     config: Config
     access: AccessState
@@ -50,7 +50,7 @@ class PullShapes:
         return f"{self.config.client_url}/{self.repository['full_name']}"
 
     def summary(self, pull: Pull) -> Json:
-        """Describes a request as lists do."""
+        """Describes a pull request as lists do."""
         url = f"{self.api_url}/pulls/{pull.number}"
         html_url = self.page(pull)
         issue_url = f"{self.api_url}/issues/{pull.number}"

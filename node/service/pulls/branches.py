@@ -1,7 +1,7 @@
-"""Deletes the branch of a request that is merged or closed. That is an ordinary push.
+"""Deletes the branch of a pull request that is merged or closed. That is an ordinary push.
 
-A branch is deleted only at the request's last head, which the record keeps. So no later push is
-lost, and the branch can be restored.
+A branch is deleted only at the pull request's last head, which the record keeps. So no later push
+is lost, and the branch can be restored.
 """
 
 import structlog
@@ -58,7 +58,8 @@ class Branches:
 
     async def delete_merged(self, merger: Caller, number: int) -> None:
         """Deletes the branch in the name of the client that has just merged it. The merge stands in
-        any case, so a failure only leaves the branch, which the request's page offers to delete.
+        any case, so a failure only leaves the branch, which the pull request's page offers to
+        delete.
 
         A protected branch is meant to last, so it stays even if the merger could delete it."""
         try:
@@ -77,7 +78,7 @@ class Branches:
         return any(rule.reserves_names for rule in rules)
 
     async def why_kept(self, register: Register, pull: Pull, who: Who) -> str:
-        """Returns why this client should not delete the request's branch, or an empty string.
+        """Returns why this client should not delete the pull request's branch, or an empty string.
         Raises ``NodeError``."""
         if pull.is_open:
             return f"#{pull.number} is still open"
@@ -98,7 +99,8 @@ class Branches:
 
 
 def _needs_branch(other: Summary, ended: Pull) -> bool:
-    """A request that is stacked on a merged one gets its base, and cannot merge into itself."""
+    """A pull request that is stacked on a merged one gets its base, and cannot merge into
+    itself."""
     if other.base == ended.head:
         return ended.state != "merged" or other.head == ended.base
     return other.head == ended.head

@@ -4,8 +4,9 @@
     the other branch        stays at the commit that was merged
     the request's record    from the version that was judged, to the one with the evidence
 
-If any of them has moved, nothing is written, and the request is judged again. So a merge cannot
-overtake an acknowledged push or veto, and a request is merged exactly if its base has moved.
+If any of them has moved, nothing is written, and the pull request is judged again. So a merge
+cannot overtake an acknowledged push or veto, and a pull request is merged exactly if its base has
+moved.
 
 An automatic merge is the same push, with its giver's credential. From a queue, the base moves to
 the candidate, whose branch is deleted. The merge is still computed and judged as if it were direct,
@@ -68,7 +69,7 @@ class MergeOptions:
     title: str | None = None
     message: str | None = None
     base: str | None = None
-    """If it is given, the request's base must have this name."""
+    """If it is given, the pull request's base must have this name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -277,7 +278,7 @@ class Merges:
     async def update_branch(
         self, caller: Caller, number: int, head: str | None, base: str | None = None
     ) -> Written[Edited]:
-        """Merges the base into the request's branch.
+        """Merges the base into the pull request's branch.
         ``head`` and ``base`` are as in ``MergeOptions``."""
 
         async def once(attempt: Attempt) -> Written[Edited] | None:

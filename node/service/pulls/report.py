@@ -280,7 +280,8 @@ class ReviewReport:
         if cause := copied_by(asked.register, request):
             return replace(row, finding=Finding.UNKNOWN, detail=f"a {cause} has put it back")
 
-        # Only a merge moves a branch while it takes a request from the open to the closed ones.
+        # Only a merge moves a branch while it takes a pull request from the open to the closed
+        # ones.
         closed = [each.ref for each in request.updates if each.ref in CLOSED_REFS]
         was_open = any(each.ref in OPEN_REFS and each.old != ZERO_OID for each in request.updates)
         if closed and was_open:

@@ -67,7 +67,7 @@ class Changes:
 
 
 class Requests:
-    """Methods raise ``NodeError``, and return the request as it is stored."""
+    """Methods raise ``NodeError``, and return the pull request as it is stored."""
 
     def __init__(
         self,
@@ -129,7 +129,7 @@ class Requests:
         return await self._writer.run(caller, Right.WRITE, once)
 
     async def _check_unopened(self, attempt: Attempt, head: str) -> None:
-        """The request that this key has opened may be closed by now."""
+        """The pull request that this key has opened may be closed by now."""
         if not attempt.key:
             return
         wanted = Selection("all", head=head)
@@ -187,7 +187,7 @@ class Requests:
             edited.change(evidence=replace(evidence, title=title))
 
     async def _take_branches(self, attempt: Attempt, edited: Edited) -> tuple[Oid, ...]:
-        """Checks that the branches can have this request, and returns their merge bases."""
+        """Checks that the branches can have this pull request, and returns their merge bases."""
         register = attempt.register
         pull = edited.pull
         head = _required_tip(register, pull.head, "head")
@@ -259,7 +259,7 @@ class Requests:
         self._confirm_base(attempt, edited)
 
     def _confirm_base(self, attempt: Attempt, edited: Edited) -> None:
-        """Only the author can propose the change that a new base has made of the request."""
+        """Only the author can propose the change that a new base has made of the pull request."""
         if people.is_among(self._access.state, attempt.login, [edited.pull.author]):
             edited.change(is_base_unconfirmed=False)
 

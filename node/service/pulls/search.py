@@ -11,7 +11,7 @@ from node.records.pulls.search import ALL_STATES, PullSearch
 from node.service.pulls.reads import PullReader, Selection
 
 SCANNED_MAX = OPEN_MAX
-"""How many records one page may read. A search among the open requests therefore reads all."""
+"""How many records one page may read. A search among the open pull requests therefore reads all."""
 SCANNED_AT_ONCE = 250
 
 _INDEXED: dict[frozenset[str], Literal["open", "closed", "all"]] = {

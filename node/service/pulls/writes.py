@@ -71,7 +71,7 @@ class Caller:
     take_txn: Callable[[], TxnId | None] = lambda: None
     """Returns ``PushRequest.txn``, which only the first push may use."""
     key: str | None = None
-    """If an earlier write to the request had this key, ``AlreadyWritten`` is raised."""
+    """If an earlier write to the pull request had this key, ``AlreadyWritten`` is raised."""
     elsewhere: Elsewhere | None = None
     """It is raised instead of writing, if writes on other nodes compete with this node's."""
     is_cluster: bool = False

@@ -1,4 +1,4 @@
-"""Finds out from a repository's history who has pushed to a request's branch.
+"""Finds out from a repository's history who has pushed to a pull request's branch.
 
 The history names the credential of each push, which a commit's author does not prove. The search
 goes back from the present, until the branch was at a commit whose pushers need not be found again.
@@ -54,7 +54,7 @@ class _Push(NamedTuple):
     at_ms: int
     tip: Oid
     merged: int
-    """The number of the request that the push has merged, or 0."""
+    """The number of the pull request that the push has merged, or 0."""
     is_import: bool
 
 
@@ -122,7 +122,7 @@ class Pushers:
         return pushes, False
 
     async def _reviewed(self, register: Register, numbers: Collection[int]) -> set[int]:
-        """Returns those of the merged requests that had an approval, and obeyed a rule."""
+        """Returns those of the merged pull requests that had an approval, and obeyed a rule."""
         indexed = await self._store.entries(register, set(map(closed_ref, numbers)))
         entries = [entry for entry in indexed if entry.summary.number in numbers]
         reviewed = set()

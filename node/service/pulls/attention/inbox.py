@@ -39,7 +39,7 @@ COUNTS_AT_ONCE = 4
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """Both lists begin with the most recently updated request."""
+    """Both lists begin with the most recently updated pull request."""
 
     authored: list[Item] = field(default_factory=list)
     waiting: list[Item] = field(default_factory=list)
@@ -87,7 +87,7 @@ class Inbox:
     async def search(
         self, who: Who, *, author: str = "", reviewer: str = "", client: str = ""
     ) -> Found:
-        """Returns the requests of ``author``, and those that wait for ``reviewer``, in the
+        """Returns the pull requests of ``author``, and those that wait for ``reviewer``, in the
         repositories that ``who`` may read now. Raises ``Busy``."""
         async with self._limiter.turn(ANY, client):
             return await self._search(who, author, reviewer)

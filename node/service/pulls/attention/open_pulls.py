@@ -1,9 +1,10 @@
 """Answers a ``PullQuery`` from the repositories on which this node votes.
 
-An index of the journal names the repositories that have open requests, and their positions. What
-was read from a repository is kept with its position, and is read again when a query finds another
-one there. So no write has to tell this module anything, and nothing needs repair after a restart, a
-move or a restore. Of a repository, only the pull requests whose inputs have changed are read again.
+An index of the journal names the repositories that have open pull requests, and their positions.
+What was read from a repository is kept with its position, and is read again when a query finds
+another one there. So no write has to tell this module anything, and nothing needs repair after a
+restart, a move or a restore. Of a repository, only the pull requests whose inputs have changed are
+read again.
 """
 
 import asyncio
@@ -67,7 +68,7 @@ class _Judged(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class _Read:
-    """The open requests of one repository at one position."""
+    """The open pull requests of one repository at one position."""
 
     position: Position
     access_version: int
@@ -75,7 +76,7 @@ class _Read:
     by_name: Mapping[str, Sequence[Known]]
     ruled: frozenset[str]
     abandoned: dict[int, Sequence[Known]] = field(default_factory=dict)
-    """The requests whose authors can no longer write, by the latest version of the rights for
+    """The pull requests whose authors can no longer write, by the latest version of the rights for
     which a query has needed them."""
 
 
@@ -147,7 +148,7 @@ class OpenPulls:
         return PullReport(tuple(copies), tuple(unread[:LOCATIONS_MAX]), is_partial)
 
     def has(self, repository: RepoId) -> bool:
-        """Whether this node has read the repository's open requests from a copy of its own."""
+        """Whether this node has read the repository's open pull requests from a copy of its own."""
         return repository in self._kept
 
     async def _rows(self, query: PullQuery) -> Sequence[Held]:
@@ -220,8 +221,8 @@ class OpenPulls:
         return {repository: each.values() for repository, each in by_number.items()}
 
     async def _await_decisions(self, query: PullQuery, ends_at: float) -> list[RepoId]:
-        """Waits for the writes of requests that are in doubt here, because a node that has since
-        failed may have acknowledged them. Returns the repositories that remain undecided."""
+        """Waits for the writes of pull requests that are in doubt here, because a node that has
+        since failed may have acknowledged them. Returns the repositories that remain undecided."""
         waits = {
             repository: self._tasks.spawn(self._decided(repository))
             for repository in await self._journal.in_doubt()

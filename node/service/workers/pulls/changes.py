@@ -1,4 +1,5 @@
-"""Renders the diff that a reviewer reads: all of a request, or what has changed since a review.
+"""Renders the diff that a reviewer reads: all of a pull request, or what has changed since a
+review.
 
 For the latter, the reviewed diff is applied to the present merge base, and the result is compared
 with the present head. So nothing appears that only a rebase or a merge of the base has brought.
@@ -42,7 +43,7 @@ def show(git: Git, job: PullJob) -> PullResult:
         diff = diffs.between(objects.git, job, reviewed, job.oid)
 
     paths = {file.path for file in _changed(git, job.base, job.oid)}
-    # The old side is no commit of the request, so no comment can belong to its lines.
+    # The old side is no commit of the pull request, so no comment can belong to its lines.
     return _result(diff, paths if job.with_buttons else (), has_left=False, conflicts=conflicts)
 
 

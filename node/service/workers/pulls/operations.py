@@ -20,7 +20,7 @@ def run(git: Git, job: PullJob) -> PullResult:
         reason = valid(str(refused)[:MESSAGE_LENGTH_MAX]).removesuffix(".")
         return PullResult(refusal=reason, cache_s=0)
     except Unreadable:
-        # A request may have lost its commits, so a missing one is no sign of damage.
+        # A pull request may have lost its commits, so a missing one is no sign of damage.
         types = types_of(git, [job.base, job.oid])
         for oid in (job.oid, job.base):
             if oid and types.get(oid) != "commit":
