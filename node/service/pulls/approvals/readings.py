@@ -4,19 +4,17 @@
 the diff is noted in the pull request's record, which costs one write for each reviewer and diff.
 That write is the cluster's own, and nobody sees it: it has no event, and no time of update.
 
-The diff is shown even if that write fails, as on a full disk. Then only this node remembers it.
+The diff is shown even if that write fails, as on a full disk. So an account without a reading may
+have been shown any diff that the pull request has had, which ``reviews.py`` allows for.
 """
 
 from contextlib import suppress
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from node.common.lru_cache import LruCache
 from node.common.ports.errors import NodeError
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature
-from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.records.access.rules import Credential, Right, Who
@@ -31,14 +29,6 @@ from node.service.pulls.store import PullStore, written_refs
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written, as_cluster
 from node.service.routing import require_local
 
-UNWRITTEN_MAX = 10_000
-
-
-class _Unwritten(NamedTuple):
-    shown: Diff
-    recorded: Diff | None
-    """What the record had at that time. If it has something else now, that is newer."""
-
 
 class Readings:
     def __init__(
@@ -48,14 +38,8 @@ class Readings:
         self._writer = writer
         self._metadata = metadata
         self._access = access
-        self._unwritten = LruCache[object, _Unwritten](UNWRITTEN_MAX)
 
-    def last_shown(self, register: Register, pull: Pull, login: str) -> Diff | None:
-        recorded = self._recorded(pull, login)
-        unwritten = self._unwritten.get(_key(register.repository, pull, login))
-        return unwritten.shown if unwritten and unwritten.recorded == recorded else recorded
-
-    def _recorded(self, pull: Pull, login: str) -> Diff | None:
+    def last_shown(self, pull: Pull, login: str) -> Diff | None:
         for each in pull.readings:
             if people.is_among(self._access.state, login, [each.login]):
                 return Diff(each.fork, each.head)
@@ -80,21 +64,15 @@ class Readings:
     ) -> None:
         """Raises ``Elsewhere`` on a read replica."""
         reading = Reading(people.login_of(who), diff.fork, diff.head)
-        key = _key(name.key, pull, reading.login)
-        recorded = self._recorded(pull, reading.login)
-        if recorded == diff:
-            self._unwritten.discard(key)
+        if self.last_shown(pull, reading.login) == diff:
             return
 
         async def once(attempt: Attempt) -> Written[None] | None:
             return await self._write(name, attempt, pull.number, reading)
 
-        self._unwritten.put(key, _Unwritten(diff, recorded))
         with suppress(NodeError):
             await require_local(name.key)
-            written = await self._writer.run(Caller(name, by, is_cluster=True), Right.READ, once)
-            if written.outcome is None or written.outcome.kind is OutcomeKind.COMMITTED:
-                self._unwritten.discard(key)
+            await self._writer.run(Caller(name, by, is_cluster=True), Right.READ, once)
 
     async def _write(
         self, name: RepositoryName, attempt: Attempt, number: int, reading: Reading
@@ -123,8 +101,3 @@ class Readings:
         if outcome.kind is OutcomeKind.COMMITTED:
             prepared.remember()
         return None if outcome.kind is OutcomeKind.REJECTED else Written(None, register, outcome)
-
-
-def _key(repository: RepoId, pull: Pull, login: str) -> object:
-    """A repository that is deleted and created again uses the same numbers."""
-    return repository, pull.number, pull.created_ms, login
