@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from typing import ClassVar
 
 from node.cli.importing.hosts.api import SourceApi
+from node.cli.importing.protection import harmless_settings
 from node.cli.importing.protection.fields import Fields, Json, parsed
 from node.cli.importing.protection.globs import BRANCHES, TAGS, Glob
 from node.cli.importing.protection.merge_queue import MergeQueue
@@ -37,17 +38,7 @@ class _Settings(MergeSettings, frozen=True):
     allow_rebase: bool | None = None
     default_delete_branch_after_merge: bool | None = None
 
-    HARMLESS: ClassVar = {
-        "allow_fast_forward_only_merge",
-        "allow_manual_merge",
-        "allow_merge_update",
-        "allow_rebase_explicit",
-        "allow_rebase_update",
-        "autodetect_manual_merge",
-        "default_merge_style",
-        "pull_requests_creation_restriction",
-        "squash_merge_commit_message",
-    }
+    HARMLESS: ClassVar = harmless_settings.GITEA
 
     @property
     def deletes_branches(self) -> bool | None:

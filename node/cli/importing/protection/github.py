@@ -15,7 +15,7 @@ from msgspec import Struct
 from node.cli.client.errors import CommandError
 from node.cli.importing.hosts.api import SourceApi
 from node.cli.importing.hosts.listing import Host
-from node.cli.importing.protection import rulesets
+from node.cli.importing.protection import harmless_settings, rulesets
 from node.cli.importing.protection.fields import Fields, Json, parsed
 from node.cli.importing.protection.github_graphql import ClassicRule, Graphql
 from node.cli.importing.protection.globs import BRANCHES, Glob
@@ -57,15 +57,7 @@ class Settings(MergeSettings, frozen=True):
     delete_branch_on_merge: bool | None = None
     security_and_analysis: _Security | None = None
 
-    HARMLESS: ClassVar = {
-        "allow_auto_merge",
-        "merge_commit_message",
-        "merge_commit_title",
-        "pull_request_creation_policy",
-        "squash_merge_commit_message",
-        "squash_merge_commit_title",
-        "use_squash_pr_title_as_default",
-    }
+    HARMLESS: ClassVar = harmless_settings.GITHUB
 
     @property
     def deletes_branches(self) -> bool | None:

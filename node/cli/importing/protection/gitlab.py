@@ -11,6 +11,7 @@ from typing import ClassVar
 from msgspec import Struct
 
 from node.cli.importing.hosts.api import SourceApi
+from node.cli.importing.protection import harmless_settings
 from node.cli.importing.protection.fields import Fields, Json, parsed
 from node.cli.importing.protection.globs import BRANCHES, TAGS, Glob
 from node.cli.importing.protection.merge_settings import (
@@ -47,22 +48,7 @@ class _Settings(MergeSettings, frozen=True):
     only_allow_merge_if_pipeline_succeeds: bool | None = None
     only_allow_merge_if_all_discussions_are_resolved: bool | None = None
 
-    HARMLESS: ClassVar = {
-        "allow_merge_on_skipped_pipeline",
-        "automatic_rebase_enabled",
-        "can_create_merge_request_in",
-        "max_pipelines_per_merge_train",
-        "merge_commit_template",
-        "merge_pipelines_enabled",
-        "merge_request_title_regex_description",
-        "merge_requests_enabled",
-        "merge_requests_template",
-        "merge_train_enforcement",
-        "merge_trains_skip_train_allowed",
-        "printing_merge_request_link_enabled",
-        "protect_merge_request_pipelines",
-        "squash_commit_template",
-    }
+    HARMLESS: ClassVar = harmless_settings.GITLAB
 
     @property
     def takes_pull_requests(self) -> bool:

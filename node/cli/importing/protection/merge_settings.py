@@ -1,22 +1,14 @@
 """Reads the merge settings of a repository at the source.
 
-No host keeps them apart from the repository's other fields, which grow with every release. So a
-field counts as a merge setting if its name has one of a few words.
+No host keeps them apart from the repository's other fields. So every field that is set is named,
+unless the import copies it or ``harmless_settings.py`` lists it.
 """
 
-import re
 from dataclasses import replace
 
 from node.cli.importing.hosts.api import SourceApi
 from node.cli.importing.protection.fields import Fields, Json, parsed
 from node.cli.importing.protection.source_rules import ALL_METHODS, Methods, SourceRules
-
-_WORDS = re.compile(
-    r"(?:\A|_)"
-    r"(?:merges?|squash|rebase|fast_forward|pull_requests?|approvals?"
-    r"|requires?|required|must|protection|immutable|secret_detection|security_and_analysis)"
-    r"(?:_|\Z)"
-)
 
 
 class MergeSettings(Fields, frozen=True):
@@ -50,8 +42,7 @@ def settings_at(api: SourceApi, repository: str) -> Json:
         return {}
     if answer.status != 200:
         raise answer.refusal()
-    fields = answer.decoded(Json, "a repository")
-    return {name: value for name, value in fields.items() if _WORDS.search(name)}
+    return answer.decoded(Json, "a repository")
 
 
 def with_settings(found: SourceRules, given: Json, shape: type[MergeSettings]) -> SourceRules:

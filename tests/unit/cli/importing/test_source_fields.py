@@ -5,7 +5,10 @@ import json
 from copy import deepcopy
 
 import pytest
+from githubkit_schemas.latest.models import FullRepository
 
+from node.cli.importing.protection import github
+from node.cli.importing.protection.fields import parsed
 from node.cli.importing.protection.reading import rules_at
 from node.cli.importing.protection.rule import Allowed, Rule
 from node.cli.importing.protection.source_rules import translate
@@ -86,6 +89,12 @@ ANSWERS = {
             "requirements_enabled": True,
             "approvals_before_merge": 0,
             "merge_request_title_regex": None,
+            "http_url_to_repo": "https://example.org/acme/web.git",
+            "ci_default_git_depth": 20,
+            "container_expiration_policy": {"cadence": "1d", "enabled": True},
+            "duo_secret_detection_fp_enabled": True,
+            "pages_access_level": "private",
+            "warn_about_potentially_unwanted_characters": True,
         },
         "/protected_branches": [
             {
@@ -216,6 +225,13 @@ def test_default_settings_are_copied_completely(host):
     assert MAIN in found.rules
 
 
+def test_the_import_knows_each_field_of_githubs_schema_for_a_repository():
+    fields = {each.alias or name for name, each in FullRepository.model_fields.items()}
+    given = dict.fromkeys(fields.difference(github.Settings.__struct_fields__), True)
+    _, unknown = parsed(given, github.Settings)
+    assert unknown == ["it sets web_commit_signoff_required, which the import cannot copy"]
+
+
 @pytest.mark.parametrize(
     "place",
     [
@@ -244,10 +260,10 @@ def test_default_settings_are_copied_completely(host):
     ids=str,
 )
 def test_an_unknown_field_is_named_if_it_is_set_and_the_rest_is_copied(place):
-    found = imported(place, require_audit=True, require_notary=False)
+    found = imported(place, two_person_rule=True, notary=False)
     (sentence,) = found.missing
-    assert "require_audit" in sentence
-    assert "require_notary" not in sentence
+    assert "two_person_rule" in sentence
+    assert "notary" not in sentence
     assert found.rules == imported(place).rules
 
 
