@@ -17,7 +17,6 @@ from node.cli.client.sending.local import LocalGitFailed, LocalRepository
 from node.cli.importing import Remote
 from node.common.answers.repositories import Repository
 from node.common.text.wording import counted
-from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 
 WITHHELD = "refs/withheld/"
@@ -35,19 +34,10 @@ def remote_of(
 def clone(source: Remote, target: Path) -> None:
     options = ("-c", "clone.defaultRemoteName=origin")
     source.git("clone", "--mirror", "--", source.url, str(target), options=options)
-    _delete_candidates(LocalRepository(target))
 
 
 def fetch(source: Remote, copy: LocalRepository) -> None:
     source.fetch(copy.path, ["+refs/*:refs/*"])
-    _delete_candidates(copy)
-
-
-def _delete_candidates(copy: LocalRepository) -> None:
-    """A refspec cannot exclude them, because an older branch may have a similar name."""
-    candidates = list(filter(is_candidate, copy.refs()))
-    if candidates:
-        copy.run("update-ref", "--stdin", given=(f"delete {ref}" for ref in candidates))
 
 
 def fetch_withheld(

@@ -20,7 +20,7 @@ from node.protocol.model.metadata_refs import PULLS_PREFIX, RELEASES_REF
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
-from node.protocol.model.reserved_refs import without_candidates
+from node.protocol.model.reserved_refs import for_copy
 from node.service.read.incomplete import unfinished_command
 from node.storage.gitignore import ignore_folder
 
@@ -75,7 +75,7 @@ def _save_objects(source: Source, register: Register, files: BackupSet, target: 
                 f"{pack.name} was replaced during the download, or is damaged: try again, "
                 "or use another --node"
             )
-    refs = visible(without_candidates(register).refs)
+    refs = visible(for_copy(register).refs)
     try:
         with objects_of(files, register) as objects:
             objects.git(

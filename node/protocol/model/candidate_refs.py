@@ -7,12 +7,17 @@ is the commit that the candidate was built on, with which scripts compare to fin
 A later candidate on the same parent has the same name, so only the record says what may land.
 
 At level 9, the name ends with the candidate itself, because 0.10.0 recognizes no other.
+
+An old import may have brought a branch of this form from GitHub. So each candidate that is named
+after its parent has a hidden marker, which is written and deleted together with it.
 """
 
 import re
 from typing import NamedTuple
 
 from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.metadata_refs import CANDIDATE_MARKERS_PREFIX
+from node.protocol.model.refs import RefTable
 
 CANDIDATE_BRANCH_PREFIX = "gh-readonly-queue/"
 CANDIDATE_PREFIX = f"refs/heads/{CANDIDATE_BRANCH_PREFIX}"
@@ -42,7 +47,18 @@ class CandidateName(NamedTuple):
     def ref(self) -> RefName:
         return RefName(f"refs/heads/{self.branch}")
 
+    @property
+    def marker(self) -> RefName:
+        return RefName(f"{CANDIDATE_MARKERS_PREFIX}{self.number}-{self.suffix}")
+
 
 def is_candidate(ref: str) -> bool:
-    """Whether a ref is a candidate, and not an older branch below the prefix."""
+    """Whether a ref has the name of a candidate."""
     return CandidateName.parse(ref) is not None
+
+
+def is_made_by_queue(refs: RefTable, ref: RefName) -> bool:
+    name = CandidateName.parse(ref)
+    if name is None or ref not in refs:
+        return False
+    return refs[ref].oid == name.suffix or name.marker in refs

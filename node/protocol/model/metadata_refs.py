@@ -25,6 +25,8 @@ OPEN_PULLS_PREFIX = f"{PULLS_PREFIX}open/"
 """A repository has refs with this prefix only while it has an open request."""
 INTENTS_REF = RefName(f"{OPEN_PULLS_PREFIX}intents")
 """A repository has this ref only while a pull request waits for an automatic merge."""
+CANDIDATE_MARKERS_PREFIX = f"{OPEN_PULLS_PREFIX}candidates/"
+"""Empty commits that tell the queue's candidates from older branches (``candidate_refs.py``)."""
 RESTORE_OPTION = b"restore-metadata"
 """The push option that lets ``gitquorum restore`` create metadata refs.
 Only a cluster admin may use the option."""

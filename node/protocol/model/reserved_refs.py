@@ -1,21 +1,21 @@
 """Keeps clients away from the names of candidates, and candidates out of a repository's copies.
 
-Clients could create branches below ``gh-readonly-queue/`` up to release 0.9.0. Those remain
-ordinary branches, unless they are candidates that an import has brought from GitHub.
+Clients could create branches below ``gh-readonly-queue/`` up to release 0.9.0. Copies keep
+those, even if they have the name of a candidate.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from node.protocol.model.candidate_refs import (
     CANDIDATE_BRANCH_PREFIX,
     CANDIDATE_PREFIX,
     is_candidate,
+    is_made_by_queue,
 )
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
-from node.protocol.model.metadata_refs import INTENTS_REF
-from node.protocol.model.refs import RefTable
+from node.protocol.model.metadata_refs import CANDIDATE_MARKERS_PREFIX
 from node.protocol.model.register import Register
 
 NAMES_RESERVED = f"names below {CANDIDATE_BRANCH_PREFIX} are reserved for the merge queue"
@@ -39,33 +39,37 @@ def is_reserved(ref: str) -> bool:
 
 def refusal_of(ref: str, old: Oid, new: Oid, *, is_restore: bool = False) -> str:
     """Returns why a client may not make this update, or an empty string.
-    ``refused_deletions`` judges the deletion of a candidate."""
+    ``refused_updates`` judges what depends on the repository."""
     if not is_reserved(ref):
         return ""
     # A push is not told of candidates, so it names no old value for one.
-    if old == new == ZERO_OID or (is_candidate(ref) and new != ZERO_OID):
+    if old == new == ZERO_OID or (is_candidate(ref) and new != ZERO_OID and not is_restore):
         return QUEUE_ONLY
     if old == ZERO_OID and not is_restore:
         return f"{NAMES_RESERVED}: choose another name"
     return ""
 
 
-def refused_deletions(register: Register, updates: Iterable[RefUpdate]) -> dict[RefName, str]:
-    """A candidate in a repository without automatic merges is an imported one, which may go."""
-    if INTENTS_REF not in register.refs:
-        return {}
-    return {each.ref: QUEUE_ONLY for each in updates if is_candidate(each.ref)}
-
-
-def candidates_in(refs: RefTable) -> list[RefName]:
-    if _FOLDER not in refs.folders:
-        return []
-    return list(filter(is_candidate, refs))
+def refused_updates(register: Register, updates: Iterable[RefUpdate]) -> dict[RefName, str]:
+    return {each.ref: QUEUE_ONLY for each in updates if is_made_by_queue(register.refs, each.ref)}
 
 
 def without_candidates(register: Register) -> Register:
+    """Returns what lists of branches show. It judges by name, because outposts lack markers."""
+    return _without(register, is_candidate)
+
+
+def for_copy(register: Register) -> Register:
     """Returns what a copy of the repository gets. It does not match what is stored."""
-    candidates = candidates_in(register.refs)
-    if not candidates:
+
+    def is_the_queues(ref: RefName) -> bool:
+        return ref.startswith(CANDIDATE_MARKERS_PREFIX) or is_made_by_queue(register.refs, ref)
+
+    return _without(register, is_the_queues)
+
+
+def _without(register: Register, is_omitted: Callable[[RefName], bool]) -> Register:
+    if _FOLDER not in register.refs.folders:
         return register
-    return replace(register, refs=register.refs.changed(dict.fromkeys(candidates)))
+    omitted = dict.fromkeys(filter(is_omitted, register.refs))
+    return replace(register, refs=register.refs.changed(omitted))

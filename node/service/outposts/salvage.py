@@ -18,7 +18,7 @@ from node.protocol.model.names import CONFLICTS_PREFIX
 from node.protocol.model.outpost_refs import conflict_refs, is_unsent, receipt_ref, visible
 from node.protocol.model.refs import Draft
 from node.protocol.model.register import Register
-from node.protocol.model.reserved_refs import without_candidates
+from node.protocol.model.reserved_refs import for_copy
 from node.service.outposts.carrier import Carrier
 from node.service.outposts.decisions import Push
 
@@ -61,7 +61,7 @@ class Salvage:
         Returns the number of those refs."""
         if not home_was_recovered(self._outpost, self._home):
             return 0
-        refs = without_candidates(self._outpost).refs
+        refs = for_copy(self._outpost).refs
         sent = await offloaded(
             refs, lambda: [ref for ref in visible(refs) if not is_unsent(refs, ref)]
         )

@@ -25,6 +25,7 @@ from msgspec.structs import replace
 from node.common.lru_cache import LruCache
 from node.common.ports.errors import EditRefused
 from node.protocol.features import Feature
+from node.protocol.model.candidate_refs import CandidateName
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.metadata_refs import INTENTS_REF, OPEN_PULLS_PREFIX, PULLS_PREFIX
@@ -33,7 +34,7 @@ from node.records.pulls import intents
 from node.records.pulls.edits import Edited
 from node.records.pulls.errors import PullAbsent
 from node.records.pulls.kept import latest_commits, named_commits
-from node.records.pulls.records import Comment, Counter, Pull, Slot, Summary, branch_ref
+from node.records.pulls.records import Candidate, Comment, Counter, Pull, Slot, Summary, branch_ref
 from node.service.access.authorizer import Access
 from node.service.metadata.commits import LOOP_BYTES_MAX, MetadataCommit, PackBuilder
 from node.service.metadata.loader import Loader
@@ -114,19 +115,26 @@ def written_refs(
 
 
 def obsolete_candidates(register: Register, before: Pull | None, pull: Pull) -> list[RefUpdate]:
-    """Returns the deletions of the candidates' branches that a record has stopped naming.
+    """Returns the deletions of the candidates that a record has stopped naming, with their markers.
     A void intent has become a departure without any write."""
     former = [each.candidate for each in pull.departures[-1:]]
     if before and before.intent:
         former.append(before.intent.candidate)
-    commits = {branch_ref(each.branch): each.commit for each in former if each}
-    if pull.intent and pull.intent.candidate:
-        commits.pop(branch_ref(pull.intent.candidate.branch), None)
-    return [
-        RefUpdate(ref, commit, ZERO_OID)
-        for ref, commit in commits.items()
-        if _tips(register, [ref]) == [commit]
-    ]
+    present = pull.intent.candidate.branch if pull.intent and pull.intent.candidate else ""
+    ended = [each for each in former if each and each.branch != present]
+    refs = {
+        branch_ref(each.branch)
+        for each in ended
+        if _tips(register, [branch_ref(each.branch)]) == [each.commit]
+    }
+    markers = {ref for ref in map(_marker_of, ended) if ref and ref in register.refs}
+    return [RefUpdate(ref, register.refs[ref].oid, ZERO_OID) for ref in (*refs, *markers)]
+
+
+def _marker_of(candidate: Candidate | None) -> RefName | None:
+    """A candidate that is named after itself needs none."""
+    name = candidate and CandidateName.parse(branch_ref(candidate.branch))
+    return name.marker if candidate and name and name.suffix != candidate.commit else None
 
 
 def tips_of(register: Register, pull: Pull) -> list[Oid]:
@@ -221,6 +229,9 @@ class PullStore:
         pull = edited.pull
         record = Record(pull, writer.comments(before, edited), self.kept(register, before, pull))
         deletions = obsolete_candidates(register, before.pull if before else None, pull)
+        marker = _marker_of(pull.intent.candidate if pull.intent else None)
+        if marker and marker not in register.refs:
+            tips[marker] = writer.commit((), ())
         slots = await self.slots(register)
         listed = intents.listed(slots, pull, now_ms)
         if listed and listed != slots:

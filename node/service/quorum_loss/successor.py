@@ -22,7 +22,7 @@ from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
-from node.protocol.model.reserved_refs import without_candidates
+from node.protocol.model.reserved_refs import for_copy
 from node.protocol.unset import UNSET
 from node.records.access.state import AccessState
 from node.records.catalog.repositories import Listing
@@ -130,7 +130,7 @@ class Successors:
         for first in range(0, len(files), FILES_PER_REQUEST_MAX):
             batch = tuple(files[first : first + FILES_PER_REQUEST_MAX])
             await submit(ChangeKind.UPLOAD, lfs=LfsUpdate(adds=batch))
-        wanted = (*visible(without_candidates(old).refs), *filter(is_metadata, old.refs))
+        wanted = (*visible(for_copy(old).refs), *filter(is_metadata, old.refs))
         refs = sorted(
             (ref for ref in wanted if ref not in new.refs), key=lambda ref: ref == old.head
         )

@@ -47,7 +47,7 @@ from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
 from node.protocol.model.names import NODE_PREFIXES, RepositoryName
 from node.protocol.model.register import ListedPack, Register
-from node.protocol.model.reserved_refs import without_candidates
+from node.protocol.model.reserved_refs import for_copy
 from node.protocol.repack import is_empty, size_of
 from node.records.access.protection.protect import of_owner
 from node.records.access.records import SYSTEM
@@ -223,7 +223,7 @@ class Forks:
         """Returns the parent, and the parent with only the packs and large files that a fork gets.
         Raises ``ReadRefused``."""
         for _ in range(TRIES):
-            parent = without_candidates(await self.reads.read(source, Consistency.LINEARIZABLE))
+            parent = for_copy(await self.reads.read(source, Consistency.LINEARIZABLE))
             incomplete = why_incomplete(parent)
             if incomplete:
                 raise RepositoryIncomplete(f"{source} cannot be forked: {incomplete}")

@@ -8,7 +8,7 @@ from node.common.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import INCOMPLETE_PREFIXES
-from node.protocol.model.reserved_refs import refusal_of, refused_deletions
+from node.protocol.model.reserved_refs import refusal_of, refused_updates
 from node.protocol.unset import UNSET, Unset
 from node.records.access.rules import Credential, Decision, Right, Ruling, Who
 from node.records.catalog.repositories import has_other_end
@@ -134,7 +134,7 @@ class ClientPusher(Pusher):
             merged=self.merged,
             is_restore=self.is_restore,
         )
-        candidates = refused_deletions(revalidation.register, updates)
+        candidates = refused_updates(revalidation.register, updates)
         if not candidates:
             return self._judged
         return self._judged._replace(refusals=Refusals(candidates) | self._judged.refusals)

@@ -2,7 +2,9 @@
 
 import pytest
 
+from node.protocol.model.candidate_refs import CandidateName, is_made_by_queue
 from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.refs import Ref, RefTable
 from node.protocol.model.reserved_refs import refusal_of
 
 OWN = "a" * 40
@@ -41,8 +43,21 @@ def test_a_similar_name_is_free(ref):
     ("old", "new"),
     [(ZERO_OID, OWN), (OWN, OTHER), (ZERO_OID, OTHER), (OTHER, OWN), (ZERO_OID, ZERO_OID)],
 )
-def test_not_even_a_restore_writes_a_candidate(old, new):
-    assert refusal_of(CANDIDATE, old, new, is_restore=True)
+def test_no_client_writes_the_name_of_a_candidate(old, new):
+    assert refusal_of(CANDIDATE, old, new)
+
+
+@pytest.mark.parametrize(
+    ("tips", "is_own"),
+    [
+        ({CANDIDATE: OWN}, True),
+        ({CANDIDATE: OTHER, CandidateName.parse(CANDIDATE).marker: OWN}, True),
+        ({CANDIDATE: OTHER}, False),
+    ],
+)
+def test_the_queue_knows_its_candidates_by_their_commit_or_their_marker(tips, is_own):
+    refs = RefTable().changed({name: Ref(oid) for name, oid in tips.items()})
+    assert is_made_by_queue(refs, CANDIDATE) is is_own
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,7 @@ from node.protocol.model.ids import Position, RepoId
 from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import HIDDEN_PREFIX, RESTORE_KEY_PREFIX, TEMPORARY_PREFIXES
 from node.protocol.model.register import Register
-from node.protocol.model.reserved_refs import without_candidates
+from node.protocol.model.reserved_refs import for_copy
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.catalog.recovery_edits import may_succeed, successor_prefix
 
@@ -300,7 +300,7 @@ class _Content:
 
     @staticmethod
     def of(register: Register) -> _Content:
-        stored = without_candidates(register).refs
+        stored = for_copy(register).refs
         refs = {str(ref): str(value.oid) for ref, value in stored.items() if _is_content(ref)}
         return _Content(refs, set(register.packs), set(register.files))
 

@@ -14,7 +14,7 @@ from node.protocol.model.names import CONFLICTS_PREFIX, NODE_PREFIXES
 from node.protocol.model.outpost_refs import conflict_refs, is_unsent, receipt_ref, recovered_ref
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
-from node.protocol.model.reserved_refs import without_candidates
+from node.protocol.model.reserved_refs import for_copy
 
 
 def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
@@ -22,7 +22,7 @@ def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
 
     If an outpost and the home have different receipts, the home snapshot may be outdated. Then all
     differing refs are added. The candidates of a merge queue are left out."""
-    home = without_candidates(home)
+    home = for_copy(home)
     refs: dict[RefName, Ref | None] = {
         ref: None for ref in home.refs if ref.startswith(NODE_PREFIXES) and not is_metadata(ref)
     }
@@ -34,7 +34,7 @@ def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
         in_step = home.refs.get(receipt) == outpost.refs.get(receipt)
         other = (
             ref
-            for ref, value in without_candidates(outpost).refs.items()
+            for ref, value in for_copy(outpost).refs.items()
             if not ref.startswith(NODE_PREFIXES) and value != home.refs.get(ref)
         )
         kept = {

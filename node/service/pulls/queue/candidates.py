@@ -17,7 +17,7 @@ from node.common.ports.errors import EditRefused
 from node.common.ports.objects import Quarantine
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature
-from node.protocol.model.candidate_refs import CandidateName
+from node.protocol.model.candidate_refs import CandidateName, is_made_by_queue
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.names import RepositoryName
@@ -84,6 +84,8 @@ class Candidates:
         )
         prepared = await self._writer.prepare(attempt, stored, edited)
         ref = branch_ref(candidate.branch)
+        if ref in register.refs and not is_made_by_queue(register.refs, ref):
+            raise EditRefused(f"The older branch {candidate.branch} is in the way: delete it")
         commands = [
             Command(ref, tip_of(register, candidate.branch) or ZERO_OID, candidate.commit),
             *(Command(each.ref, each.old, each.new) for each in prepared.built.updates),

@@ -9,8 +9,11 @@ import pytest
 from githubkit.webhooks import parse
 
 from node.protocol.model.candidate_refs import CANDIDATE_PREFIX
+from node.protocol.model.metadata_refs import CANDIDATE_MARKERS_PREFIX
+from node.protocol.model.names import RepositoryName
 from node.records.access.hooks.hooks import Hook
 from node.service.delivery.mirrors.history import selection_of
+from node.service.read.reads import Consistency
 from tests import ROOT
 from tests.support.github import WEB, file
 from tests.support.in_process.git_node import git
@@ -97,12 +100,13 @@ async def test_only_the_cluster_writes_a_candidate_and_no_rule_stops_it(tmp_path
 
 
 @pytest.mark.long
-async def test_a_copy_has_the_older_branches_and_no_candidate(tmp_path, capsys):
-    older = [f"refs/heads/{OLDER}"]
+async def test_a_copy_keeps_older_branches_even_with_the_name_of_a_candidate(tmp_path, capsys):
+    older = [f"refs/heads/{FROM_GITHUB}", f"refs/heads/{OLDER}"]
     async with team(tmp_path / "here") as t, terminal(t.site, capsys) as shell:
         await branch_as_before(t, OLDER, FROM_GITHUB)
         await queued(t)
-        assert len(await reserved_in(shell.remote(WEB))) == 3
+        stored = await reserved_in(shell.remote(WEB))
+        assert len(stored) == 3
         admin = await t.site.account("eve", admin=True)
         assert OLDER in await admin.reads(f"/{WEB}/branches")
 
@@ -110,7 +114,8 @@ async def test_a_copy_has_the_older_branches_and_no_candidate(tmp_path, capsys):
         assert await reserved_in(shell.remote("acme/fork")) == older
         for name, options in (("new", ""), ("new", ""), ("by-id", "--id")):
             await shell.run(f"repo export {WEB} {tmp_path / name} {options}")
-            assert await reserved_in(tmp_path / name) == older
+            # A fetch cannot tell the candidate from an older branch.
+            assert await reserved_in(tmp_path / name) == (older if options else stored)
 
         copy = f"repo import {shell.remote(WEB)} acme/imported"
         assert "rename in the source" in (await shell.run(copy, code=1)).err
@@ -173,11 +178,23 @@ async def test_a_late_result_does_not_pass_the_next_candidate_with_the_same_name
         assert (await queue.pull(1)).is_open
 
 
-async def test_a_candidate_from_github_can_be_deleted_while_nothing_waits(tmp_path):
+async def test_a_candidate_from_github_is_not_overwritten_and_can_be_deleted(tmp_path):
     async with team(tmp_path) as t:
-        await branch_as_before(t, FROM_GITHUB)
-        await t.bob("DELETE", f"git/refs/heads/{FROM_GITHUB}", status=204)
-        assert not await Queue(t).branches()
+        await t.protect(**STRICT)
+        queue = Queue(t)
+        number = await queue.ready("topic")
+        imported = f"gh-readonly-queue/main/pr-{number}-{await t.tip()}"
+        with patch("node.service.write.pusher.refusal_of", return_value=""):
+            await t.branch(imported, "topic")
+        await queue.ask(number)
+        assert f"{imported} is in the way" in (await queue.ended(number)).detail
+
+        await t.bob("DELETE", f"git/refs/heads/{imported}", status=204)
+        await queue.ask(number)
+        await queue.report((await queue.candidate(number)).commit)
+        await queue.landed(number)
+        register = await t.site.service.reads.read(RepositoryName.parse(WEB), Consistency.LOCAL)
+        assert not [ref for ref in register.refs if ref.startswith(CANDIDATE_MARKERS_PREFIX)]
 
 
 async def test_an_older_branch_that_is_in_the_way_is_named_and_can_be_deleted(tmp_path):
