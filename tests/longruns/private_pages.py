@@ -56,8 +56,7 @@ GIVEN = "viewer/given"
 
 COUNT = "/-/pulls/count"
 READABLE_WAITING = 4
-"""Of the pull requests that wait for the viewer, two each in ``PUBLIC`` and ``OWN`` stay
-readable."""
+"""The viewer's count: two pull requests in ``PUBLIC``, and two in ``OWN``."""
 
 OF_THE_SITE = (
     "/",

@@ -37,14 +37,16 @@ def _settings(fields: Fields, required: Sequence[str] = ()) -> dict[str, Any]:
 
 
 def _statuses(typed: str, required: Sequence[str]) -> tuple[str, ...]:
-    """A status that is already ``required`` may contain commas, as in ``test (linux, 3.15)``."""
+    """A status that is already ``required`` may contain commas, as in ``test (linux, 3.15)``, and
+    keeps the spaces at its ends."""
+    stored = {each.strip(): each for each in required}
     rest = f"{typed},"
-    longest_first = sorted(required, key=len, reverse=True)
+    longest_first = sorted(map(str.lstrip, required), key=len, reverse=True)
     found = []
     while rest := rest.lstrip():
         known = (each for each in longest_first if rest.startswith(f"{each},"))
         status = next(known, rest.partition(",")[0])
-        found.append(status.strip())
+        found.append(stored.get(status.strip(), status.strip()))
         rest = rest[len(status) + 1 :]
     return tuple(filter(None, found))
 

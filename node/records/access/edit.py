@@ -307,6 +307,12 @@ def right_for(access: AccessState, by: Credential, patch: Mapping[str, object]) 
     return Right.ADMIN
 
 
+def has_unconfirmed_commit_address(before: Record | None, after: Record | None) -> bool:
+    if not (isinstance(before, User) and isinstance(after, User)):
+        return False
+    return after.commit_email not in ("", before.commit_email, before.email)
+
+
 def needs_cluster_admin(access: AccessState, changed: Changed) -> bool:
     """Whether the change needs a cluster admin. Only a cluster admin may add or remove accounts and
     groups, change account flags or quotas, link logins, set an unconfirmed address, add externally
@@ -342,7 +348,7 @@ def _vouches_for_address(before: User, after: User) -> bool:
     It cannot reset the rate limit of those links either, or choose another address for commits."""
     return (
         after.email not in ("", before.email)
-        or after.commit_email not in ("", before.commit_email, before.email)
+        or has_unconfirmed_commit_address(before, after)
         or after.email_issuer not in ("", before.email_issuer)
         or after.confirmation not in (None, before.confirmation)
         or after.confirmations_s != before.confirmations_s

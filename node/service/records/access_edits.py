@@ -36,6 +36,7 @@ from node.records.access.edit import (
     authority,
     check_issuers,
     edited,
+    has_unconfirmed_commit_address,
     needs_cluster_admin,
     new_patterns,
     right_for,
@@ -66,6 +67,7 @@ from node.records.access.records import (
 from node.records.access.rules import (
     CLUSTER,
     Credential,
+    Decision,
     Right,
     Ruling,
     Target,
@@ -295,6 +297,13 @@ class AccessEdits:
             # An import or a restore writes the tokens as they were saved.
             if access.user(who.holder) and not settles_later:
                 changed = with_issuer(access, changed, who.name)
+            own = access.record(who.holder), changed.get(who.holder)
+            if not cluster_admin and has_unconfirmed_commit_address(*own):
+                reason = (
+                    "commits can have only your account's mail address: "
+                    "confirm that address in your account's mail settings, or ask a cluster admin"
+                )
+                raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
             if needs_cluster_admin(access, changed):
                 self._judge(by, CLUSTER)
                 needed[CLUSTER] = Right.ADMIN

@@ -162,7 +162,8 @@ class QuotaService:
         if exact and not found.keys() >= set(ids):
             raise ReadUnavailable(
                 "storage usage is unknown: all voters of one repository are unreachable; "
-                "try again later"
+                "try again later, or ask a cluster admin to lift the quota with "
+                "gitquorum quota set OWNER none"
             )
         sizes = defaultdict[RepoId, int](int)
         for key, each in found.items():

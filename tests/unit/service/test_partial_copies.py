@@ -120,7 +120,7 @@ async def test_a_push_is_refused_while_the_usage_under_its_quota_is_unknown():
 
         cluster.network.cut |= {frozenset((node, voter)) for voter in voters}
         await cluster.settle(3)
-        with pytest.raises(ReadUnavailable, match="storage usage is unknown"):
+        with pytest.raises(ReadUnavailable, match=r"usage is unknown.*quota set OWNER none"):
             await quotas.check("bob/small", 10_000)
         await quotas.check("ada/web", 10_000)
 

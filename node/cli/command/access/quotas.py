@@ -42,7 +42,13 @@ def set_(url: NodeUrl, name: Name, size: Size, output: Output) -> None:
         check_with=f"gitquorum quota show {name}",
     )
     show_replaced(answer, output)
-    shown = show(url, name, output)
+    try:
+        shown = show(url, name, output)
+    except CommandError as error:
+        quota = "none" if limit is None else size_text(limit)
+        output.result({"name": key, "quota_bytes": limit}, f"the quota of {name} is now {quota}")
+        output.warning(str(error))
+        return
     if limit is not None and shown["used_bytes"] > limit:
         output.warning(f"{name} is over its quota: it keeps its data, and accepts no more")
 

@@ -13,7 +13,7 @@ async def addresses(t, commit):
 
 
 async def choose(t, address, status=None):
-    await t.bob("PATCH", "/access", {"bob": {"commit_email": address}}, status)
+    return await t.bob("PATCH", "/access", {"bob": {"commit_email": address}}, status)
 
 
 async def test_every_kind_of_commit_has_the_chosen_address(tmp_path):
@@ -58,7 +58,8 @@ async def test_an_account_can_choose_only_its_own_address_while_it_has_it(tmp_pa
         await t.branch("topic")
         await choose(t, ADDRESS, 403)
         await t.site.edit({"bob": {"email": ADDRESS}})
-        await choose(t, "carol@example.org", 403)
+        refusal = await choose(t, "carol@example.org", 403)
+        assert b"confirm that address" in refusal.body
         await choose(t, "bob@example.org> 0 +0000\nparent", 422)
         await choose(t, ADDRESS)
         assert await present() == ADDRESS
