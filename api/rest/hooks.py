@@ -197,6 +197,7 @@ def shown_hook(state: HookState) -> HookShown:
         target=hook.target,
         repos=list(hook.repos),
         trashed=list(hook.trashed),
+        transferred=list(state.transferred),
         refs=list(hook.refs),
         events=[each for each in EVENTS if each in hook.events],
         owned=bool(hook.owned),

@@ -219,6 +219,7 @@ def shown_mirror(state: MirrorState) -> MirrorShown:
         url=hook.url,
         repos=list(hook.repos),
         trashed=list(hook.trashed),
+        transferred=list(state.transferred),
         refs=list(hook.refs),
         by=hook.by,
         since=at(hook.since),

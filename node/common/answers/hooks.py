@@ -1,6 +1,6 @@
 """Webhooks."""
 
-from typing import Annotated, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from node.common.answers.common import TIME, Code, Time, example
 
@@ -45,6 +45,9 @@ class HookShown(TypedDict):
     repos: list[str]
     trashed: Annotated[
         list[str], "Its repositories in the trash. It resumes if they are undeleted."
+    ]
+    transferred: NotRequired[
+        Annotated[list[str], "Its repositories that may have changed owners since it was added."]
     ]
     refs: Annotated[list[str], "The only refs that are reported. Empty if all are."]
     events: Annotated[list[str], "The events that are sent."]

@@ -1,6 +1,6 @@
 """Push mirrors."""
 
-from typing import Annotated, Literal, TypedDict
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 from node.common.answers.common import TIME, Time, example
 
@@ -62,6 +62,9 @@ class MirrorShown(TypedDict):
     repos: list[str]
     trashed: Annotated[
         list[str], "Its repositories in the trash. It resumes if they are undeleted."
+    ]
+    transferred: NotRequired[
+        Annotated[list[str], "Its repositories that may have changed owners since it was added."]
     ]
     refs: Annotated[list[str], "The only refs that are sent. Empty for all branches and tags."]
     by: Annotated[str, "The account that added it, or operator."]

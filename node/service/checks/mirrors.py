@@ -7,6 +7,7 @@ from node.common.ports.mirrors import Cause
 from node.common.text.printable import printable
 from node.common.text.wording import counted, duration, some
 from node.service.checks.check import Check
+from node.service.checks.webhooks import kept_in_transfers
 
 LIST_COMMAND = "gitquorum push-mirror list"
 
@@ -28,6 +29,7 @@ def of_mirrors(mirrors: list[MirrorShown]) -> list[Check]:
     for state in ("behind", "unknown"):
         found = [each for each in mirrors if each["state"] == state]
         checks += [_waiting(state, found)] if found else []
+    checks += kept_in_transfers(mirrors, CHECK, "push-mirror")
     current = sum(each["state"] == "current" for each in mirrors)
     if current and not checks:
         return [Check(CHECK, "ok", f"{counted(current, 'mirror')} without lag")]

@@ -1,4 +1,4 @@
-"""Finds the webhooks that send nothing until a person acts."""
+"""Finds the webhooks that send nothing until a person acts, or that a transfer has kept."""
 
 from collections.abc import Iterable
 
@@ -10,8 +10,25 @@ from node.service.checks.check import Check
 
 
 def of_webhooks(hooks: Iterable[HookShown]) -> list[Check]:
-    failing = [each for each in hooks if each["problem"]]
-    return _secrets_readable(failing) + _creators_present(failing)
+    listed = list(hooks)
+    failing = [each for each in listed if each["problem"]]
+    kept = kept_in_transfers(listed, "webhooks", "hook")
+    return _secrets_readable(failing) + _creators_present(failing) + kept
+
+
+def kept_in_transfers(
+    hooks: Iterable[HookShown | MirrorShown], check: str, command: str
+) -> list[Check]:
+    kept = {each["name"]: names for each in hooks if (names := each.get("transferred"))}
+    if not kept:
+        return []
+    described = some([f"{name} ({' '.join(names)})" for name, names in kept.items()])
+    detail = f"these may send a transferred repository's pushes to its former owner: {described}"
+    fix = (
+        "remove each, and add it again where it is still wanted: "
+        f"gitquorum {command} remove {next(iter(kept))}"
+    )
+    return [Check(check, "note", detail, fix)]
 
 
 def covered(hook: HookShown | MirrorShown) -> str:

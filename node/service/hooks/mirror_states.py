@@ -41,6 +41,7 @@ class MirrorState:
     problems: Sequence[MirrorProblem] = ()
     is_known: bool = True
     """Whether the nodes are sure that the other repositories equal their targets."""
+    transferred: Sequence[str] = ()
 
     @property
     def state(self) -> State:
@@ -102,6 +103,7 @@ class MirrorReports:
             max(waited_s.values(), default=0.0),
             [MirrorProblem("", hold.cause.value, str(hold))] if hold else problems,
             self._is_complete and id_of(name, shown) not in self._undecided,
+            hook_rights.transferred(access, shown),
         )
 
 

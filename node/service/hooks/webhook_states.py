@@ -1,7 +1,7 @@
 """Describes the delivery status of webhooks, from the records and from what the nodes report."""
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from itertools import islice
@@ -30,6 +30,7 @@ class HookState:
     stopped: bool = False
     """Whether the hook omits some of its repositories, because its creator or their owner has lost
     access."""
+    transferred: Sequence[str] = ()
 
 
 class HookStates(list[HookState]):
@@ -81,4 +82,5 @@ class HookReports:
             max(waited, default=0.0),
             next(filter(None, problems), ""),
             bool(stopped),
+            hook_rights.transferred(access, hook),
         )

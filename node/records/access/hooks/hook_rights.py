@@ -69,6 +69,23 @@ def stopped(access: AccessState, hook: Hook, now: datetime) -> dict[str, str]:
     return found
 
 
+def transferred(access: AccessState, hook: Hook) -> list[str]:
+    """Returns the repositories that may have had another owner when the hook was added. A transfer
+    by 0.10.0 could keep a hook unasked, and did not record whether it was to keep access."""
+    if hook.made_with:  # it was added or adopted at level 10
+        return []
+    found = []
+    for name in hook.repos:
+        repository = access.lists.holder(name) or ""
+        listing = access.lists.get(repository)
+        if listing and listing.last and listing.last.at_ms > hook.since:
+            # The ID is the first name, and the list has only the last change of a name.
+            names = (repository, listing.last.previous.lower(), name)
+            if len({access.present_owner(each.partition("/")[0]) for each in names}) > 1:
+                found.append(name)
+    return found
+
+
 def _readers(
     access: AccessState, hook: Hook, pattern: str, *, is_deleted: bool = False
 ) -> Iterator[str]:

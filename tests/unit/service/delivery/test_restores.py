@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.cli.backup.restore.hooks import fits, for_new_cluster
+from node.cli.backup.restore.hooks import fits, following, for_new_cluster
 from node.migrations.hooks import as_migrated
 
 TRASHED = {"name": "acme/old", "version": 7}
@@ -31,6 +31,17 @@ def test_a_new_cluster_gets_no_hooks_of_deleted_repositories():
         "ada": {},
     }
     assert for_new_cluster(saved) == {"hook:b": {"repos": ["acme/*"]}, "ada": {}}
+
+
+@pytest.mark.parametrize("creator", ["operator", "ada", "bob"])
+def test_no_saved_hook_follows_a_transferred_repository(creator):
+    saved = {
+        "ada": {"admin": True},
+        "hook:alone": {"by": creator, "repos": ["acme/web"]},
+        "hook:shared": {"by": creator, "repos": ["acme/web", "acme/api"]},
+    }
+    found = following(saved, {"acme/web": "legal/web", "acme/api": "acme/rest"}, {"legal/web"})
+    assert found == {"ada": {"admin": True}, "hook:shared": {"by": creator, "repos": ["acme/rest"]}}
 
 
 def test_an_export_of_an_earlier_release_does_not_undo_the_migration():
