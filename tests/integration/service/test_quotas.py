@@ -3,14 +3,15 @@
 import asyncio
 import json
 from random import Random
+from unittest.mock import AsyncMock
 
 import pytest
 
-from node.common.ports.errors import AccessRefused, QuotaExceeded
+from node.common.ports.errors import AccessRefused, QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command
-from node.service.write.quotas import stored_bytes
+from node.service.write.quotas import QuotaService, stored_bytes
 from tests.support.asgi import ask
 from tests.support.cluster.harness import git
 from tests.support.in_process.runtime import A, B, oid, push_to, simulated
@@ -135,3 +136,15 @@ async def test_a_full_repository_accepts_deletions_but_no_new_data(tmp_path, cap
         assert "is not a size" in (await shell.run("quota set root lots", code=2)).err
         listed = json.loads((await shell.run("quota list --json")).out)
         assert listed == [{"name": "root", "used_bytes": used + 4, "quota_bytes": used + 4}]
+
+
+async def test_a_quota_is_lifted_although_the_usage_is_unknown(tmp_path, capsys, monkeypatch):
+    async with site(tmp_path) as here, terminal(here, capsys) as shell:
+        await here.account("bob")
+        await shell.run("quota set bob 1MiB")
+        unknown = ReadUnavailable("storage usage is unknown")
+        monkeypatch.setattr(QuotaService, "usage", AsyncMock(side_effect=unknown))
+        ran = await shell.run("quota set bob none")
+        assert "the quota of bob is now none" in ran.out
+        assert "usage is unknown" in ran.err
+        assert here.service.quotas.limits("bob") == {}
