@@ -53,6 +53,7 @@ def jobs_of(node: Runtime) -> Iterator[Job]:
     yield Loop("bucket", node.service.bucket.watch)
     yield Loop("outposts", node.admin.outposts.run)
     yield Loop("merge_queue", node.service.pulls.queue.run)
+    yield node.service.pulls.abandoned.job
     yield Loop("hook_delivery", node.hooks.run)
     yield Loop("hook_upkeep", node.admin.hook_upkeep.run)
     yield Loop("mail_switch", node.admin.mail_switch.run)

@@ -10,6 +10,7 @@
     a required status fails, or an         the author, and whoever has asked for the merge
       automatic merge ends unmerged
     a merge or a close                     the author
+    it waits for an author who is gone     the nearest admins
 
 Each row is a function that returns the notices of one event. ``told`` turns notices into accounts,
 with the rights of now. ``unanswered.py`` applies the same rows to a pull request's present state.
@@ -252,3 +253,7 @@ def of_ended_merge(pull: Pull, merger: str, by: str = "") -> list[Notice]:
 
 def of_close(pull: Pull, by: str, *, is_merged: bool) -> list[Notice]:
     return [Notice(pull.author, Reason.MERGED if is_merged else Reason.CLOSED, by)]
+
+
+def of_abandonment(admins: Iterable[str]) -> list[Notice]:
+    return [Notice(name, Reason.AUTHOR_GONE) for name in admins]

@@ -81,6 +81,8 @@ class Note(Struct, frozen=True, omit_defaults=True):
     is_decline: bool = False
     """Whether a reviewer has declined to review again. GitHub has no event for that, so such a note
     has no acts."""
+    admins: tuple[str, ...] = ()
+    """The admins for whom the request has begun to wait. Such a note has no acts either."""
 
     @property
     def was_open(self) -> bool:
@@ -142,7 +144,8 @@ def encode(
         ]
         if before.base != pull.base:
             former_base = before.base, before.base_oid
-    if not (acts or edited.is_decline):
+    admins = [each for each in pull.told_admins if before and each not in before.told_admins]
+    if not (acts or edited.is_decline or admins):
         return ""
     note = Note(
         number=pull.number,
@@ -157,7 +160,8 @@ def encode(
         departure=departure,
         giver=_giver(pull, acts),
         mentioned=tuple(mentioned) if any(act.action == "edited" for act in acts) else (),
-        is_decline=not acts,
+        is_decline=edited.is_decline and not acts,
+        admins=tuple(admins),
     )
     return msgspec.json.encode(note).decode()
 

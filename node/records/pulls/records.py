@@ -342,6 +342,8 @@ class Pull(_Record, frozen=True):
     """The groups from which a review is requested."""
     asked_owners: tuple[str, ...] = ()
     """The code owners who have been asked for a review. Each is asked only once."""
+    told_admins: tuple[str, ...] = ()
+    """The admins who have been told that it waits for them, because its author is gone."""
     reviews: tuple[Review, ...] = ()
     readings: tuple[Reading, ...] = ()
     comments: tuple[CommentEntry, ...] = ()

@@ -21,6 +21,7 @@ from node.service.pulls.approvals.former_bases import FormerBases
 from node.service.pulls.approvals.makers import CredentialMakers
 from node.service.pulls.approvals.pushers import Pushers
 from node.service.pulls.approvals.readings import Readings
+from node.service.pulls.attention.abandoned import AbandonedPulls
 from node.service.pulls.attention.facts import Attention
 from node.service.pulls.attention.inbox import Inbox
 from node.service.pulls.attention.open_pulls import OpenPulls
@@ -75,6 +76,7 @@ class PullService:
     queue: QueueRunner
     report: ReviewReport
     attention: Attention
+    abandoned: AbandonedPulls
     inbox: Inbox
     keeper: CommitKeeper
 
@@ -132,6 +134,7 @@ def pull_service(
         queue=QueueRunner(env, storage, cluster, steps, access),
         report=ReviewReport(history, store, RuleHistory(history, old_records, reads, access)),
         attention=attention,
+        abandoned=AbandonedPulls(env, storage, cluster, reads, reader, writer, attention, access),
         inbox=Inbox(cluster, open_pulls, access, reads.limiter),
         keeper=CommitKeeper(env, storage, replicas, reads, contents, metadata, store, turns),
     )

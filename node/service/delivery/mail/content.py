@@ -46,6 +46,7 @@ _WHY = {
     Reason.MENTIONED: "you were mentioned",
     Reason.GROUP_MENTIONED: "your group was mentioned",
     Reason.ANSWERED: "you have written in this thread",
+    Reason.AUTHOR_GONE: "you are an admin of this repository",
 }
 _HTML_START = '<!DOCTYPE html>\n<html lang="en"><body style="font-family:sans-serif">'
 _QUOTE_STYLE = (
@@ -118,6 +119,9 @@ def _story(waiting: WaitingMail, pull: Pull, texts: Sequence[Comment], name: str
         moved = f"The base of {name} is now {pull.base}"
         return _Story(f"{moved}, so your approval no longer counts.", "merge")
 
+    if notice.reason is Reason.AUTHOR_GONE:
+        gone = f"{name} waits for you, because {pull.author} can no longer write there."
+        return _Story(f"{gone} Request a review, merge it, or close it.", "waiting")
     if notice.reason is Reason.DECLINED:
         return _of_decline(by, pull, name)
     if notice.reason in (Reason.REQUESTED, Reason.GROUP_REQUESTED):

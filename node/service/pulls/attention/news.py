@@ -57,7 +57,7 @@ class PullNewsReader:
                 found += [each async for each in self._of_statuses(register, request)]
                 found += [each async for each in self._of_deletions(register, request)]
                 with suppress(PullAbsent):
-                    found += await self._of_decline(register, request)
+                    found += await self._without_acts(register, request)
         return [each for each in found if each.notices]
 
     async def texts(
@@ -127,14 +127,16 @@ class PullNewsReader:
             notices += [each._replace(by=by) for each in mentions]
         return notices
 
-    async def _of_decline(self, register: Register, request: Request) -> list[Told]:
+    async def _without_acts(self, register: Register, request: Request) -> list[Told]:
         note = notes.of(request)
-        if note is None or not note.is_decline:
+        if note is None or not (note.is_decline or note.admins):
             return []
         pull = (await self._reader.get(register, note.number)).pull
         by = client_of(request.actor) or request.actor
         identifier = f"{register.repository} {request.txn} {pull.number}"
         news = News(identifier, pull.number, request.at_ms, by, note)
+        if note.admins:
+            return [Told(news, pull, attention.of_abandonment(note.admins))]
         return [Told(news, pull, attention.of_decline(pull, by))]
 
     async def _of_deletions(self, register: Register, request: Request) -> AsyncIterator[Told]:

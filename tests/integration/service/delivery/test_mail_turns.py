@@ -6,6 +6,7 @@ from node.records.pulls.mentions import MENTIONS_MAX
 from node.service.pulls.attention import mentions
 from tests.integration.service.delivery.post import mailing, say, shorten_pauses
 from tests.support.github import WEB
+from tests.support.in_process.runtime import A, B, C
 from tests.support.merge_queue import Queue
 from tests.support.page_forms import visit
 from tests.support.waiting import until
@@ -167,3 +168,25 @@ async def test_the_author_learns_whether_a_review_was_withdrawn_or_dismissed(tmp
         await getattr(t, by)("PUT", f"pulls/1/reviews/{review['id']}/dismissals", {"message": "No"})
         assert (await post.news())["bob"] == [f"{by} {verb} a review of {WEB}#1."]
         assert f"{by} {verb} a review" in await list_of(t, "bob")
+
+
+async def test_the_admins_are_told_once_when_a_pull_request_begins_to_wait_for_them(tmp_path):
+    async def news():
+        for box in post.cluster.boxes.values():
+            await box.service.access.try_refresh()
+            await box.service.pulls.abandoned.job.run_until_idle()
+        return await post.news()
+
+    told = f"{WEB}#1 waits for you, because bob can no longer write there."
+    told += " Request a review, merge it, or close it."
+    async with mailing(tmp_path, (A, B, C)) as (t, post):
+        await t.propose("topic")
+        assert await news() == {}
+        await t.site.edit({"bob": {"disabled": True}})
+        assert await news() == {"ada": [told]}
+        assert await news() == {}
+
+        await t.ada("POST", "pulls/1/requested_reviewers", {"reviewers": ["carol"]}, 201)
+        assert (await news()).keys() == {"carol"}
+        await t.review(1)
+        assert await news() == {"ada": [told]}

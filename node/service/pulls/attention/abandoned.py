@@ -1,0 +1,104 @@
+"""Tells the admins of a pull request that has begun to wait for them (``last_resort.py``).
+
+That usually follows from a change of rights, whereas mail follows a repository's history. So the
+cluster writes into the record whom it waits for, and that write's note causes the mail. Every voter
+looks, and all but the first find nothing to write.
+"""
+
+from contextlib import suppress
+
+from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.common.jobs import Periodic
+from node.common.ports.errors import Busy, NodeError
+from node.common.ports.journal import Held
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.features import Feature
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.records.access.rules import Credential, Right
+from node.records.catalog.mail import mail_since_ms
+from node.records.pulls import people
+from node.records.pulls.attention import Reason
+from node.records.pulls.edits import Edited
+from node.records.pulls.last_resort import turn_of
+from node.service.access.authorizer import Access
+from node.service.pulls.attention.facts import Attention
+from node.service.pulls.attention.open_pulls import REPOSITORIES_MAX
+from node.service.pulls.reads import PullReader
+from node.service.pulls.store import OPEN_REFS, Stored
+from node.service.pulls.writes import Attempt, Caller, PullWriter
+from node.service.read.reads import Consistency, Reads
+
+ROUND_S = 60.0
+
+
+class AbandonedPulls:
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        reads: Reads,
+        reader: PullReader,
+        writer: PullWriter,
+        attention: Attention,
+        access: Access,
+    ) -> None:
+        self.job = Periodic("abandoned_pulls", self._round, every_s=ROUND_S, only_if=self._is_on)
+        self._me = env.config.me
+        self._journal = storage.journal
+        self._catalog = cluster.catalog
+        self._reads = reads
+        self._reader = reader
+        self._writer = writer
+        self._attention = attention
+        self._access = access
+        self._examined: dict[RepoId, object] = {}
+        """A repository is examined again only after it, or the rights, have changed."""
+
+    def _is_on(self) -> bool:
+        state = self._access.state
+        has_mail = bool(mail_since_ms(state.lists)) and self._access.known
+        return has_mail and Feature.WAITING_REASONS.allowed_at(state.level)
+
+    async def _round(self) -> None:
+        examined: dict[RepoId, object] = {}
+        for row in await self._journal.with_open_pulls(REPOSITORIES_MAX):
+            versions = row.position, self._catalog.version
+            with suppress(NodeError):
+                if self._examined.get(row.repository) != versions and self._is_mine(row):
+                    await self._examine(RepositoryName.parse(row.repository))
+                examined[row.repository] = versions
+        self._examined = examined
+
+    def _is_mine(self, row: Held) -> bool:
+        state = self._access.state
+        is_voter = row.voters is not None and self._me in row.voters.nodes
+        is_active = state.lists.is_live(row.repository)
+        return is_voter and is_active and not state.repository(row.repository).archived
+
+    async def _examine(self, name: RepositoryName) -> None:
+        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> None:
+            edited.change(told_admins=await self._admins(attempt.register, stored))
+
+        register = await self._reads.read(name, Consistency.LOCAL)
+        caller = Caller(name, Credential(operator=self._me), is_cluster=True)
+        store = self._reader.store
+        for each in await store.load(register, await store.entries(register, OPEN_REFS)):
+            pull = each.pull
+            if not pull.told_admins and people.may_write(self._access.state, pull.author, name.key):
+                continue
+            stored = await self._reader.with_tips(register, each)
+            if await self._admins(register, stored) == pull.told_admins:
+                continue
+            written = await self._writer.edit(
+                caller, Right.WRITE, pull.number, change, finds_pushers=False
+            )
+            if written.outcome and written.outcome.kind is not OutcomeKind.COMMITTED:
+                raise Busy(written.outcome.reason)
+
+    async def _admins(self, register: Register, stored: Stored) -> tuple[str, ...]:
+        (unanswered,) = await self._attention.unanswered(register, [stored])
+        notices = turn_of(self._access.state, register.repository, unanswered).last_resort
+        return tuple(each.name for each in notices if each.reason is Reason.AUTHOR_GONE)
