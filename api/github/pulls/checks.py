@@ -9,7 +9,7 @@ from node.records.pulls.records import branch_ref
 from node.service.github.values import Json, timestamp
 from node.service.metadata import statuses
 from node.service.metadata.summary import Summarizer
-from node.service.pulls.checks import Check, checks_of, must_be_up_to_date, state_of
+from node.service.pulls.checks import ShownCheck, checks_of, must_be_up_to_date, state_of
 
 
 async def show(req: ApiRequest) -> Response:
@@ -36,7 +36,7 @@ async def show(req: ApiRequest) -> Response:
     )
 
 
-def _shown(check: Check) -> Json:
+def _shown(check: ShownCheck) -> Json:
     status = check.status
     return {
         "context": check.context,

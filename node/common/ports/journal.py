@@ -144,7 +144,7 @@ class Feed(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class JournalOwner:
     """The owner of this journal. A node id is bound to one journal (uuid) and one key."""
 
     node: NodeId
@@ -212,7 +212,7 @@ class Journal(Protocol):
     """
 
     @property
-    def identity(self) -> Identity: ...
+    def identity(self) -> JournalOwner: ...
 
     @property
     def epochs(self) -> Epochs: ...

@@ -59,7 +59,7 @@ class Act(Struct, frozen=True, array_like=True, omit_defaults=True):
 
 
 class Note(Struct, frozen=True, omit_defaults=True):
-    """The acts of one write, in order, and how that write has left the request."""
+    """The acts of one write, in order, and how that write has left the pull request."""
 
     number: int
     acts: tuple[Act, ...]
@@ -86,7 +86,7 @@ class Note(Struct, frozen=True, omit_defaults=True):
 
     @property
     def was_open(self) -> bool:
-        """Whether the request was open before this write."""
+        """Whether the pull request was open before this write."""
         actions = {act.action for act in self.acts}
         if actions & {"opened", "reopened"}:
             return False

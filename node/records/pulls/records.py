@@ -1,7 +1,8 @@
 """The stored records of pull requests, and their limits.
 
-Only what people have said or done is stored. An open request's head is its branch, and whether an
-approval counts is computed when somebody asks. Accounts are stored under their names of that time.
+Only what people have said or done is stored. An open pull request's head is its branch, and whether
+an approval counts is computed when somebody asks. Accounts are stored under their names of that
+time.
 """
 
 from typing import Literal
@@ -18,16 +19,17 @@ OPEN_MAX = 1000
 """How many requests of one repository may be open."""
 NUMBER_MAX = 10**9
 COMMENTS_MAX = 1000
-"""How many comments and texts of reviews one request may have."""
+"""How many comments and texts of reviews one pull request may have."""
 COMMENTS_BYTES_MAX = 4 * 1024**2
 REVIEWS_MAX = 500
 VERDICTS_RESERVED = 100
-"""So many of a request's reviews are kept for verdicts, because readers can write the others."""
+"""So many of a pull request's reviews are kept for verdicts, because readers can write the
+others."""
 REVIEWERS_MAX = 15
 IDS_PER_REQUEST = 10**6
-"""The ID of a review or a comment begins with its request's number, so it needs no index."""
+"""The ID of a review or a comment begins with its pull request's number, so it needs no index."""
 RECEIPTS_MAX = 100
-"""How many of its latest writes with a key a request remembers."""
+"""How many of its latest writes with a key a pull request remembers."""
 INTENTS_MAX = 100
 """How many pull requests of one repository may wait for an automatic merge."""
 DEPARTURES_MAX = 20
@@ -163,7 +165,8 @@ class Receipt(Struct, frozen=True, array_like=True):
 
     key: str
     id: int
-    """The first review or comment that the write has made. Otherwise it names only the request."""
+    """The first review or comment that the write has made. Otherwise it names only the pull
+    request."""
 
     @property
     def number(self) -> int:
@@ -171,7 +174,7 @@ class Receipt(Struct, frozen=True, array_like=True):
 
 
 class CommentEntry(Struct, frozen=True, array_like=True):
-    """What a request's own record knows about one of its comments."""
+    """What a pull request's own record knows about one of its comments."""
 
     id: int
     kind: Literal["conversation", "line", "review"]
@@ -208,18 +211,18 @@ class Evidence(_Record, frozen=True):
     """The credential, as in the repository's history."""
     method: Method
     commit: Oid
-    """The base branch's new tip. Its former tip is the request's ``base_oid``."""
+    """The base branch's new tip. Its former tip is the pull request's ``base_oid``."""
     approvers: tuple[str, ...] = ()
     """The accounts whose approvals counted."""
     statuses: tuple[CountedStatus, ...] = ()
     """The latest statuses of the head, or of the candidate: those that a rule required, and then
     the others."""
     approvals_required: int | None = None
-    """The highest number that a rule demanded, or ``None`` if no rule demanded a request."""
+    """The highest number that a rule demanded, or ``None`` if no rule demanded a pull request."""
     exempt: bool = False
     """Whether the approvals fell short, and a rule's ``skip_review`` allowed that."""
     title: str = ""
-    """The title at the merge. It is copied here when the request gets another."""
+    """The title at the merge. It is copied here when the pull request gets another."""
     owners: tuple[OwnedPaths, ...] = ()
     asked_by: str = ""
     """The account that had asked for an automatic merge. It is empty after a direct merge."""
@@ -320,7 +323,8 @@ class Pull(_Record, frozen=True):
     """``head`` and ``base`` are the short names of branches."""
     head_oid: Oid
     base_oid: Oid
-    """The tips at the latest write. They count once the request is closed, or a branch is gone."""
+    """The tips at the latest write. They count once the pull request is closed, or a branch is
+    gone."""
     created_ms: int
     updated_ms: int
     state: State = "open"
@@ -328,7 +332,8 @@ class Pull(_Record, frozen=True):
     draft: bool = False
     closed_ms: int = 0
     pushers: tuple[str, ...] = ()
-    """Who has brought commits into the request. With a repository's credential comes its maker."""
+    """Who has brought commits into the pull request. With a repository's credential comes its
+    maker."""
     pushed_oid: Oid | None = None
     """The tip up to which ``pushers`` is complete. Later pushes are in the repository's history."""
     updaters: tuple[str, ...] = ()
@@ -351,9 +356,9 @@ class Pull(_Record, frozen=True):
     done: tuple[Done, ...] = ()
     receipts: tuple[Receipt, ...] = ()
     last_id: int = 0
-    """How many IDs the request has given to reviews and comments."""
+    """How many IDs the pull request has given to reviews and comments."""
     size: Size = Size()
-    """The size of the change, which is stored when the request is closed."""
+    """The size of the change, which is stored when the pull request is closed."""
     evidence: Evidence | None = None
     visibility: Visibility = "private"
     """The repository's, at the latest write that found ``head_oid`` on the branch. Once the branch
@@ -409,9 +414,9 @@ class Summary(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False
 
 class Counter(_Record, frozen=True):
     last: int = 0
-    """The highest number that was given to a request, here or at the source of an import."""
+    """The highest number that was given to a pull request, here or at the source of an import."""
     revision: int = 0
-    """Increased by every write that gives a pair of branches an open request. Two such writes
+    """Increased by every write that gives a pair of branches an open pull request. Two such writes
     therefore conflict, and cannot both take the same pair."""
     skipped: int = 0
     """How many numbers an import has left unused."""
@@ -432,5 +437,5 @@ def branch_ref(name: str) -> RefName:
 
 
 def number_of_id(identifier: int) -> int:
-    """Returns the number of the request that has this review or comment."""
+    """Returns the number of the pull request that has this review or comment."""
     return identifier // IDS_PER_REQUEST

@@ -60,7 +60,7 @@ class NewReview:
     fork: str | None = None
     """The commit that ``head`` was compared with. The default is the present merge base."""
     base: str | None = None
-    """The base branch that was shown. An approval is refused if the request has another."""
+    """The base branch that was shown. An approval is refused if the pull request has another."""
 
 
 class Reviewed(NamedTuple):
@@ -208,7 +208,7 @@ class Reviews:
         self, caller: Caller, number: int, identifier: int, reason: str
     ) -> Written[Reviewed]:
         """An admin dismisses a verdict, or its author withdraws it. No limit prevents that, and a
-        closed request allows it, because it can be reopened and merged at any time.
+        closed pull request allows it, because it can be reopened and merged at any time.
         The reason becomes a comment in the conversation."""
         if not reason.strip() or len(reason) > REASON_LENGTH_MAX:
             raise EditRefused(

@@ -5,13 +5,13 @@
     pulls/closed/3f     an index of the others, which takes them in blocks of consecutive numbers
     pulls/open/intents  the requests that wait for an automatic merge, in the order of their queues
 
-Everything is a commit whose message holds JSON. An index has its requests as parents. A request has
-its comments, and the Git commits that it keeps (``keeper.py``). No commit has its
+Everything is a commit whose message holds JSON. An index has its pull requests as parents. A
+request has its comments, and the Git commits that it keeps (``keeper.py``). No commit has its
 predecessor as a parent, so a replaced text is unreachable at once.
 
 Commits are read one by one and on demand, so an operation never reads requests that it does not
-concern, and the open ones are found without the closed ones. An empty index of open requests has no
-ref, so the journal finds the repositories that have any.
+concern, and the open ones are found without the closed ones. An empty index of open pull requests
+has no ref, so the journal finds the repositories that have any.
 """
 
 import asyncio
@@ -45,7 +45,7 @@ CLOSED_INDEXES = 256
 BLOCK = 32
 """How many consecutive numbers share an index, so that recent requests need few of them."""
 INDEXED_MAX = 1024
-"""The limit on one index. A repository can thus keep about 260,000 closed requests."""
+"""The limit on one index. A repository can thus keep about 260,000 closed pull requests."""
 READ_AT_ONCE = 256
 CACHE_BYTES_MAX = 12 * 1024**2
 _BYTES_PER_BYTE = 3
@@ -60,7 +60,7 @@ CLOSED_REFS = tuple(RefName(f"{PULLS_PREFIX}closed/{each:02x}") for each in rang
 class Entry(NamedTuple):
     summary: Summary
     oid: Oid
-    """The commit with the request's record."""
+    """The commit with the pull request's record."""
 
 
 @dataclass(frozen=True, slots=True)

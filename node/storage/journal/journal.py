@@ -47,7 +47,7 @@ from node.common.ports.journal import (
     Committed,
     DatedPage,
     Held,
-    Identity,
+    JournalOwner,
     KeySearch,
     Loaded,
     TransactionRecord,
@@ -121,7 +121,7 @@ class SqliteJournal:
     def __init__(
         self,
         data_dir: Path,
-        identity: Identity,
+        identity: JournalOwner,
         connection: sqlite3.Connection,
         lock: DataDirectoryLock,
         *,
@@ -258,7 +258,7 @@ class SqliteJournal:
             raise
 
     @property
-    def identity(self) -> Identity:
+    def identity(self) -> JournalOwner:
         if self._identity.incarnation != self.epochs.epoch.incarnation:
             self._identity = replace(self._identity, incarnation=self.epochs.epoch.incarnation)
         return self._identity

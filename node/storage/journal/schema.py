@@ -22,7 +22,7 @@ from node.common.ports.errors import (
     StorageError,
     UnsupportedEnvironment,
 )
-from node.common.ports.journal import Identity
+from node.common.ports.journal import JournalOwner
 from node.migrations.first_journal import NEW_FORMAT, Schema, migrate
 from node.migrations.journal_formats import OLD_FORMATS, old_schema
 from node.protocol.model.ids import NodeId
@@ -160,7 +160,7 @@ CREATE INDEX refs_of_open_pulls ON refs (repository) WHERE {IS_OPEN_PULLS_REF};
 
 def open_database(
     data_dir: Path, node: NodeId, cluster: str, scope: Scope = Scope.WHOLE
-) -> tuple[sqlite3.Connection, Identity]:
+) -> tuple[sqlite3.Connection, JournalOwner]:
     """Checks the journal, or creates it if it is missing, and returns the writer's connection. The
     caller must hold the data directory's lock. ``scope`` says which pages are checked.
 
@@ -281,7 +281,7 @@ def sync_directory(path: Path) -> None:
         os.close(descriptor)
 
 
-def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, scope: Scope) -> Identity:
+def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, scope: Scope) -> JournalOwner:
     (mode,) = connection.execute("PRAGMA journal_mode = WAL").fetchone()
     tables = {
         name
@@ -364,7 +364,7 @@ def _create(connection: sqlite3.Connection, node: NodeId, cluster: str) -> None:
     connection.execute("COMMIT")
 
 
-def _identity(connection: sqlite3.Connection, node: NodeId, cluster: str) -> Identity:
+def _identity(connection: sqlite3.Connection, node: NodeId, cluster: str) -> JournalOwner:
     (schema,) = connection.execute("SELECT schema FROM identity").fetchone() or (None,)
     if schema not in _known_formats() and not _flipped(connection):
         raise JournalRefused(
@@ -388,7 +388,7 @@ def _identity(connection: sqlite3.Connection, node: NodeId, cluster: str) -> Ide
             f"the journal belongs to cluster {home!r}, not to {cluster!r}; "
             "check cluster and data_dir"
         )
-    return Identity(node, cluster, journal, incarnation)
+    return JournalOwner(node, cluster, journal, incarnation)
 
 
 def _flipped(connection: sqlite3.Connection) -> bool:

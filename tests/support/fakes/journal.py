@@ -26,7 +26,7 @@ from node.common.ports.journal import (
     Committed,
     DatedPage,
     Held,
-    Identity,
+    JournalOwner,
     KeySearch,
     Loaded,
     TransactionRecord,
@@ -90,7 +90,7 @@ class MemoryJournal:
         journal: str = "",
     ) -> None:
         """``journal`` is the journal's UUID, which distinguishes two journals of one node."""
-        self._identity = Identity(node, cluster, journal or f"journal-of-{node}", 1)
+        self._identity = JournalOwner(node, cluster, journal or f"journal-of-{node}", 1)
         self.levels = MemoryLevels(self._turn)
         self.epochs = MemoryEpochs(
             self._identity.journal, self._records, self._turn, self._forget, self.reset_feed
@@ -152,7 +152,7 @@ class MemoryJournal:
         return None
 
     @property
-    def identity(self) -> Identity:
+    def identity(self) -> JournalOwner:
         return replace(self._identity, incarnation=self.epochs.epoch.incarnation)
 
     def crash(self) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from node.cli.backup.folder.backup_set import Backup, BackupSet
 from node.cli.backup.folder.notes import Notes
 from node.cli.backup.restore import hooks
-from node.cli.backup.restore.identity import Identity, Relation, is_from
+from node.cli.backup.restore.identity import Relation, RepositoryMatcher, is_from
 from node.cli.backup.restore.saved_rights import SavedRights
 from node.cli.backup.source import Source
 from node.cli.client.patches import as_stored, difference, possible_of
@@ -25,7 +25,7 @@ class Comparison:
         source: Source,
         folder: BackupSet,
         backup: Backup,
-        identity: Identity,
+        identity: RepositoryMatcher,
         saved: SavedRights,
         *,
         same: bool,

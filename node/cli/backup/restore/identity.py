@@ -89,7 +89,7 @@ def _shares_keys(backup: Backup, source: Source) -> bool:
     )
 
 
-class Identity:
+class RepositoryMatcher:
     """Methods raise ``CommandError``, ``NodeSilent`` and ``Damaged``."""
 
     def __init__(self, source: Source, folder: BackupSet) -> None:

@@ -27,7 +27,7 @@ from node.cli.backup.folder.backup_set import Backup, BackupSet, Damaged, backup
 from node.cli.backup.folder.objects import lists_in, objects_of
 from node.cli.backup.folder.proof import value_of
 from node.cli.backup.prune.retention import complete_copy
-from node.cli.backup.restore.identity import CONTINUING, Identity, Origin, Relation
+from node.cli.backup.restore.identity import CONTINUING, Origin, Relation, RepositoryMatcher
 from node.cli.backup.restore.omissions import relations
 from node.cli.backup.restore.protection import other_run, unfinished_restore
 from node.cli.backup.restore.pull_commits import unreached_commits
@@ -107,7 +107,7 @@ class Rebuild:
         folder: BackupSet,
         backup: Backup,
         order: Order,
-        identity: Identity,
+        identity: RepositoryMatcher,
         rights: Rights,
         report: Report,
         reporter: Reporter,

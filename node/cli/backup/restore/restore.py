@@ -20,7 +20,7 @@ from node.cli.backup.folder.choice import number_at
 from node.cli.backup.folder.notes import Notes
 from node.cli.backup.folder.opening import reading
 from node.cli.backup.restore import progress
-from node.cli.backup.restore.identity import CONTINUING, Identity, is_from
+from node.cli.backup.restore.identity import CONTINUING, RepositoryMatcher, is_from
 from node.cli.backup.restore.later_backups import LaterBackups
 from node.cli.backup.restore.owners import Owners
 from node.cli.backup.restore.rebuild import Rebuild, is_system
@@ -128,7 +128,7 @@ class RestoreRun:
         self._review = review
         self._consent = consent
         self._any_backup = any_backup
-        self._identity = Identity(source, folder)
+        self._identity = RepositoryMatcher(source, folder)
         continues = not (order.only or order.accounts) and progress.is_unfinished(
             source, None if any_backup else order.number
         )

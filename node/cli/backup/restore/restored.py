@@ -12,7 +12,7 @@ from math import inf
 from typing import NamedTuple
 
 from node.cli.backup.folder.backup_set import Backup, BackupSet, Creation
-from node.cli.backup.restore.identity import Identity
+from node.cli.backup.restore.identity import RepositoryMatcher
 from node.cli.backup.restore.owners import Owners
 from node.cli.backup.source import Source, creation_in
 from node.cli.client.copies import all_copies
@@ -56,7 +56,7 @@ class RestoredRepositories:
         self,
         source: Source,
         folder: BackupSet,
-        identity: Identity,
+        identity: RepositoryMatcher,
         only: Sequence[str],
         *,
         with_deleted: bool,

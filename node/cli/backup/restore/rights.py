@@ -32,7 +32,7 @@ from node.cli.backup.folder.backup_set import Backup, BackupSet
 from node.cli.backup.folder.keys import has_keys
 from node.cli.backup.restore import hooks
 from node.cli.backup.restore.comparison import Comparison
-from node.cli.backup.restore.identity import Identity, is_from
+from node.cli.backup.restore.identity import RepositoryMatcher, is_from
 from node.cli.backup.restore.later_backups import Closed
 from node.cli.backup.restore.missing_rights import MissingRights
 from node.cli.backup.restore.omissions import losses, omissions
@@ -77,7 +77,7 @@ class Rights:
         source: Source,
         folder: BackupSet,
         backup: Backup,
-        identity: Identity,
+        identity: RepositoryMatcher,
         *,
         closed: Closed | None = None,
         restored: RestoredRepositories | None = None,

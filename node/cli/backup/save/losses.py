@@ -19,7 +19,7 @@ from itertools import chain
 
 from node.cli.backup.folder.backup_set import Backup, BackupSet, Damaged, Lineage, OnlyCopy, Reason
 from node.cli.backup.folder.proof import value_of
-from node.cli.backup.restore.identity import CONTINUING, Identity, Relation
+from node.cli.backup.restore.identity import CONTINUING, Relation, RepositoryMatcher
 from node.cli.backup.restore.protection import unfinished_restore
 from node.cli.backup.restore.remainder import remainder, wanted_of
 from node.cli.backup.restore.rights import Rights
@@ -57,7 +57,7 @@ class Losses:
         self._lineage = succession.lineage or Lineage()
         self._succession = succession
         self._superseded = set(succession.superseded)
-        self._identity = Identity(source, folder)
+        self._identity = RepositoryMatcher(source, folder)
         self._backup = lru_cache(2)(folder.backup)
         self._homes = lru_cache(2)(self._homes_in)
         self._found: list[OnlyCopy] = []

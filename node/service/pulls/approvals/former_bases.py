@@ -1,7 +1,7 @@
 """Finds out whether a commit could be read in a smaller diff, before its base changed or moved.
 
 An approval through the API names only its commit, whose diff its author may have read at any time.
-The repository's history shows which bases the request has had, and where they have been.
+The repository's history shows which bases the pull request has had, and where they have been.
 """
 
 from collections import defaultdict
@@ -30,7 +30,7 @@ _OPENING = (notes.Act("pull_request", "opened"),)
 
 
 class _Write(NamedTuple):
-    """A write to the request that has changed its base, or has added a review."""
+    """A write to the pull request that has changed its base, or has added a review."""
 
     version: int
     base: str
@@ -124,8 +124,9 @@ class FormerBases:
     async def _add_shown(
         self, forks: _Forks, register: Register, pull: Pull, head: Oid, earlier: Review | None
     ) -> None:
-        """Adds the merge bases with which the request has shown this head. A branch can contain a
-        commit and drop its change. Once the base has that commit, the same head undoes it."""
+        """Adds the merge bases with which the pull request has shown this head. A branch can
+        contain a commit and drop its change. Once the base has that commit, the same head undoes
+        it."""
         writes = await self._writes(register, pull)
         for at, write in enumerate(writes):
             if earlier and write.review == earlier.id:
@@ -142,8 +143,8 @@ class FormerBases:
     async def _tips_below(
         self, register: Register, pull: Pull, head: Oid, writes: Sequence[_Write]
     ) -> dict[str, list[Oid]]:
-        """Returns the tips of each base, newest first, while the request's branch was at ``head``.
-        A base that is deleted gives way to the next one before any write shows that."""
+        """Returns the tips of each base, newest first, while the pull request's branch was at
+        ``head``. A base that is deleted gives way to the next one before any write shows that."""
         bases = [*(each.base for each in writes), pull.base]
         names = {branch_ref(name): name for name in (*bases, pull.head)}
         tips = {name: tip_of(register, name) or ZERO_OID for name in names.values()}
@@ -163,7 +164,8 @@ class FormerBases:
         return {name: list(oids) for name, oids in found.items()}
 
     async def _writes(self, register: Register, pull: Pull) -> Sequence[_Write]:
-        """Returns them oldest first, from the opening of the request if the history has that."""
+        """Returns them oldest first, from the opening of the pull request if the history has
+        that."""
         key = register.repository, register.deleted_at_version, pull.number
         version = register.position.version
         searched_to, earlier = self._searches.get(key, (0, ()))
@@ -265,7 +267,8 @@ async def covered_by(
 async def adds_commits(
     commits: Commits, register: Register, pull: Pull, head: Oid, tips: Collection[Oid]
 ) -> bool:
-    """Whether the request may have commits that it did not have with a base at one of ``tips``."""
+    """Whether the pull request may have commits that it did not have with a base at one of
+    ``tips``."""
     try:
         for tip in tips:
             for fork in (await commits.compare(register, tip, head)).forks:

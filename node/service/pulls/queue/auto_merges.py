@@ -17,7 +17,7 @@ from node.records.pulls.intents import Why
 from node.records.pulls.records import INTENTS_MAX, Candidate, Departure, Intent, Pull, Slot
 from node.records.pulls.requirements import Unmet
 from node.service.metadata.records import Status
-from node.service.pulls.checks import Check, must_be_up_to_date
+from node.service.pulls.checks import ShownCheck, must_be_up_to_date
 from node.service.pulls.merging import MergeOptions, check_expected, checked
 from node.service.pulls.queue.candidates import Candidates
 from node.service.pulls.queue.intent_checks import IntentChecks
@@ -37,7 +37,7 @@ class Progress:
     """How many entries that queue has."""
     earlier: Sequence[int] = ()
     """The numbers of the entries before it."""
-    checks: Sequence[Check] = ()
+    checks: Sequence[ShownCheck] = ()
     """The statuses of the candidate, and the required ones that it lacks."""
     has_passed: bool = False
     has_failed: bool = False

@@ -36,7 +36,7 @@ from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.summary import Summarizer
 from node.service.pulls.attention.announcements import note_for
 from node.service.pulls.attention.facts import FAILED
-from node.service.pulls.checks import Check, checks_of
+from node.service.pulls.checks import ShownCheck, checks_of
 from node.service.pulls.merging import HookOutput, has_lost_a_race
 from node.service.pulls.reads import tip_of
 from node.service.pulls.store import PullStore, Stored
@@ -168,7 +168,7 @@ class Candidates:
 
     async def checks(
         self, register: Register, candidate: Candidate, rules: Sequence[Rule]
-    ) -> list[Check]:
+    ) -> list[ShownCheck]:
         found = await self._statuses.of(register, candidate.commit, candidate.after_status)
         return checks_of(Summarizer(self._access, register.repository)(found), rules)
 

@@ -31,7 +31,7 @@ from node.common.ports.errors import (
     StorageError,
     UnsupportedEnvironment,
 )
-from node.common.ports.journal import Identity
+from node.common.ports.journal import JournalOwner
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.incarnations import FIRST
@@ -58,7 +58,7 @@ log = structlog.get_logger()
 
 def open_checked(
     data_dir: Path, node: NodeId, cluster: str, lost: str, scope: Scope
-) -> tuple[sqlite3.Connection, Identity]:
+) -> tuple[sqlite3.Connection, JournalOwner]:
     """Like ``open_database``, but recovers from damage.
     If writes are known to be missing, ``lost`` gives the reason."""
     connection, identity = _open_checked(data_dir, node, cluster, scope)
@@ -126,7 +126,7 @@ def _earlier_use(db: sqlite3.Connection, data_dir: Path) -> str:
 
 def _open_checked(
     data_dir: Path, node: NodeId, cluster: str, scope: Scope
-) -> tuple[sqlite3.Connection, Identity]:
+) -> tuple[sqlite3.Connection, JournalOwner]:
     try:
         check_header(data_dir / FOLDER_NAME / FILE_NAME)
         check_files(data_dir, data_dir / FOLDER_NAME / FILE_NAME)

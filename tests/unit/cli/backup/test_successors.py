@@ -25,7 +25,7 @@ def test_successors_are_found_without_reading_the_whole_list_for_each_repository
     monkeypatch.setattr(identity, "all_copies", lambda *_, **__: listed)
     asked = Mock(wraps=may_succeed)
     monkeypatch.setattr(identity, "may_succeed", asked)
-    found = identity.Identity(Mock(), Mock())
+    found = identity.RepositoryMatcher(Mock(), Mock())
     for name in names:
         expected = sorted(
             key for key, state in states.items() if state == "live" and may_succeed(key, name)
