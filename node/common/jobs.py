@@ -12,7 +12,6 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable
-from contextlib import suppress
 from math import inf
 from typing import override
 
@@ -75,14 +74,16 @@ class Job(ABC):
 
 
 class Periodic(Job):
-    """Calls ``work`` in rounds. ``work`` may return the pause before the next round, in place of
-    ``every_s``. A wake-up ends a pause, so an infinite pause waits for one.
+    """Calls ``work`` in rounds, with a pause of ``every_s`` after each. That may be a function, and
+    ``work`` may return another pause. A wake-up ends a pause, so an infinite pause waits for one.
 
     - ``first_s`` is the pause before the first round, by default ``every_s``.
     - ``prepare`` is called before that pause. After a bug, the job begins there again.
     - ``woken_by`` is an event that wakes the job. It is cleared when a round begins.
     - ``gather_s`` delays each round, so that it serves several wake-ups.
     - ``only_if`` skips a round if it returns false.
+    - ``rest_share`` follows each round with a rest of this multiple of its duration.
+    - ``on_error`` receives the ``expected`` errors. Without it, every error is a bug.
     - ``retry_s`` replaces the pause after an expected error. No wake-up ends it.
     """
 
@@ -91,26 +92,28 @@ class Periodic(Job):
         name: str,
         work: Callable[[], Awaitable[float | None]],
         *,
-        every_s: float = inf,
+        every_s: float | Callable[[], float] = inf,
         first_s: float | None = None,
         prepare: Callable[[], Awaitable[object]] | None = None,
         woken_by: asyncio.Event | None = None,
         gather_s: float = 0.0,
         only_if: Callable[[], bool] = lambda: True,
+        rest_share: float = 0.0,
         expected: Errors = NodeError,
-        on_error: Callable[[Exception], None] = lambda error: None,
+        on_error: Callable[[Exception], None] | None = None,
         retry_s: float | None = None,
     ) -> None:
         super().__init__(name)
-        self.last_error = ""
+        self.last_error: str | None = None
         """The expected error of the previous round, so that ``on_error`` can omit repetitions."""
         self._work = work
-        self._every_s = every_s
-        self._first_s = every_s if first_s is None else first_s
+        self._every_s = every_s if callable(every_s) else lambda: every_s
+        self._first_s = first_s
         self._prepare = prepare
         self._woken = woken_by or asyncio.Event()
         self._gather_s = gather_s
         self._only_if = only_if
+        self._rest_share = rest_share
         self._expected = expected
         self._on_error = on_error
         self._retry_s = retry_s
@@ -130,36 +133,48 @@ class Periodic(Job):
     async def _run(self) -> None:
         if self._prepare:
             await self._prepare()
-        pause_s = self._first_s
+        pause_s = self._every_s() if self._first_s is None else self._first_s
         while True:
-            if pause_s > 0:
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(None if pause_s == inf else pause_s):
-                        await self._woken.wait()
-            await asyncio.sleep(self._gather_s)
-
-            wanted_s = await self._round()
-            if wanted_s is None and self._retry_s is not None:
+            await self._pause(pause_s)
+            if self._gather_s:
+                await asyncio.sleep(self._gather_s)
+            began_at = _now()
+            pause_s = await self._round()
+            if self._rest_share:
+                await asyncio.sleep(self._rest_share * (_now() - began_at))
+            if self.last_error is not None and self._retry_s is not None:
                 await asyncio.sleep(self._retry_s)
-                wanted_s = 0.0
-            pause_s = self._every_s if wanted_s is None else wanted_s
+                pause_s = 0.0
 
-    async def _round(self) -> float | None:
-        """Returns the next pause, or None after an expected error."""
+    async def _pause(self, pause_s: float) -> None:
+        if pause_s <= 0 or self._woken.is_set():
+            await asyncio.sleep(0)  # a round may never yield to other tasks
+        elif pause_s == inf:
+            await self._woken.wait()
+        else:
+            timer = asyncio.get_running_loop().call_later(pause_s, self.wake)
+            try:
+                await self._woken.wait()
+            finally:
+                timer.cancel()
+
+    async def _round(self) -> float:
+        """Returns the next pause."""
         async with self._one_round:
             self._woken.clear()
-            if not self._only_if():
-                return self._every_s
+            pause_s = None
             try:
-                pause_s = await self._work()
+                if self._only_if():
+                    pause_s = await self._work()
+                    self.successes += 1
+                self.last_error = None
             except self._expected as error:
+                if self._on_error is None:
+                    raise
                 self.failures += 1
                 self._on_error(error)
                 self.last_error = str(error)
-                return None
-            self.successes += 1
-            self.last_error = ""
-            return self._every_s if pause_s is None else pause_s
+            return self._every_s() if pause_s is None else pause_s
 
 
 class WorkQueue[K: Hashable](Job):
@@ -326,6 +341,33 @@ class Loop(Job):
     @override
     async def _run(self) -> None:
         await self._work()
+
+
+class Supervisor:
+    """Knows the jobs that have been run, and reports their recent bugs."""
+
+    def __init__(self) -> None:
+        self._jobs: dict[str, Job] = {}
+
+    async def run(self, job: Job) -> None:
+        self._jobs[job.name] = job
+        await job.run()
+
+    @property
+    def problem(self) -> str:
+        """Describes the most recent bug for /health. It is empty if there was none recently."""
+        failed = [job for job in self._jobs.values() if job.bugs]
+        job = max(failed, key=lambda each: each.bug_at, default=None)
+        if job is None or _now() - job.bug_at >= SHOWN_S:
+            return ""
+        return (
+            f"internal error in the job {job.name}, {job.bugs} times since the start, "
+            f"see this node's log: {job.bug}"
+        )
+
+
+def ignore(error: Exception) -> None:
+    """An ``on_error`` for errors that are reported where they happen."""
 
 
 def _now() -> float:

@@ -7,33 +7,8 @@ from typing import Any
 
 import structlog
 
-from node.common.jobs import SHOWN_S, Job
-
 log = structlog.get_logger()
 INLINE_MAX = 1000
-
-
-class Supervisor:
-    """Knows the jobs that have been run, and reports their recent bugs."""
-
-    def __init__(self) -> None:
-        self._jobs: dict[str, Job] = {}
-
-    async def run(self, job: Job) -> None:
-        self._jobs[job.name] = job
-        await job.run()
-
-    @property
-    def problem(self) -> str:
-        """Describes the most recent bug for /health. It is empty if there was none recently."""
-        failed = [job for job in self._jobs.values() if job.bugs]
-        job = max(failed, key=lambda each: each.bug_at, default=None)
-        if job is None or asyncio.get_running_loop().time() - job.bug_at >= SHOWN_S:
-            return ""
-        return (
-            f"internal error in the job {job.name}, {job.bugs} times since the start, "
-            f"see this node's log: {job.bug}"
-        )
 
 
 class Tasks:

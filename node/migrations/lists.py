@@ -14,16 +14,17 @@ creation. No client is served until step 3, so no repository is created or delet
 The releases that create repositories without listing them cannot talk to this one (U5).
 """
 
-import asyncio
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from functools import partial
 
 import msgspec
 import structlog
 
+from node.cluster.peers.choice import Alive, acting_order, by_name
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.replicas import Replicas
+from node.common.backoff import Backoff
+from node.common.jobs import Periodic
 from node.common.ports.errors import NodeError, RepositoryAbsent
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.names import RepositoryName
@@ -48,8 +49,7 @@ from node.service.records.writer import RecordWriter
 
 PAGE = 1000
 """How many journal rows are added to the list in one write."""
-FIRST_PAUSE_S = 0.05
-PAUSE_S_MAX = 1.0
+RETRY = Backoff(0.05, 1.0)
 TURN_S = 1.0
 """The founders write in turn, because their writes would conflict. If the lists do not change, a
 founder waits this long for each one before it."""
@@ -79,13 +79,17 @@ class ListBuilder:
         self._reads = reads
         self._writer = writer
         self._gate = gate
-        self._changed = asyncio.Event()
         self._changed_at = env.clock.now()
+        self._pause_s = 0.0
+        self.job = Periodic(
+            "list_building", self._attempt, first_s=0, only_if=lambda: not storage.fence.refusal
+        )
+        """It never ends, because an operator may accept the loss of the lists."""
 
     def on_lists_changed(self) -> None:
         if not (self._gate.is_open and self._catalog.complete):
             self._changed_at = self._env.clock.now()
-            self._changed.set()
+            self.job.wake()
 
     def enter(self) -> None:
         self.on_lists_changed()
@@ -93,19 +97,8 @@ class ListBuilder:
     async def leave(self, reason: str) -> None:
         """Nothing has to stop, because each step checks the fence."""
 
-    async def run(self) -> None:
-        """Runs until cancelled, because an operator may accept the loss of the lists."""
-        pause_s = FIRST_PAUSE_S
-        while True:
-            self._changed.clear()
-            waits_for = "" if self._storage.fence.refusal else await self._attempt()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(pause_s if waits_for else None):
-                    await self._changed.wait()
-            pause_s = min(2 * pause_s, PAUSE_S_MAX)
-
-    async def _attempt(self) -> str:
-        """Opens or closes the gate. Returns what this node waits for, or an empty string."""
+    async def _attempt(self) -> float | None:
+        """Opens or closes the gate."""
         try:
             waits_for = "" if await self._has_lists() else await self._build()
         except NodeError as error:
@@ -115,7 +108,8 @@ class ListBuilder:
         elif waits_for != self._gate.waits_for:
             log.info("repositories not listed yet", reason=f"this node waits for {waits_for}")
             self._gate.close(waits_for)
-        return waits_for
+        self._pause_s = RETRY.after(self._pause_s)
+        return self._pause_s if waits_for else None
 
     async def _has_lists(self) -> bool:
         """Asks the journal too, because the catalog may take long to load."""
@@ -153,9 +147,8 @@ class ListBuilder:
     def _is_my_turn(self) -> bool:
         me = self._env.config.me
         late = self._late(self._catalog.lists)
-        silent = self._cluster.peers.silent
-        ahead = [node for node in late if node < me and node not in silent]
-        return me in late and self._env.clock.now() - self._changed_at >= TURN_S * len(ahead)
+        order = acting_order(self._cluster.peers, by_name, late, Alive.ANSWERS_QUERIES)
+        return me in order and self._env.clock.now() - self._changed_at >= TURN_S * order.index(me)
 
     # ------------------------------------------------------------ the writes
 

@@ -23,7 +23,8 @@ from node.cluster.replica.transfer.bucket_copies import BucketCopies
 from node.cluster.replica.transfer.file_copies import FileCopies
 from node.cluster.replica.transfer.moves import Transfers
 from node.common.fault_points import Faults
-from node.common.tasks import Supervisor, Tasks
+from node.common.jobs import Supervisor
+from node.common.tasks import Tasks
 from node.config import Config
 from node.records.catalog.restoration import has_taken_over
 from node.runtime.adapters import Adapters

@@ -9,6 +9,7 @@ Calls to later ones are listed in ``Runtime._subscribe``.
 import asyncio
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
+from math import inf
 
 import structlog
 
@@ -29,10 +30,6 @@ from node.service.pulls.attention.announcements import AnnouncedPulls
 from node.service.pulls.attention.news import PullNewsReader
 
 log = structlog.get_logger()
-
-JOURNAL_WATCH_S = 2.0
-"""The interval between checks that the journal's files still exist.
-Each transaction also checks this."""
 
 
 class Runtime:
@@ -266,11 +263,14 @@ class Runtime:
         yield from readings.of_hooks(self.hooks)
         yield from readings.of_mirrors(self.hooks)
         yield from readings.of_backups(self.admin.backups.reports())
+        yield from readings.of_jobs(self.jobs.values())
 
-    async def watch_journal(self) -> None:
+    async def check_journal(self) -> float | None:
+        """Abandons the journal if its files have vanished. No further check follows then."""
         journal = self.storage.journal
-        while not journal.gone:
-            await asyncio.sleep(JOURNAL_WATCH_S)
-            await journal.check_gone()
+        await journal.check_gone()
+        if not journal.gone:
+            return None
         if await self.membership.abandon_journal():
             self.journal_abandoned.set()
+        return inf

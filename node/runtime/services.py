@@ -180,7 +180,7 @@ class Administration:
             levels=levels,
             tasks=base.tasks,
         )
-        self.part_removal = PartRemoval(config.me, cluster, access, writer)
+        self.part_removal = PartRemoval(cluster, access, writer)
         self.token_removal = TokenRemoval(env, cluster, access, writer)
         self.cleanup = Cleanup(access, self.edits, cluster.peers)
         self.names = NameService(
@@ -217,9 +217,7 @@ class Administration:
         )
         self.outposts = Scheduler(env, storage, cluster, for_outposts)
 
-        self.hook_upkeep = HookUpkeep(
-            config.me, env.clock, cluster.peers, access, writer, migrate=migrated
-        )
+        self.hook_upkeep = HookUpkeep(env.clock, cluster.peers, access, writer, migrate=migrated)
 
         self.mail_switch = MailSwitch(cluster, access, writer, placement.hooks)
 

@@ -11,10 +11,11 @@ short    Less than ``free_bytes_min`` is free. The node refuses pushes, and vote
          fit. This state ends by itself when space is freed.
 """
 
-import asyncio
+from math import inf
 
 import structlog
 
+from node.common.jobs import Periodic
 from node.common.ports.journal import Journal
 from node.common.ports.objects import ObjectStore
 from node.config import Config
@@ -43,6 +44,8 @@ class Disk:
         self.free_bytes: int | None = None
         """The free disk space.
         The ``short`` property updates this value, and is read every few seconds."""
+        self._was_short = False
+        self.job = Periodic("disk", self._watch, first_s=0)
 
     @property
     def failed(self) -> str:
@@ -75,18 +78,18 @@ class Disk:
             return self.failed
         return self.failed or self.short
 
-    async def watch(self) -> None:
+    async def _watch(self) -> float:
         """Log when the disk fails, runs low on space, or has enough space again."""
-        told = False
-        while not self.failed:
-            short = self.short
-            if short and not told:
-                log.warning("disk low on space", reason=short)
-            elif told and not short:
-                log.info("disk has space again")
-            told = bool(short)
-            await asyncio.sleep(SHORT_WATCH_S if short else WATCH_S)
-        log.error("disk failed", reason=self.failed)
+        if self.failed:
+            log.error("disk failed", reason=self.failed)
+            return inf
+        short = self.short
+        if short and not self._was_short:
+            log.warning("disk low on space", reason=short)
+        elif self._was_short and not short:
+            log.info("disk has space again")
+        self._was_short = bool(short)
+        return SHORT_WATCH_S if short else WATCH_S
 
     def __repr__(self) -> str:
         return f"<Disk {self.problem or 'good'}>"

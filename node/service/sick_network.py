@@ -26,6 +26,7 @@ import structlog
 
 from node.cluster.peers.heartbeats import STALLED_S
 from node.cluster.peers.peers import Peers
+from node.common.jobs import Periodic
 from node.common.ports.errors import PeerRefused, TransportError
 from node.common.ports.transport import Direct
 from node.common.tasks import Tasks
@@ -77,6 +78,7 @@ class SickNetwork:
         self._sound_at: dict[NodeId, float] = {}
         self._refused_at: dict[NodeId, float] = {}
         """When each peer last refused a probe, as a busy one does. Its link is then unknown."""
+        self.job = Periodic("sick_network", self._investigate, woken_by=self._wanted)
 
     @property
     def sick(self) -> bool:
@@ -132,18 +134,16 @@ class SickNetwork:
 
     # ------------------------------------------------------------ the verdict
 
-    async def watch(self) -> None:
-        while True:
-            await self._wanted.wait()
-            try:
-                # A single link is as bad for one end as for the other.
-                if len(self._region()) > 1:
-                    await self._check()
-            finally:
-                self._doubtful = False
-                self._set_sick(False)
-                self._rests_until = self._clock.now() + REST_S
-                self._wanted.clear()
+    async def _investigate(self) -> None:
+        try:
+            # A single link is as bad for one end as for the other.
+            if len(self._region()) > 1:
+                await self._check()
+        finally:
+            self._doubtful = False
+            self._set_sick(False)
+            self._rests_until = self._clock.now() + REST_S
+            self._wanted.clear()
 
     async def _check(self) -> None:
         """Probes until this node has a majority, or has no peer left to compare itself with."""

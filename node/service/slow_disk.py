@@ -17,6 +17,7 @@ from contextlib import suppress
 import structlog
 
 from node.cluster.peers.peers import Peers
+from node.common.jobs import Periodic
 from node.common.ports.errors import StorageError
 from node.common.ports.journal import Journal
 from node.common.ports.system import Clock
@@ -64,6 +65,7 @@ class SlowDisk:
         """The peers that have reported a new measurement since the suspicion arose."""
         self._measuring: asyncio.Task[None] | None = None
         self._measured_at = self._measure_at = -math.inf
+        self.job = Periodic("slow_disk", self._check, woken_by=self._suspected)
 
     @property
     def slow(self) -> bool:
@@ -106,18 +108,16 @@ class SlowDisk:
         if not self.is_measured:
             self._measure()
 
-    async def watch(self) -> None:
-        while True:
-            await self._suspected.wait()
-            try:
-                if await self._confirm():
-                    self._slow = True
-                    log.warning("disk is slow", write_s=round(self.delay_s, 3))
-                    await self._wait_for_recovery()
-                    log.info("disk is no longer slow")
-            finally:
-                self._slow = False
-                self._suspected.clear()
+    async def _check(self) -> None:
+        try:
+            if await self._confirm():
+                self._slow = True
+                log.warning("disk is slow", write_s=round(self.delay_s, 3))
+                await self._wait_for_recovery()
+                log.info("disk is no longer slow")
+        finally:
+            self._slow = False
+            self._suspected.clear()
 
     async def _confirm(self) -> bool:
         heartbeats = self._peers.heartbeats

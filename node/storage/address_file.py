@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from node.common.jobs import Periodic
 from node.common.net.address_cache import AddressCache
 from node.common.net.lookups import Addresses
 from node.common.tasks import cancel_all
@@ -30,20 +31,19 @@ async def stored_in(data_dir: Path, cache: AddressCache) -> AsyncIterator[None]:
     cache.restore(await asyncio.to_thread(_read, path))
     changed = asyncio.Event()
     cache.on_change = partial(_set_from_thread, asyncio.get_running_loop(), changed)
-    saving = asyncio.create_task(_keep_saving(path, cache, changed), name="addresses")
+    job = Periodic("address_file", partial(_save, path, cache), woken_by=changed)
+    saving = asyncio.create_task(job.run(), name="addresses")
     try:
         yield
     finally:
         await cancel_all({saving})
 
 
-async def _keep_saving(path: Path, cache: AddressCache, changed: asyncio.Event) -> None:
-    while await changed.wait():
-        changed.clear()
-        content = msgspec.json.encode(cache.contents())
-        with suppress(OSError):
-            await asyncio.to_thread(rewrite_all, path, path.with_suffix(".tmp"), content)
-        await asyncio.sleep(PAUSE_S)
+async def _save(path: Path, cache: AddressCache) -> None:
+    content = msgspec.json.encode(cache.contents())
+    with suppress(OSError):
+        await asyncio.to_thread(rewrite_all, path, path.with_suffix(".tmp"), content)
+    await asyncio.sleep(PAUSE_S)
 
 
 def _read(path: Path) -> dict[str, Addresses]:

@@ -184,6 +184,10 @@ def test_every_metric_reflects_the_activity_of_the_test(cluster: Cluster, tmp_pa
         ((_, asked),) = watch.prometheus.query(f"sum(max_over_time({PREFIX}asked_total[10m]))")
         assert writes <= yes <= asked, "a busy machine may leave a peer out"
 
+        assert watch.prometheus.query(
+            f'max_over_time({PREFIX}job_runs_total{{task="disk"}}[10m]) > 0'
+        )
+
         def caused(name: str) -> bool:
             series = PREFIX + name + ("_count" if METRICS[name].kind == "histogram" else "")
             return bool(watch.prometheus.query(f"max_over_time({series}[10m]) > 0"))

@@ -8,6 +8,9 @@ from node.runtime.runtime import Runtime
 from node.runtime.telemetry.metrics import PREFIX
 from node.runtime.telemetry.text import Text
 
+JOBS_MAX = 60
+"""The limit on a node's series allows for this many background jobs."""
+
 
 class Figures:
     """The metrics from one scrape."""

@@ -11,6 +11,7 @@ import structlog
 from node.cluster.peers.clocks import ClusterClock
 from node.common.crypto.keys import KeyRefused
 from node.common.crypto.tls import ServerCertificate
+from node.common.jobs import Periodic
 
 CHECK_S = 10.0
 """A check reads no file unless one has changed."""
@@ -19,16 +20,20 @@ RETRY_S = 600.0
 log = structlog.get_logger()
 
 
-async def keep_renewed(certificate: ServerCertificate, clock: ClusterClock) -> None:
-    while True:
-        pause_s = CHECK_S
-        if certificate.validity.is_due(clock.bounds()):
-            try:
-                now = await clock.refreshed()
-                renewed = await asyncio.to_thread(certificate.renew_if_due, now)
-                if renewed:
-                    log.info("certificate renewed", ends=renewed.not_valid_after_utc.isoformat())
-            except (KeyRefused, OSError, ValueError) as error:
-                log.warning("certificate not renewed", reason=str(error))
-                pause_s = RETRY_S
-        await asyncio.sleep(pause_s)
+def certificate_renewal(certificate: ServerCertificate, clock: ClusterClock) -> Periodic:
+    async def renew() -> None:
+        now = await clock.refreshed()
+        renewed = await asyncio.to_thread(certificate.renew_if_due, now)
+        if renewed:
+            log.info("certificate renewed", ends=renewed.not_valid_after_utc.isoformat())
+
+    return Periodic(
+        "certificate_renewal",
+        renew,
+        first_s=0,
+        every_s=CHECK_S,
+        only_if=lambda: certificate.validity.is_due(clock.bounds()),
+        expected=(KeyRefused, OSError, ValueError),
+        on_error=lambda error: log.warning("certificate not renewed", reason=str(error)),
+        retry_s=RETRY_S,
+    )

@@ -2,13 +2,15 @@
 Each node compresses its own journal independently."""
 
 import asyncio
+from functools import partial
 
 import structlog
 
 from node.cluster.replica.parts import Environment
 from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.transactions.report import Report
-from node.common.ports.errors import ReadUnavailable, StorageError
+from node.common.jobs import Periodic
+from node.common.ports.errors import StorageError
 from node.common.ports.journal import Journal
 from node.protocol.model.ids import RepoId
 
@@ -35,14 +37,12 @@ class HistoryCompaction:
         self._report = report
         self._replicas = replicas
         self._age_s = env.config.history_days * DAY_S
-
-    async def run(self) -> None:
-        while True:
-            await asyncio.sleep(min(max(self._age_s, PAUSE_S_MIN), PAUSE_S_MAX))
-            try:
-                await self._round()
-            except (StorageError, ReadUnavailable) as error:
-                log.warning("old history not compressed", repository="", error=str(error))
+        self.job = Periodic(
+            "history_compaction",
+            self._round,
+            every_s=min(max(self._age_s, PAUSE_S_MIN), PAUSE_S_MAX),
+            on_error=partial(_log_failure, ""),
+        )
 
     async def _round(self) -> None:
         after = ""
@@ -55,9 +55,7 @@ class HistoryCompaction:
                 try:
                     await self._compress(repository, now_ms - round(self._age_s * 1000))
                 except StorageError as error:
-                    log.warning(
-                        "old history not compressed", repository=repository, error=str(error)
-                    )
+                    _log_failure(repository, error)
             after = page[-1]
 
     async def _compress(self, repository: RepoId, before_ms: int) -> None:
@@ -70,3 +68,7 @@ class HistoryCompaction:
                 return
             self._report.history_bytes_saved += max(saved_bytes, 0)
             log.info("old history compressed", repository=repository, bytes=saved_bytes)
+
+
+def _log_failure(repository: str, error: Exception) -> None:
+    log.warning("old history not compressed", repository=repository, error=str(error))

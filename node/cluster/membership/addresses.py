@@ -11,20 +11,21 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from math import inf
 
 import structlog
 from msgspec.structs import replace
 
-from node.cluster.membership.node_list import NodeListKeeper
+from node.cluster.membership.node_list import UPDATE_ERRORS, NodeListKeeper, log_new_failure
 from node.cluster.peers.nodes import ProvisionalAddress
 from node.cluster.replica.parts import ClusterView
+from node.common.jobs import Periodic
 from node.common.ports.errors import NodeError, TransportError
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.founding import foreign
 from node.records.access.records import SYSTEM, RecordRefused
 from node.records.catalog import node_edits
-from node.records.catalog.node_edits import NodeChangeRefused
 from node.records.catalog.nodes import NodeList, NodeRecord, decode_nodes
 
 CHECK_S = 2.0
@@ -45,27 +46,23 @@ class AddressFinder:
         self._sought: set[NodeId] = set()
         """The peers that have been silent since this node last lacked a majority.
         No other peer is looked for elsewhere."""
-        self._changed = asyncio.Event()
+        self.job: Periodic = Periodic(
+            "addresses",
+            self._round,
+            every_s=lambda: 0 if self._nodes.other_urls else inf,
+            gather_s=CHECK_S,
+            only_if=lambda: bool(self._nodes.other_urls),
+            expected=UPDATE_ERRORS,
+            on_error=lambda error: log_new_failure(self.job, error),
+        )
 
     def on_nodes_changed(self) -> None:
-        self._changed.set()
+        self.job.wake()
 
-    async def run(self) -> None:
-        told = ""
-        while True:
-            while not self._nodes.other_urls:
-                self._changed.clear()
-                await self._changed.wait()
-            await asyncio.sleep(CHECK_S)
-            try:
-                await self._search()
-                if self._nodes.provisional and self._nodes.from_list:
-                    await self._record()
-                told = ""
-            except (NodeError, NodeChangeRefused, RecordRefused) as error:
-                if str(error) != told:
-                    told = str(error)
-                    log.warning("list of nodes not updated", reason=told)
+    async def _round(self) -> None:
+        await self._search()
+        if self._nodes.provisional and self._nodes.from_list:
+            await self._record()
 
     async def _search(self) -> None:
         silent = self._nodes.other_urls.keys() - set(self._cluster.peers.heartbeats.heard)

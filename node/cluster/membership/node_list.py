@@ -6,19 +6,20 @@ marks silent nodes as gone. Two nodes may safely do this at once, because the st
 for placing copies. Each node publishes its own keys.
 """
 
-import asyncio
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import Protocol
 
 import structlog
 from msgspec.structs import replace
 
 from node.cluster.peers.catalog import Edit
+from node.cluster.peers.choice import Alive, by_name, is_chosen
 from node.cluster.peers.fan_out import ask_each
 from node.cluster.peers.fencing import Fence
 from node.cluster.replica.parts import ClusterView, Environment
+from node.common.jobs import Periodic
 from node.common.ports.errors import NodeError
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId
@@ -39,6 +40,7 @@ from node.records.catalog.repositories import Lists
 ANSWER_S = 2.0
 CHECK_S = 5.0
 JOINING_CHECK_S = 0.5
+UPDATE_ERRORS = (NodeError, NodeChangeRefused, RecordRefused)
 
 log = structlog.get_logger()
 
@@ -60,16 +62,23 @@ class NodeListKeeper:
         self._writer = writer
         self._silent_since: dict[NodeId, float] = {}
         self._blob = b""
-        self._changed = asyncio.Event()
+        self.job: Periodic = Periodic(
+            "node_list",
+            self._round,
+            first_s=0,
+            every_s=self._pause_s,
+            expected=UPDATE_ERRORS,
+            on_error=lambda error: log_new_failure(self.job, error),
+        )
 
     def on_nodes_changed(self) -> None:
-        self._changed.set()
+        self.job.wake()
 
     def on_lists_changed(self) -> None:
         blob = self._cluster.catalog.lists.cluster.get(NODES_KEY, b"")
         if blob != self._blob:
             self._blob = blob
-            self._changed.set()
+            self.job.wake()
 
     async def refresh(self) -> None:
         """Loads the list, including every change that was acknowledged before this call.
@@ -134,24 +143,16 @@ class NodeListKeeper:
 
     # ------------------------------------------------------------ without an operator
 
-    async def run(self) -> None:
-        told = ""
-        while True:
-            self._changed.clear()
-            try:
-                await self._adopt()
-                if self._cluster.catalog.complete and not self._fence.refusal:
-                    await self._check_peers()
-                    await self._publish_keys()
-                told = ""
-            except (NodeError, NodeChangeRefused, RecordRefused) as error:
-                if str(error) != told:
-                    told = str(error)
-                    log.warning("list of nodes not updated", reason=told)
-            pause_s = JOINING_CHECK_S if self._nodes.current.having("joining") else CHECK_S
-            with suppress(TimeoutError):
-                async with asyncio.timeout(pause_s if self._nodes.from_list else None):
-                    await self._changed.wait()
+    async def _round(self) -> None:
+        await self._adopt()
+        if self._cluster.catalog.complete and not self._fence.refusal:
+            await self._check_peers()
+            await self._publish_keys()
+
+    def _pause_s(self) -> float:
+        if not self._nodes.from_list:
+            return inf
+        return JOINING_CHECK_S if self._nodes.current.having("joining") else CHECK_S
 
     async def _check_peers(self) -> None:
         current = self._nodes.current
@@ -169,8 +170,8 @@ class NodeListKeeper:
         }
         self._silent_since = {node: self._silent_since.get(node, now) for node in silent}
 
-        live = set(current.within(current.home, "active")) - self._cluster.peers.silent
-        if min(live, default=None) != self._env.config.me:
+        active = current.within(current.home, "active")
+        if not is_chosen(self._cluster.peers, by_name, active, Alive.ANSWERS_QUERIES):
             return
         for node in current.having("joining", "gone"):
             if node in heard and not self.obstacle(node, await self.survey()):
@@ -205,3 +206,8 @@ class NodeListKeeper:
             stored = decode_nodes(self._blob)
             if stored.with_new_keys_of(self._nodes.current) != stored:
                 await self.change(SYSTEM, lambda now: now.with_new_keys_of(self._nodes.current))
+
+
+def log_new_failure(job: Periodic, error: Exception) -> None:
+    if str(error) != job.last_error:
+        log.warning("list of nodes not updated", reason=str(error))

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 import structlog
 
 from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.common.jobs import Periodic
 from node.common.platform.system import VERSION
 from node.common.ports.errors import NodeError, StorageError, TransportError
 from node.protocol.levels import (
@@ -77,13 +78,20 @@ class Upgrade:
         self._epochs = storage.journal.epochs
         self._store = storage.journal.levels
         self._reports = dict.fromkeys(cluster.nodes.others, Report())
-        self._reported = asyncio.Event()
+        self.job = Periodic(
+            "cluster_level",
+            self._follow,
+            first_s=0,
+            expected=StorageError,
+            on_error=lambda error: log.error("level not recorded", error=str(error)),
+            retry_s=RETRY_S,
+        )
 
     def on_nodes_changed(self) -> None:
         self._reports = {
             peer: self._reports.get(peer, Report()) for peer in self._cluster.nodes.others
         }
-        self._reported.set()
+        self.job.wake()
 
     def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> None:
         """Records the levels in a peer's heartbeat."""
@@ -91,19 +99,7 @@ class Upgrade:
         told = Report(heartbeat.levels, record is not None and record.state is MemberState.MEMBER)
         if self._reports.get(peer, told) != told:
             self._reports[peer] = told
-            self._reported.set()
-
-    async def run(self) -> None:
-        """Follow the peers' reports until cancelled."""
-        while True:
-            self._reported.clear()
-            try:
-                await self._follow()
-            except StorageError as error:
-                log.error("level not recorded", error=str(error))
-                await asyncio.sleep(RETRY_S)
-            else:
-                await self._reported.wait()
+            self.job.wake()
 
     async def found(self, *, first: bool) -> None:
         """Sets a founding member's level. If ``first`` is true, all journals are empty, and the
@@ -137,7 +133,7 @@ class Upgrade:
             if obstacles:
                 raise UpgradeRefused("; ".join(obstacles))
             await self._advance(replace(state.own, prepared=level))
-            self._reported.set()
+            self.job.wake()
             state = await self.survey()
         clock = self._env.clock
         give_up_at = clock.now() + FINALIZE_S

@@ -12,10 +12,12 @@ forgotten the member's key.
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from math import inf
 
 import msgspec
 
 from node.cluster.replica.parts import ClusterView, Environment
+from node.common.jobs import Periodic
 from node.common.ports.errors import StorageError, TransportError
 from node.common.ports.identity import ShowVoucher
 from node.protocol.model.ids import NodeId
@@ -58,6 +60,14 @@ class Vouchers:
         self._rolled_back = rolled_back
         self._show = show
         self._signed: dict[NodeId, tuple[Voucher, bytes]] = {}
+        self.job = Periodic(
+            "vouchers",
+            self._round,
+            every_s=lambda: 0 if self._has_work() else inf,
+            woken_by=self._identity.changed,
+            gather_s=env.config.heartbeat_s,
+            only_if=self._has_work,
+        )
 
     def issue(self, peer: NodeId) -> bytes | Unset:
         """Returns a voucher for the heartbeat reply. A peer needs one only if a disk rollback could
@@ -96,24 +106,19 @@ class Vouchers:
                 nodes.trust(voucher.node, NodeRecord(voucher.url, voucher.public_keys))
         return self._seal(Voucher(self._identity.founders, me))
 
-    async def run(self) -> None:
+    def _has_work(self) -> bool:
+        return bool(self._show and (self._identity.vouchers or self._identity.problem))
+
+    async def _round(self) -> None:
         """Presents a stored voucher to each issuer that stops answering heartbeats.
         Also retries saving the identity."""
-        while self._show is not None:
-            while not (self._identity.vouchers or self._identity.problem):
-                self._identity.changed.clear()
-                await self._identity.changed.wait()
-            await asyncio.sleep(self._env.config.heartbeat_s)
-            if self._identity.problem:
-                await self._identity.save()
-            if (
-                self._identity.vouchers
-                and self._cluster.nodes.state(self._env.config.me) != "joining"
-            ):
-                peers = self._cluster.peers
-                unheard = peers.others.difference(peers.heartbeats.heard)
-                issuers = sorted(unheard.intersection(self._identity.vouchers))
-                await asyncio.gather(*map(self._remind, issuers))
+        if self._identity.problem:
+            await self._identity.save()
+        if self._cluster.nodes.state(self._env.config.me) != "joining":
+            peers = self._cluster.peers
+            unheard = peers.others.difference(peers.heartbeats.heard)
+            issuers = sorted(unheard.intersection(self._identity.vouchers))
+            await asyncio.gather(*map(self._remind, issuers))
 
     async def _remind(self, peer: NodeId) -> None:
         assert self._show is not None

@@ -25,6 +25,7 @@ from node.cluster.moves.read_replicas import ReadReplicas
 from node.cluster.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.backoff import Backoff
+from node.common.jobs import Periodic
 from node.common.logs import Throttle
 from node.common.ports.errors import NodeError
 from node.common.ports.journal import Held
@@ -162,6 +163,14 @@ class Rebalancer:
         self._listed_at = env.clock.now()
         self._access_released: VoterSet | None = None
         self._balance_at = 0.0
+        self.job = Periodic(
+            "rebalancer",
+            self._find_work,
+            first_s=0,
+            every_s=IDLE_PASS_S,
+            woken_by=self._transfers.changed,
+            only_if=lambda: replicas.open and cluster.catalog.complete and cluster.nodes.from_list,
+        )
 
     def enter(self) -> None:
         self._transfers.changed.set()
@@ -176,28 +185,14 @@ class Rebalancer:
         self._compare_at = 0.0
         self.enter()
 
-    async def run(self) -> None:
-        changed = self._transfers.changed
-        async with asyncio.TaskGroup() as group:
-            for _ in range(AT_ONCE):
-                group.create_task(self._work())
-            while True:
-                changed.clear()
-                again_at = math.inf
-                if (
-                    self._replicas.open
-                    and self._cluster.catalog.complete
-                    and self._cluster.nodes.from_list
-                ):
-                    try:
-                        again_at = await self._pass()
-                    except NodeError:  # /health and the scrub already report journal errors
-                        again_at = self._env.clock.now() + RETRY.longest_s
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(min(IDLE_PASS_S, again_at - self._env.clock.now())):
-                        await changed.wait()
-
     # ------------------------------------------------------------ finding work
+
+    async def _find_work(self) -> float:
+        try:
+            again_at = await self._pass()
+        except NodeError:  # /health and the scrub already report journal errors
+            return RETRY.longest_s
+        return min(IDLE_PASS_S, again_at - self._env.clock.now())
 
     async def _pass(self) -> float:
         """Scans for work, then pauses. Returns the deadline for the next pass."""
@@ -363,6 +358,12 @@ class Rebalancer:
             tally.again_at = min(tally.again_at, due_at)
 
     # ------------------------------------------------------------ working
+
+    async def keep_moving(self) -> None:
+        """Does the jobs of the latest pass, the most urgent first, until it is cancelled."""
+        async with asyncio.TaskGroup() as group:
+            for _ in range(AT_ONCE):
+                group.create_task(self._work())
 
     async def _work(self) -> None:
         clock = self._env.clock

@@ -7,12 +7,13 @@ later. The write is off the hot path, but early enough that a node's data loss i
 after all nodes have restarted.
 """
 
-import asyncio
 from collections.abc import Iterable
+from functools import partial
 from itertools import count
 
 import structlog
 
+from node.common.jobs import Periodic
 from node.common.ports.epochs import Epochs, Origin
 from node.common.ports.errors import StorageError
 from node.protocol.messages import Seen
@@ -39,6 +40,9 @@ class SeenEpochs:
         self._reached: dict[NodeId, JournalEpoch] = {}
         """The epoch of the process that has answered the last heartbeat to each peer's URL."""
         self._numbers = count(1)
+        self.job = Periodic(
+            "epoch_saving", partial(self.keep, unhurried=True), every_s=KEEP_EVERY_S
+        )
 
     # ------------------------------------------------------------ envelopes
 
@@ -126,12 +130,6 @@ class SeenEpochs:
             if newest != known:
                 self._seen[node] = newest
                 self._unkept.add(node)
-
-    async def run(self) -> None:
-        """Writes new epochs to disk periodically, until cancelled."""
-        while True:
-            await asyncio.sleep(KEEP_EVERY_S)
-            await self.keep(unhurried=True)
 
     async def keep_all(self) -> None:
         """Writes all epochs to disk. Called before a rejoin flag is cleared.

@@ -42,12 +42,11 @@ from msgspec import structs
 from node.cluster.peers.epochs import SeenEpochs
 from node.cluster.peers.nodes import Nodes
 from node.cluster.peers.ping_limiter import PingLimiter
-from node.common.jobs import Loop
+from node.common.jobs import Loop, Supervisor
 from node.common.ports.errors import PeerUnreachable, TransportError
 from node.common.ports.journal import Journal
 from node.common.ports.system import Clock
 from node.common.ports.transport import Direct
-from node.common.tasks import Supervisor
 from node.common.timeouts import OVERDUE_S
 from node.config import Config
 from node.protocol.levels import Levels, report

@@ -8,11 +8,11 @@ node queries those voters next.
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from hashlib import sha256
 
 from cachetools import FIFOCache
 
 from node.cluster.peers.catalog import Catalog
+from node.cluster.peers.choice import as_forwarded
 from node.cluster.peers.fan_out import ask_each
 from node.cluster.peers.nodes import Nodes
 from node.cluster.peers.peers import Peers
@@ -54,10 +54,8 @@ class Locator:
         """Sorts the nodes, with live nodes first.
         The order differs between repositories, but is the same on all nodes."""
         silent = self._peers.silent
-        return sorted(
-            nodes,
-            key=lambda node: (node in silent, sha256(f"{node} {repository}".encode()).digest()),
-        )
+        order = as_forwarded(repository)
+        return sorted(nodes, key=lambda node: (node in silent, order(node)))
 
     def first(self, repository: RepoId, nodes: Iterable[NodeId]) -> NodeId:
         return self.ranked(repository, nodes)[0]

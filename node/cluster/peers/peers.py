@@ -32,11 +32,11 @@ from node.cluster.peers.outbox import DOUBT_S, Outbox
 from node.cluster.peers.pod_addresses import PodAddresses
 from node.cluster.peers.retry_budget import RetryBudget
 from node.cluster.peers.router import Router
+from node.common.jobs import Supervisor
 from node.common.ports.errors import NoAnswer, PeerUnreachable, StorageError, TransportError
 from node.common.ports.journal import Journal
 from node.common.ports.system import Clock
 from node.common.ports.transport import Answers, Direct
-from node.common.tasks import Supervisor
 from node.common.timeouts import timeout_without_progress
 from node.config import Config
 from node.protocol.messages import (

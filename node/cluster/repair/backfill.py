@@ -24,6 +24,7 @@ from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.transfer.moves import Transfers
 from node.common.backoff import Backoff
+from node.common.jobs import Periodic
 from node.common.ports.errors import NodeError, TransportError
 from node.common.ports.system import Signer
 from node.protocol.messages import HistoryEntry
@@ -70,6 +71,8 @@ class Backfill:
         self._unfinished = False
         """Whether a repository has used up its turn, and needs another."""
         self._known: KnownVoters = FIFOCache(REMEMBERED_MAX)
+        self._pause_s = 0.0
+        self.job = Periodic("backfill", self._fill_all, first_s=0, woken_by=storage.skipped)
 
     @property
     def complete(self) -> bool:
@@ -88,19 +91,12 @@ class Backfill:
         """Does nothing.
         Before each page, the download itself checks whether the node has begun to rejoin."""
 
-    async def run(self) -> None:
-        skipped = self._storage.skipped
-        pause_s = 0.0
-        skipped.set()  # an exception may have ended the last round
-        while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(pause_s or None):
-                    await skipped.wait()
-            skipped.clear()
-            self._complete = False
-            finished = await self._round()
-            pause_s = 0.0 if finished else RETRY.after(pause_s)
-            self._complete = self._replicas.open and not await self._any_left()
+    async def _fill_all(self) -> float | None:
+        self._complete = False
+        finished = await self._round()
+        self._pause_s = 0.0 if finished else RETRY.after(self._pause_s)
+        self._complete = self._replicas.open and not await self._any_left()
+        return self._pause_s or None
 
     async def _any_left(self) -> bool:
         after = ""

@@ -12,6 +12,7 @@ import structlog
 
 from node.cluster.replica.parts import Environment
 from node.cluster.replica.replicas import Replicas
+from node.common.jobs import Periodic
 from node.common.ports.errors import StorageError
 from node.common.ports.integrity import HistoryPlace, JournalIntegrity
 from node.protocol.model.ids import RepoId
@@ -36,20 +37,21 @@ class HistoryRotation:
         self._replicas = replicas
         self._step_s = min(STEP_S, env.config.scrub_interval_s)
         self._place = HistoryPlace()
+        self._began_at = 0.0
+        self.job = Periodic(
+            "history_scrub",
+            self._step,
+            prepare=self._resume,
+            first_s=min(FIRST_STEP_S, self._step_s),
+            every_s=lambda: self._began_at + self._step_s - env.clock.now(),
+            on_error=lambda error: log.error("scrub interrupted", error=str(error)),
+        )
 
-    async def run(self) -> None:
-        clock = self._env.clock
-        due_at = clock.now() + min(FIRST_STEP_S, self._step_s)
+    async def _resume(self) -> None:
         self._place = await self._integrity.rotation_place()
-        while True:
-            await asyncio.sleep(due_at - clock.now())
-            due_at = clock.now() + self._step_s
-            try:
-                await self._step()
-            except StorageError as error:
-                log.error("scrub interrupted", error=str(error))
 
     async def _step(self) -> None:
+        self._began_at = self._env.clock.now()
         lengths = await self._integrity.old_history()
         share = math.ceil(sum(lengths.values()) * self._step_s / ROTATION_S)
         left = max(share, STEP_VERSIONS_MIN)

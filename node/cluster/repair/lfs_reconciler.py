@@ -22,6 +22,7 @@ from node.cluster.replica.parts import Environment, Storage
 from node.cluster.replica.transfer.availability import FileAvailability
 from node.cluster.replica.transfer.file_copies import FileCopies
 from node.common.backoff import Backoff
+from node.common.jobs import Periodic, ignore
 from node.common.logs import Throttle
 from node.common.ports.errors import FileRefused, NodeError, StorageError
 from node.common.ports.object_checker import Spend
@@ -44,8 +45,7 @@ log = structlog.get_logger()
 
 
 class LfsReconciler:
-    """Reconciles this node's large files with its journal. ``compare``, ``fetch`` and ``scrub`` run
-    until they are cancelled."""
+    """Reconciles this node's large files with its journal."""
 
     def __init__(
         self, env: Environment, storage: Storage, files: FileCopies, availability: FileAvailability
@@ -67,6 +67,31 @@ class LfsReconciler:
         self._any = asyncio.Event()
         self._failures = Throttle("large file not fetched")
         self._gaps = Throttle("large files lacking")
+        self._fetch_pause_s = RETRY.first_s
+        self._scrubbed_turn = -1
+        self.check = Periodic(
+            "lfs_check",
+            self._compare,
+            first_s=math.inf,
+            every_s=POLL_S,
+            woken_by=files.activity,
+            rest_share=REST_SHARE,
+            on_error=self._on_failed_check,
+        )
+        self.download = Periodic(
+            "lfs_download",
+            self._download,
+            every_s=lambda: self._fetch_pause_s if files.wanted else math.inf,
+            woken_by=files.came,
+        )
+        self.scrub = Periodic(
+            "lfs_scrub",
+            self._scrub,
+            prepare=self._any.wait,
+            first_s=0,
+            every_s=POLL_S,
+            on_error=ignore,
+        )
 
     @property
     def missing(self) -> int | None:
@@ -82,24 +107,12 @@ class LfsReconciler:
 
     # ------------------------------------------------------------ comparing
 
-    async def compare(self) -> None:
-        clock = self._env.clock
-        activity = self._copies.activity
-        pause_s: float | None = None
-        while True:
-            await _set_or_later(activity, pause_s)
-            began_at = clock.now()
-            try:
-                pause_s = await self._compare_once()
-                self._trusted = True
-            except NodeError as error:
-                # The scrub reports damage to the journal, and /health reports a failed disk.
-                log.info("large files not looked at", reason=str(error))
-                pause_s = POLL_S
-                self._trusted = False
-            await asyncio.sleep(REST_SHARE * (clock.now() - began_at))
+    def _on_failed_check(self, error: Exception) -> None:
+        """The scrub reports damage to the journal, and /health reports a failed disk."""
+        log.info("large files not looked at", reason=str(error))
+        self._trusted = False
 
-    async def _compare_once(self) -> float | None:
+    async def _compare(self) -> float:
         """Returns the time until the next check."""
         store = self._store
         self._storage.fence.check()
@@ -117,6 +130,7 @@ class LfsReconciler:
             left_out, waiting = await self._scan_prefix(prefix, restoring)
             beyond += left_out
             young += waiting
+        self._trusted = True
         if restoring:
             return RETRY.first_s
 
@@ -127,7 +141,7 @@ class LfsReconciler:
         self._ours = True
         self._beyond = beyond
         if not prefixes:
-            return None
+            return math.inf
         self._any.set()
         return min(POLL_S, self._env.config.replaced_packs_keep_s) if young else POLL_S
 
@@ -171,22 +185,19 @@ class LfsReconciler:
 
     # ------------------------------------------------------------ fetching
 
-    async def fetch(self) -> None:
+    async def _download(self) -> None:
         copies = self._copies
-        pause_s = RETRY.first_s
-        while True:
-            await _set_or_later(copies.came, pause_s if copies.wanted else None)
-            if not self._any.is_set():
-                copies.activity.set()
-            while fresh := self._untried():
-                await self._fetch(fresh)
-                pause_s = 0.0
-            again = list(islice(copies.wanted, FETCHES_PAGE))
-            if again:
-                await self._fetch(again)
-            pause_s = RETRY.after(pause_s)
-            if self._beyond and len(copies.wanted) == len(copies.lost):
-                copies.activity.set()
+        if not self._any.is_set():
+            copies.activity.set()
+        while fresh := self._untried():
+            await self._fetch(fresh)
+            self._fetch_pause_s = 0.0
+        again = list(islice(copies.wanted, FETCHES_PAGE))
+        if again:
+            await self._fetch(again)
+        self._fetch_pause_s = RETRY.after(self._fetch_pause_s)
+        if self._beyond and len(copies.wanted) == len(copies.lost):
+            copies.activity.set()
 
     def _untried(self) -> list[LargeFile]:
         """Returns a page of the wanted files whose download has not failed."""
@@ -219,20 +230,15 @@ class LfsReconciler:
 
     # ------------------------------------------------------------ scrubbing
 
-    async def scrub(self) -> None:
-        done = -1
-        await self._any.wait()
-        while True:
-            turn = int(self._env.clock.wall_ms() / 1000 / SCRUB_S)
-            if turn != done and not self._storage.fence.refusal:
-                # These errors are reported elsewhere, as explained in ``compare``.
-                with suppress(NodeError):
-                    named = await self._storage.journal.integrity.named_files(f"{turn % 256:02x}")
-                    for file in named.listed:
-                        with suppress(NodeError):
-                            await self._read(file, self._slowly)
-                    done = turn
-            await asyncio.sleep(POLL_S)
+    async def _scrub(self) -> None:
+        turn = int(self._env.clock.wall_ms() / 1000 / SCRUB_S)
+        if turn == self._scrubbed_turn or self._storage.fence.refusal:
+            return
+        named = await self._storage.journal.integrity.named_files(f"{turn % 256:02x}")
+        for file in named.listed:
+            with suppress(NodeError):  # it is reported where it happens
+                await self._read(file, self._slowly)
+        self._scrubbed_turn = turn
 
     async def verify(self, register: Register, spend: Spend) -> RepairReport | None:
         """Returns ``None`` if all the repository's files are intact, or else a report.
@@ -289,10 +295,3 @@ class LfsReconciler:
                 async with aclosing(pieces):
                     async for piece in pieces:
                         await spend(len(piece))
-
-
-async def _set_or_later(event: asyncio.Event, pause_s: float | None) -> None:
-    with suppress(TimeoutError):
-        async with asyncio.timeout(pause_s):
-            await event.wait()
-    event.clear()

@@ -33,6 +33,7 @@ from node.cluster.repair.scrub import Scrub
 from node.cluster.replica.parts import Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.backoff import Backoff
+from node.common.jobs import Periodic
 from node.common.ports.errors import BeingRepaired, NodeError, PermissionDenied, ReadUnavailable
 from node.common.ports.object_checker import Suspicion
 from node.common.ports.system import Clock
@@ -159,11 +160,12 @@ class ReadRepair:
         self._client = Pauses(clock, CLIENT_PAUSES)
         self._fresh_to = FIFOCache[RepoId, float](REPOSITORIES_MAX)
         """For each repository, the time until which pushes may reuse the last file comparison."""
+        self.job = Periodic(
+            "read_repair", self._investigate_signs, first_s=0, woken_by=storage.damage_signs.came
+        )
 
-    async def run(self) -> None:
-        """Investigates signs of damage reported by other components. Runs until cancelled."""
-        while True:
-            register, sign = await self._storage.damage_signs.pop()
+    async def _investigate_signs(self) -> None:
+        for register, sign in self._storage.damage_signs.drain():
             self.doubt(register, sign)
 
     async def close(self) -> None:

@@ -35,6 +35,7 @@ from node.cluster.replica.alarms import Alarms
 from node.cluster.replica.parts import Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.backoff import Backoff
+from node.common.jobs import Periodic
 from node.common.ports.errors import (
     DamagedPart,
     JournalDamaged,
@@ -157,14 +158,33 @@ class Scrub:
         self._thorough_at = float("-inf")
         self._passed = FeedCursor()
         """The head of the feed when the last whole pass began."""
-        self._begun = asyncio.Event()
-        self._wake = asyncio.Event()
+        self._due_at = 0.0
         self._locks: WeakValueDictionary[RepoId, asyncio.Lock] = WeakValueDictionary()
         """Allows only one check or repair at a time for each repository."""
         self._denied: dict[RepoId, str] = {}
         self._again: dict[RepoId, tuple[float, float]] = {}
         """Maps each repository whose check or repair failed to (time of the next attempt, pause
         after that attempt)."""
+        # A rejoining node relearns its data (R4), so neither job runs there.
+        self.passes = Periodic(
+            "scrub",
+            self._next_pass,
+            prepare=self._resume,
+            first_s=0,
+            every_s=self._pause_s,
+            only_if=lambda: replicas.open,
+            expected=Exception,
+            on_error=lambda error: log.error("scrub failed", exc_info=error),
+        )
+        self.repairs = Periodic(
+            "repairs",
+            self._repair_due,
+            first_s=0,
+            every_s=POLL_S,
+            only_if=lambda: replicas.open,
+            expected=(NodeError, OSError),
+            on_error=lambda error: log.error("scrub interrupted", error=str(error)),
+        )
 
     def state(self) -> ScrubState:
         return replace(
@@ -188,7 +208,7 @@ class Scrub:
         """Notifies the scrub that the node has entered service.
         Polling could miss a short rejoin that set replicas aside."""
         self._opened = True
-        self._wake.set()
+        self.repairs.wake()
 
     async def leave(self, reason: str) -> None:
         """Aborts running repairs, because this node is about to relearn its data.
@@ -203,7 +223,7 @@ class Scrub:
             self._thorough_at = float("-inf")
         else:
             self._wanted.add(repository)
-        self._begun.set()
+        self.passes.wake()
         return self._state.run + 1
 
     async def examine(self, repository: RepoId) -> RepairPlan:
@@ -257,56 +277,37 @@ class Scrub:
 
     # ------------------------------------------------------------ background tasks
 
-    async def run(self) -> None:
-        interval_s = self._env.config.scrub_interval_s
-        # The first pass starts at a random time, so that nodes do not all scrub at once.
-        due_at = self._env.clock.now() + self._env.entropy.uniform(interval_s)
-        await self._resume()
-        while True:
-            try:
-                if not self._replicas.open:
-                    pass  # a rejoining node relearns its data (R4)
-                elif self._all_wanted or self._env.clock.now() >= due_at:
-                    due_at = self._env.clock.now() + interval_s
-                    requested = self._all_wanted
-                    self._all_wanted = False
-                    await self._pass(None, requested=requested)
-                elif self._has_unlocated_damage and not self._waits(_FILE):
-                    await self._pass(None)
-                elif self._wanted:
-                    wanted = self._wanted
-                    self._wanted = set()
-                    await self._pass(wanted, requested=True)
-            except Exception:
-                log.exception("scrub failed")  # an internal error ends this pass, not the scrub
-            waiting = self._wanted or self._all_wanted or self._has_unlocated_damage
-            pause_s = POLL_S if waiting else max(POLL_S, due_at - self._env.clock.now())
-            await self._pause(self._begun, pause_s)
+    async def _next_pass(self) -> None:
+        now = self._env.clock.now()
+        if self._all_wanted or now >= self._due_at:
+            self._due_at = now + self._env.config.scrub_interval_s
+            requested = self._all_wanted
+            self._all_wanted = False
+            await self._pass(None, requested=requested)
+        elif self._has_unlocated_damage and not self._waits(_FILE):
+            await self._pass(None)
+        elif self._wanted:
+            wanted = self._wanted
+            self._wanted = set()
+            await self._pass(wanted, requested=True)
 
-    async def run_repairs(self) -> None:
+    def _pause_s(self) -> float:
+        waiting = self._wanted or self._all_wanted or self._has_unlocated_damage
+        return POLL_S if waiting else max(POLL_S, self._due_at - self._env.clock.now())
+
+    async def _repair_due(self) -> None:
         """Handles reported damage, replicas that are set aside, and earlier failures. This work
-        does not wait for a pass, which may take hours. Runs until it is cancelled."""
-        while True:
-            try:
-                if self._replicas.open:
-                    if self._opened:
-                        await self._resume_repairs()
-                    for repository in self._due():
-                        await self._guarded(repository)
-            except (NodeError, OSError) as error:
-                log.error("scrub interrupted", error=str(error))
-            await self._pause(self._wake, POLL_S)
-
-    async def _pause(self, wake: asyncio.Event, pause_s: float) -> None:
-        timer = asyncio.get_running_loop().call_later(pause_s, wake.set)
-        try:
-            await wake.wait()
-        finally:
-            timer.cancel()
-        wake.clear()
+        does not wait for a pass, which may take hours."""
+        if self._opened:
+            await self._resume_repairs()
+        for repository in self._due():
+            await self._guarded(repository)
 
     async def _resume(self) -> None:
         """Checks the journal's live data after a crash, to find a damaged index early."""
+        env = self._env
+        # The first pass starts at a random time, so that nodes do not all scrub at once.
+        self._due_at = env.clock.now() + env.entropy.uniform(env.config.scrub_interval_s)
         try:
             if not self._storage.journal.integrity.untouched:
                 await self._file(whole_bytes_max=0)
@@ -346,7 +347,7 @@ class Scrub:
         due = {each for each in met | self._again.keys() if not self._waits(each)}
         if self._has_unlocated_damage:
             due.discard(_FILE)  # the journal's file is checked last
-            self._begun.set()
+            self.passes.wake()
         return sorted(
             each for each in due if each not in self._locks or not self._locks[each].locked()
         )

@@ -2,6 +2,7 @@
 disk. ``maintenance/repair/read_repair.py`` consumes the queue."""
 
 import asyncio
+from collections.abc import Iterator
 
 from cachetools import FIFOCache
 
@@ -16,17 +17,15 @@ A later access or scrub finds that damage again."""
 class DamageSigns:
     def __init__(self) -> None:
         self._signs = FIFOCache[tuple[RepoId, str], Register](SIGNS_MAX)
-        self._came = asyncio.Event()
+        self.came = asyncio.Event()
 
     def add(self, register: Register, sign: str) -> None:
         """Queue a sign of damage. ``sign`` is the error message."""
         self._signs[register.repository, sign] = register
-        self._came.set()
+        self.came.set()
 
-    async def pop(self) -> tuple[Register, str]:
-        """Remove and return the oldest sign, waiting if there is none."""
-        while not self._signs:
-            self._came.clear()
-            await self._came.wait()
-        (_, sign), register = self._signs.popitem()
-        return register, sign
+    def drain(self) -> Iterator[tuple[Register, str]]:
+        """Remove and yield the signs, beginning with the oldest."""
+        while self._signs:
+            (_, sign), register = self._signs.popitem()
+            yield register, sign

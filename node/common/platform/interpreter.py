@@ -11,6 +11,8 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+from node.common.jobs import Periodic, ignore
+
 CHECK_S = 5.0
 TRIAL_S = 30.0
 REINSTALL = "run make install in a checkout of gitquorum on its machine"
@@ -21,21 +23,22 @@ Files = tuple[tuple[int, int] | None, ...]
 async def watch_python(report: Callable[[str], None]) -> None:
     """Reports the problem, or an empty string once there is none. Runs until cancelled."""
     working: Files | None = await asyncio.to_thread(_files)
-    while True:
-        await asyncio.sleep(CHECK_S)
+
+    async def check() -> None:
+        nonlocal working
         files = await asyncio.to_thread(_files)
         if files == working:
-            continue
-        try:
-            starts = await _starts()
-        except OSError:  # a timeout, or a lack of memory or processes, proves nothing
-            continue
+            return
+        starts = await _starts()
         working = files if starts else None
         problem = (
             f"its Python, {sys.executable}, was removed or replaced, so it cannot render pages, "
             f"and will not start again; {REINSTALL}"
         )
         report("" if starts else problem)
+
+    # A timeout, or a lack of memory or processes, proves nothing.
+    await Periodic("python", check, every_s=CHECK_S, expected=OSError, on_error=ignore).run()
 
 
 def _files() -> Files:

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import psutil
 
-from node.common.jobs import Loop
+from node.common.jobs import Periodic
 from node.common.platform.encryption import encrypted
 from node.common.platform.operator_files import unsaved
 from node.common.platform.volumes import is_in_memory
@@ -55,10 +55,9 @@ class Sampler:
         """Takes the first sample, and then continues sampling in the background."""
         if self._task is not None:
             return
-        self.last = await asyncio.to_thread(read_sample, self._config)
-        self._task = asyncio.create_task(
-            Loop("load_sampler", self._run).run(), name="health-sampler"
-        )
+        await self._sample()
+        job = Periodic("load_sampler", self._sample, every_s=self._interval_s)
+        self._task = asyncio.create_task(job.run(), name="health-sampler")
 
     async def stop(self) -> None:
         task = self._task
@@ -67,10 +66,8 @@ class Sampler:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
 
-    async def _run(self) -> None:
-        while True:
-            await asyncio.sleep(self._interval_s)
-            self.last = await asyncio.to_thread(read_sample, self._config)
+    async def _sample(self) -> None:
+        self.last = await asyncio.to_thread(read_sample, self._config)
 
 
 def read_sample(config: Config) -> Sample:

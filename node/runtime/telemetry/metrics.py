@@ -403,6 +403,12 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
             "loop_cpu_seconds_total",
             "CPU time of the event loop's thread. At a rate of 1, the node can serve no more.",
         ),
+        counter(
+            "job_runs_total",
+            "Runs of each background job. A job that runs continuously counts only failures.",
+            task=FOUND,
+            result=("ok", "failed"),
+        ),
         histogram("loop_delay_seconds", "How late the event loop wakes from a sleep of 0.25 s."),
         gauge("connections", "Open connections to this node's port.", side=("clients", "peers")),
         optional(

@@ -7,7 +7,7 @@ the adapters.
 
 import time
 from calendar import timegm
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from math import inf
 
@@ -24,6 +24,7 @@ from node.common import logs
 from node.common.answers.backups import ScheduledBackup
 from node.common.counts import Histogram, Load
 from node.common.crypto.tls import ServerCertificate
+from node.common.jobs import Job
 from node.common.ports import mirrors
 from node.config import Config
 from node.runtime.telemetry.text import Reading
@@ -102,6 +103,12 @@ def of_trouble(alarms: Alarms, access: Access, ssh: SshState, traces: Traces) ->
     yield Reading("fault_timestamp_seconds", logs.TALLY.fault_at)
     yield Reading("dropped_total", logs.TALLY.dropped, ("log lines",))
     yield Reading("dropped_total", traces.dropped, ("traces",))
+
+
+def of_jobs(jobs: Iterable[Job]) -> Iterator[Reading]:
+    for job in jobs:
+        yield Reading("job_runs_total", job.successes, (job.name, "ok"))
+        yield Reading("job_runs_total", job.failures, (job.name, "failed"))
 
 
 def of_data(config: Config, counts: Report, data: DataStatus) -> Iterator[Reading]:

@@ -2,11 +2,10 @@
 metrics. It reads this node's record of last uses, so it asks no peer and scans no accounts."""
 
 import asyncio
-from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date, timedelta
 
-from node.common.ports.errors import NodeError
+from node.common.jobs import Periodic, ignore
 from node.records.access.credentials.expiry import (
     WARNING_DAYS,
     by_end,
@@ -41,6 +40,9 @@ class Expiries:
         self._last_uses = last_uses
         self.latest = Expiring([], None)
         """The result of the latest search."""
+        self.job = Periodic(
+            "token_expiries", self._refresh, first_s=0, every_s=REFRESH_S, on_error=ignore
+        )
 
     @property
     def first_end(self) -> date | None:
@@ -67,9 +69,5 @@ class Expiries:
         self.latest = Expiring(sorted(found, key=by_end), last_admin)
         return self.latest
 
-    async def run(self) -> None:
-        """Keeps ``latest`` current until this task is cancelled."""
-        while True:
-            with suppress(NodeError):  # the damage is reported where it is found
-                await self.find()
-            await asyncio.sleep(REFRESH_S)
+    async def _refresh(self) -> None:
+        await self.find()

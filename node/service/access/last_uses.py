@@ -6,7 +6,6 @@ rejoin, or the removal of another node, whose record leaves with it. A gap only 
 precise (``access/last_use.py``).
 """
 
-import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import date
@@ -17,6 +16,7 @@ import structlog
 from node.cluster.peers.fan_out import ask_peers
 from node.cluster.peers.peers import Peers
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
+from node.common.jobs import Periodic
 from node.common.ports.errors import Busy, ListUnreadable, StorageError
 from node.common.ports.journal import Journal
 from node.common.ports.uses import Coverage, UseFile
@@ -66,6 +66,13 @@ class LastUses:
         self._failing = False
         self._querying = ConcurrencyLimiter.for_node(
             "queries for last uses", at_once=QUERIES_MAX, wait_s=QUERY_TIMEOUT_S
+        )
+        self.job = Periodic(
+            "last_uses",
+            self._save_and_prune,
+            woken_by=self._recent.pending,
+            gather_s=SAVE_AFTER_S,
+            on_error=self._on_failure,
         )
 
     async def of[Label](
@@ -157,19 +164,12 @@ class LastUses:
             self._complete_after = left.complete_after
             self._gap_at = None
 
-    async def run(self) -> None:
-        """Saves new uses until this task is cancelled.
-        After a failure, the next use causes another attempt."""
-        while self._file:
-            await self._recent.pending.wait()
-            await asyncio.sleep(SAVE_AFTER_S)
-            self._recent.pending.clear()
+    async def _save_and_prune(self) -> None:
+        """After a failure, the next use causes another attempt."""
+        if self._file:
             self._coverage()
-            try:
-                await self._save(self._file)
-                await self._prune(self._file)
-            except StorageError as error:
-                self._on_failure(error)
+            await self._save(self._file)
+            await self._prune(self._file)
 
     async def close(self) -> None:
         """Saves the last uses, and tells the next process that nothing is missing."""
@@ -212,7 +212,7 @@ class LastUses:
             await file.forget(revoked)
         self._pruned_on = today
 
-    def _on_failure(self, error: StorageError) -> None:
+    def _on_failure(self, error: Exception) -> None:
         if not self._failing:
             log.warning("last uses not stored", reason=str(error))
         self._failing = True

@@ -30,6 +30,7 @@ import structlog
 
 from node.cluster.replica.parts import Environment, Storage
 from node.cluster.replica.replicas import Replicas
+from node.common.jobs import Periodic
 from node.common.ports.errors import HistorySkipped, JournalDamaged, ListUnreadable, NodeError
 from node.common.ports.list_index import IndexFile, IndexFolder
 from node.common.tasks import Tasks
@@ -185,6 +186,13 @@ class ListFollower:
         self._checking: asyncio.Task[None] | None = None
         self._opened = False
         self._failure = ""
+        self._check = Periodic(
+            "list_index_check",
+            self._check_file,
+            every_s=env.config.scrub_interval_s,
+            expected=ListUnreadable,
+            on_error=lambda error: log.warning("list index not verified", reason=str(error)),
+        )
 
     async def close(self) -> None:
         await self._tasks.end()
@@ -220,7 +228,7 @@ class ListFollower:
             self._opened = True
         if self.builds:
             await self._build_once(register)
-        self._checking = self._checking or self._tasks.spawn(self._check_regularly())
+        self._checking = self._checking or self._tasks.spawn(self._check.run())
         known = self._list
         if known is not None and not known.damaged:
             try:
@@ -430,16 +438,10 @@ class ListFollower:
         self._opened = True
         return _IndexedList(file)
 
-    async def _check_regularly(self) -> None:
-        """Verifies the file once per scrub interval, and sets the ``damaged`` flag if the check
-        fails."""
-        while True:
-            await asyncio.sleep(self._env.config.scrub_interval_s)
-            try:
-                if self._list is not None:
-                    await self._list.file.check()
-            except ListUnreadable as error:
-                log.warning("list index not verified", reason=str(error))
+    async def _check_file(self) -> None:
+        """A failed check sets the ``damaged`` flag."""
+        if self._list is not None:
+            await self._list.file.check()
 
 
 async def _run[*Arguments, Result](

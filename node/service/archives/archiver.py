@@ -21,15 +21,17 @@ import structlog
 from node.cluster.housekeeping.garbage_collection import obstacle_on_node
 from node.cluster.housekeeping.gc_roots import kept_by_mark
 from node.cluster.housekeeping.pack_replacement import NotReplaced, PackReplacement
+from node.cluster.peers.choice import acting_order, as_preferred_writer
 from node.cluster.replica.history import HistoryReader
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.transfer.relay import Relays
-from node.common.ports.errors import NodeError, StorageError
+from node.common.jobs import Periodic
+from node.common.ports.errors import StorageError
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import Digest, Oid, RefName
 from node.protocol.model.lfs import LargeFile, LfsUpdate
-from node.protocol.model.register import Register, preferred
+from node.protocol.model.register import Register
 from node.records.access.archive import (
     Archive,
     Archives,
@@ -81,16 +83,13 @@ class Archiver:
         self._writer = writer
         self._due: tuple[int, float] | None = None
         """The version after which an archive is due, and when this node first noticed that."""
-
-    async def run(self) -> None:
-        """Runs until cancelled."""
-        while True:
-            await asyncio.sleep(IDLE_S)
-            try:
-                await self.round()
-            except NodeError as error:
-                log.warning("access records not archived", reason=str(error))
-                await asyncio.sleep(RETRY_S)
+        self.job = Periodic(
+            "archiving",
+            self.round,
+            every_s=IDLE_S,
+            on_error=lambda error: log.warning("access records not archived", reason=str(error)),
+            retry_s=RETRY_S + IDLE_S,
+        )
 
     async def round(self) -> None:
         """Archives all that is due. Raises ``NodeError``."""
@@ -122,9 +121,8 @@ class Archiver:
 
     def _rank(self, register: Register) -> int:
         """Returns how many live voters are preferred to this one."""
-        me = self._env.config.me
-        alive = set(register.voters.others(me)) - self._peers.suspected
-        return sum(preferred(register.repository, register.voters, (me, it)) == it for it in alive)
+        order = as_preferred_writer(register.repository)
+        return acting_order(self._peers, order, register.voters.nodes).index(self._env.config.me)
 
     def _due_for_s(self, since: int) -> float:
         now = self._env.clock.now()

@@ -18,6 +18,7 @@ import structlog
 from node.cluster.replica.old_records import OldRecords
 from node.cluster.replica.parts import Environment, Storage
 from node.cluster.replica.replicas import Replicas
+from node.common.jobs import Periodic
 from node.common.ports.errors import NodeError, RepositoryAbsent
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
@@ -87,12 +88,7 @@ class ArchiveRepair:
         """The archives that stay incomplete until their range's archives change."""
         self._gathering = asyncio.Lock()
         """Keeps the archives of only one range in memory."""
-
-    async def run(self) -> None:
-        """Runs until cancelled."""
-        while True:
-            await asyncio.sleep(IDLE_S)
-            await self.round()
+        self.job = Periodic("archive_repair", self.round, every_s=IDLE_S)
 
     async def round(self) -> None:
         """Repairs the archives that this node lacks and cannot download."""

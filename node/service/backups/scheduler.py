@@ -12,8 +12,10 @@ from contextlib import suppress
 import structlog
 from msgspec.structs import replace
 
+from node.cluster.peers.choice import acting_order
 from node.cluster.replica.parts import ClusterView, Environment
 from node.common.crypto.keys import KeyRefused
+from node.common.jobs import Periodic
 from node.common.ports.backups import BackupJob, BackupResult, BackupRunner
 from node.common.ports.errors import NodeError
 from node.common.tasks import cancel_all
@@ -62,23 +64,23 @@ class BackupScheduler:
         self._folder_checked = False
         self._waiting: dict[str, tuple[Hashable, float]] = {}
         """For each schedule, what this node is waiting for, and since when."""
-
-    async def run(self) -> None:
-        """Runs until cancelled."""
-        await self._runner.remove_leftovers()
-        while True:
-            if self._readiness.accepts_clients("read") and not self._readiness.stopping:
-                await self._round()
-            await asyncio.sleep(ROUND_S)
+        self.job = Periodic(
+            "backups",
+            self._round,
+            prepare=runner.remove_leftovers,
+            first_s=0,
+            every_s=ROUND_S,
+            only_if=lambda: readiness.accepts_clients("read") and not readiness.stopping,
+            on_error=lambda error: log.debug(
+                "backup schedules are tried again in the next round", error=str(error)
+            ),
+        )
 
     async def _round(self) -> None:
-        try:
-            if not self._folder_checked:
-                await self._check_folder()
-            for key in self._schedules.current:
-                await self._attend(key)
-        except NodeError as error:
-            log.debug("backup schedules are tried again in the next round", error=str(error))
+        if not self._folder_checked:
+            await self._check_folder()
+        for key in self._schedules.current:
+            await self._attend(key)
 
     async def _attend(self, key: str, *, may_verify: bool = True) -> None:
         schedule = self._schedules.current.get(key)
@@ -108,8 +110,7 @@ class BackupScheduler:
     def _present(self) -> list[NodeId]:
         """Returns this node and the peers that work, those of the home region first."""
         nodes = self._nodes
-        present = {self._me, *nodes.others} - self._peers.suspected
-        return sorted(present, key=lambda node: (nodes.region_of(node) != nodes.home, node))
+        return acting_order(self._peers, lambda node: (nodes.region_of(node) != nodes.home, node))
 
     def _turn_s(self, schedule: Schedule, task: Task) -> float:
         if schedule.plan.node:

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from node.cluster.membership.membership import Membership
 from node.cluster.replica.parts import ClusterView, NodeActivity, Storage
 from node.common.crypto.tls import ServerCertificate
+from node.common.jobs import Supervisor
 from node.common.ports.large_files import Bucket
-from node.common.tasks import Supervisor
 from node.protocol.model.reasons import Reason, reworded
 from node.records.access.records import ACCESS_REPOSITORY
 from node.service.access.authorizer import Access

@@ -21,6 +21,7 @@ from math import inf
 import structlog
 from msgspec import structs
 
+from node.cluster.peers.choice import Alive, as_preferred_writer, is_chosen
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.fair_shares import FairShares
@@ -32,7 +33,6 @@ from node.common.tasks import Tasks
 from node.protocol.messages import HookCursor, HookCursorPage, HookCursors, MirrorReport
 from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.quorum import VoterSet
-from node.protocol.model.register import preferred
 from node.protocol.unset import UNSET
 from node.records.access.hooks import hook_rights
 from node.records.access.hooks.hooks import Hook
@@ -230,8 +230,7 @@ class Sender:
 
     async def _follow_newest(self, compared: Sequence[str] = ()) -> bool:
         def is_mine(repository: RepoId, voters: VoterSet) -> bool:
-            me = self._env.config.me
-            return me in voters.nodes and preferred(repository, voters, self.senders) == me
+            return self._is_sender(repository, voters, self.exchange.known_peers)
 
         with suppress(NodeError):
             if await self._access.try_refresh() and await self._follow():
@@ -410,9 +409,13 @@ class Sender:
         repository: RepoId,
         voters: VoterSet,
     ) -> bool:
-        me = self._env.config.me
         has_majority = sum(node in answered for node in voters.nodes) + 1 >= voters.majority
-        return has_majority and preferred(repository, voters, (me, *alive)) == me
+        return has_majority and self._is_sender(repository, voters, alive)
+
+    def _is_sender(self, repository: RepoId, voters: VoterSet, peers: frozenset[NodeId]) -> bool:
+        among = (node for node in voters.nodes if node in peers or node == self._env.config.me)
+        order = as_preferred_writer(repository)
+        return is_chosen(self._cluster.peers, order, among, Alive.ANSWERS_HEARTBEATS)
 
     def _start(self) -> None:
         """Starts deliveries up to the limits, rotating among the accounts and their hooks."""

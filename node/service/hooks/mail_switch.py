@@ -11,7 +11,7 @@ from functools import partial
 import structlog
 
 from node.cluster.replica.parts import ClusterView
-from node.common.ports.errors import NodeError
+from node.common.jobs import Periodic
 from node.protocol.messages import HookCursors
 from node.records.access.records import SYSTEM
 from node.records.catalog.mail import mail_since_ms, turned_off, turned_on
@@ -43,24 +43,24 @@ class MailSwitch:
         self._writer = writer
         self._sender = sender
         self._ready_at: float | None = None
-        self._changed = asyncio.Event()
+        self.job = Periodic(
+            "mail_switch",
+            self._round,
+            first_s=0,
+            only_if=lambda: not access.open,
+            on_error=lambda error: log.debug(
+                "mail is turned on or off in the next round", error=str(error)
+            ),
+            retry_s=RETRY_S,
+        )
 
     def on_lists_changed(self) -> None:
-        self._changed.set()
+        self.job.wake()
 
-    async def run(self) -> None:
-        """Runs until cancelled."""
-        while not self._access.open:
-            self._changed.clear()
-            try:
-                pause_s = await self._settle()
-            except NodeError as error:
-                log.debug("mail is turned on or off in the next round", error=str(error))
-                pause_s = RETRY_S
-            if pause_s is None:
-                await self._changed.wait()
-            else:
-                await asyncio.sleep(pause_s)
+    async def _round(self) -> None:
+        if pause_s := await self._settle():
+            await asyncio.sleep(pause_s)  # a change of the records must not shorten it
+            self.job.wake()
 
     async def _settle(self) -> float | None:
         """Returns when to look again, or ``None`` to wait for a change of the records."""

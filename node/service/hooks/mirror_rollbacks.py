@@ -11,13 +11,12 @@ peer is still the process that it knew before.
 
 import asyncio
 import secrets
-from contextlib import suppress
 from dataclasses import replace
 
 import structlog
 
 from node.cluster.peers.peers import Peers
-from node.common.ports.errors import NodeError
+from node.common.jobs import Periodic
 from node.common.ports.journal import Journal
 from node.common.ports.mirrors import DataStamp, DataStampFile
 from node.records.access.hooks.mirrors import GENERATION, generation_of, has_mirrors
@@ -58,10 +57,20 @@ class MirrorRollbacks:
         self._suspicious: DataStamp | None = None
         self._saved: DataStamp | None = None
         self._turn = asyncio.Lock()
-        self._changed = asyncio.Event()
+        self.job = Periodic(
+            "mirror_rollbacks",
+            self._settle,
+            prepare=self._load,
+            first_s=0,
+            every_s=ROUND_S,
+            on_error=lambda error: log.debug(
+                "the check for a rollback is repeated", error=str(error)
+            ),
+            retry_s=RETRY_S,
+        )
 
     def on_lists_changed(self) -> None:
-        self._changed.set()
+        self.job.wake()
 
     async def on_loss_accepted(self) -> None:
         """Raises ``StorageError``. An emptied node does not know the mirrors yet."""
@@ -70,24 +79,12 @@ class MirrorRollbacks:
         async with self._turn:
             await self._file.save(stamp)
             self._saved = stamp
-        self._changed.set()
+        self.job.wake()
 
-    async def run(self) -> None:
-        """Runs until cancelled."""
+    async def _load(self) -> None:
         found = await self._file.load()
         if found and (found.is_copy or found.loss_accepted):
             self._suspicious = self._suspicious or found
-        while True:
-            self._changed.clear()
-            try:
-                await self._settle()
-            except NodeError as error:
-                log.debug("the check for a rollback is repeated", error=str(error))
-                await asyncio.sleep(RETRY_S)
-                continue
-            with suppress(TimeoutError):
-                async with asyncio.timeout(ROUND_S):
-                    await self._changed.wait()
 
     def _present(self) -> DataStamp:
         generation = generation_of(self._access.state.lists)

@@ -6,18 +6,16 @@ Both edits are pure functions of the records, so any node may make them, any num
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from itertools import count, islice
+from itertools import islice
 
 import structlog
 
+from node.cluster.peers.choice import is_chosen
 from node.cluster.peers.clocks import ClusterClock
 from node.cluster.peers.peers import Peers
-from node.common.ports.errors import NodeError
-from node.protocol.model.ids import NodeId
-from node.protocol.model.quorum import VoterSet
-from node.protocol.model.register import preferred
+from node.common.jobs import Periodic
 from node.records.access.hooks.hooks import Hook
-from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.records.access.records import SYSTEM
 from node.records.access.state import AccessState
 from node.records.access.terms import Term
 from node.records.catalog import hook_edits
@@ -26,8 +24,8 @@ from node.service.access.authorizer import Access
 from node.service.records.writer import RecordWriter
 
 ROUND_S = 5.0
-EXPIRY_ROUNDS = 720
-"""The number of rounds between two searches for erased repositories."""
+EXPIRY_S = 3600.0
+"""The interval between two searches for erased repositories."""
 ENDED_MS = DAY_MS
 """How long a hook tries to report that its repository was erased."""
 PAGE = 50
@@ -42,39 +40,31 @@ class HookUpkeep:
 
     def __init__(
         self,
-        me: NodeId,
         clock: ClusterClock,
         peers: Peers,
         access: Access,
         writer: RecordWriter,
         migrate: Edit,
     ) -> None:
-        self._me = me
         self._clock = clock
-        self._peers = peers
         self._access = access
         self._writer = writer
-        self._migrate = migrate
-
-    async def run(self) -> None:
-        """Runs until cancelled."""
-        expired_round = 0
-        for number in count(1):
-            await asyncio.sleep(ROUND_S)
-            alive = {self._me, *self._peers.others} - self._peers.suspected
-            is_mine = (
-                self._me in alive
-                and preferred(ACCESS_REPOSITORY.key, VoterSet.of(alive), alive) == self._me
-            )
-            if not is_mine:
-                continue
-            try:
-                await self._edit_all("unmigrated", self._migrate)
-                if number >= expired_round + EXPIRY_ROUNDS:
-                    await self.expire()
-                    expired_round = number
-            except NodeError as error:
-                log.debug("hooks are tried again in the next round", error=str(error))
+        chosen = partial(is_chosen, peers)
+        self.migration = Periodic(
+            "hook_migration",
+            partial(self._edit_all, "unmigrated", migrate),
+            every_s=ROUND_S,
+            only_if=chosen,
+            on_error=_log_failure,
+        )
+        self.expiry = Periodic(
+            "hook_expiry",
+            self.expire,
+            every_s=EXPIRY_S,
+            only_if=chosen,
+            on_error=_log_failure,
+            retry_s=ROUND_S,
+        )
 
     async def expire(self) -> None:
         until_ms = self._clock.bounds().earliest_ms - ENDED_MS
@@ -88,6 +78,10 @@ class HookUpkeep:
                 await self._writer.change(SYSTEM, tags)
             after = names[-1]
             await asyncio.sleep(0)
+
+
+def _log_failure(error: Exception) -> None:
+    log.debug("hooks are tried again in the next round", error=str(error))
 
 
 def _edited(names: list[str], edit: Edit, access: AccessState) -> Tags:

@@ -3,11 +3,12 @@ The node proxies and hashes the bytes, so clients need no access to the bucket."
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 
 from node.cluster.peers.nodes import Nodes
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.transfer.file_copies import checked
+from node.common.jobs import Periodic, ignore
 from node.common.ports.errors import (
     BucketFailed,
     FileRefused,
@@ -86,8 +87,20 @@ def _generation(config: Config, storage: Storage, prefix: str) -> str:
     return f"{epoch.incarnation}.{epoch.boot}.{epoch.boot_id}.{removed}"
 
 
+def bucket_check(bucket: Bucket) -> Periodic:
+    """Lets /health also report keys that are revoked after startup."""
+    return Periodic(
+        "bucket_check",
+        bucket.check,
+        first_s=0,
+        every_s=lambda: RECHECK_S if bucket.problem else CHECK_S,
+        expected=BucketFailed,
+        on_error=ignore,
+    )
+
+
 class BucketUpkeep:
-    """Watches this node's bucket, if it has one, and prunes it."""
+    """Prunes this node's bucket, if it has one."""
 
     def __init__(
         self, env: Environment, storage: Storage, cluster: ClusterView, bucket: Bucket | None
@@ -96,14 +109,6 @@ class BucketUpkeep:
         self._storage = storage
         self._cluster = cluster
         self._bucket = bucket
-
-    async def watch(self) -> None:
-        """Checks the bucket periodically until cancelled, so that /health also reports keys that
-        are revoked after startup."""
-        while self._bucket is not None:
-            with suppress(BucketFailed):
-                await self._bucket.check()
-            await asyncio.sleep(RECHECK_S if self._bucket.problem else CHECK_S)
 
     async def prune(self, prefix: str, *, delete: bool) -> list[LargeFile]:
         """Returns the ``unneeded`` files with this prefix.

@@ -6,13 +6,15 @@ an outage has left, and what a repository has brought back from the trash.
 """
 
 import asyncio
-from contextlib import suppress
+from functools import partial
 from itertools import islice
 
 import structlog
 
+from node.cluster.peers.choice import by_name, is_chosen
 from node.cluster.peers.peers import Peers
 from node.common.backoff import Backoff
+from node.common.jobs import Periodic, WorkQueue, ignore
 from node.common.ports.errors import ListUnreadable, NodeError
 from node.protocol.model.ids import NodeId
 from node.records.access.offboarding.removed import cleanups, is_removed, removed_names
@@ -25,7 +27,6 @@ from node.service.records.access_edits import AccessEdits
 FIRST_PASS_S = 300.0
 PASS_EVERY_S = 86_400.0
 RETRY = Backoff(5.0, PASS_EVERY_S)
-"""After a failed write, the node that made it runs a pass of its own this soon."""
 WAITING_MAX = 10_000
 """Further names are left to the daily pass."""
 
@@ -38,57 +39,48 @@ class Cleanup:
     def __init__(self, access: Access, edits: AccessEdits, peers: Peers) -> None:
         self._access = access
         self._edits = edits
-        self._peers = peers
-        self._waiting = asyncio.Queue[str](WAITING_MAX)
-        self._unfinished = False
+        self.queue = WorkQueue(
+            "name_cleanup", self._refresh_and_clean, keys_max=WAITING_MAX, retry=RETRY
+        )
+        self.daily_pass = Periodic(
+            "name_cleanup_pass",
+            self._clean_all,
+            first_s=FIRST_PASS_S,
+            every_s=PASS_EVERY_S,
+            only_if=partial(is_chosen, peers, by_name),
+            expected=ListUnreadable,
+            on_error=ignore,
+        )
 
     def on_removal(self, name: str) -> None:
-        with suppress(asyncio.QueueFull):
-            self._waiting.put_nowait(name)
+        self.queue.add(name)
 
-    async def run(self) -> None:
-        """Runs until it is cancelled."""
-        clock = self._peers.clock
-        peers = self._peers
-        pass_at = clock.now() + FIRST_PASS_S
-        pause_s = RETRY.first_s
-        while not self._access.open:
-            try:
-                async with asyncio.timeout(pass_at - clock.now()):
-                    name = await self._waiting.get()
-            except TimeoutError:
-                pass_at = clock.now() + PASS_EVERY_S
-                me = peers.nodes.me
-                reachable = {me, *(peers.others - peers.silent)}
-                if self._unfinished or me == min(reachable):
-                    await self._clean_all()
-            else:
-                await self._access.try_refresh()
-                await self._clean(name)
-            if self._unfinished:
-                pass_at = min(pass_at, clock.now() + pause_s)
-                pause_s = RETRY.after(pause_s)
-            else:
-                pause_s = RETRY.first_s
+    async def _refresh_and_clean(self, removed: str) -> None:
+        await self._access.try_refresh()
+        await self._clean(removed)
 
-    async def _clean_all(self) -> None:
+    async def _clean_all(self) -> float | None:
         name = ""
-        self._unfinished = False
-        with suppress(ListUnreadable):
-            while self._access.known:
-                name = next(removed_names(self._access.state, name), "")
-                if not name:
-                    break
+        while self._access.known:
+            name = next(removed_names(self._access.state, name), "")
+            if not name:
+                return None
+            try:
                 await self._clean(name)
-                await asyncio.sleep(0)
-        self._unfinished |= not self._access.known
+            except NodeError:
+                self.queue.add(name, RETRY.first_s)
+            await asyncio.sleep(0)
+        return RETRY.first_s
 
     async def _clean(self, removed: str) -> None:
-        with suppress(ListUnreadable):  # the damage is reported where it is found
-            for name in self._access.state.names_of(removed):
-                await self._clean_name(name)
+        """Writes all that it can, and then raises the first ``NodeError``."""
+        failures: list[NodeError] = []
+        for name in self._access.state.names_of(removed):
+            await self._clean_name(name, failures)
+        if failures:
+            raise failures[0]
 
-    async def _clean_name(self, name: str) -> None:
+    async def _clean_name(self, name: str, failures: list[NodeError]) -> None:
         after = ""
         while True:
             state = self._access.state
@@ -104,7 +96,8 @@ class Cleanup:
                 )
             except (NodeError, RecordRefused) as error:
                 log.info("removed name not cleaned up", name=name, reason=str(error))
-                self._unfinished |= isinstance(error, NodeError)
+                if isinstance(error, NodeError):
+                    failures.append(error)
             if len(page) < STEP_RECORDS_MAX or not self._access.known:
                 return
             after = page[-1][0]

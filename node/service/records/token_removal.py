@@ -12,8 +12,9 @@ from itertools import islice
 
 import structlog
 
+from node.cluster.peers.choice import is_chosen
 from node.cluster.replica.parts import ClusterView, Environment
-from node.common.ports.errors import NodeError
+from node.common.jobs import Periodic
 from node.records.access import parts
 from node.records.access.credentials.new_tokens import PURGED_MAX
 from node.records.access.records import SYSTEM, tokens_of, with_fields
@@ -21,7 +22,7 @@ from node.records.access.state import AccessState
 from node.records.access.terms import Term
 from node.records.catalog.repository_edits import Tags, touched
 from node.service.access.authorizer import Access
-from node.service.records.part_removal import PAUSE_S, is_responsible
+from node.service.records.part_removal import PAUSE_S
 from node.service.records.writer import RecordWriter
 
 IDLE_S = 3600.0
@@ -40,19 +41,15 @@ class TokenRemoval:
         writer: RecordWriter,
     ) -> None:
         self._env = env
-        self._peers = cluster.peers
         self._access = access
         self._writer = writer
-
-    async def run(self) -> None:
-        """Runs until cancelled."""
-        while True:
-            await asyncio.sleep(IDLE_S)
-            try:
-                if is_responsible(self._env.config.me, self._peers):
-                    await self.round()
-            except NodeError as error:
-                log.info("expired tokens not removed yet", reason=str(error))
+        self.job = Periodic(
+            "token_removal",
+            self.round,
+            every_s=IDLE_S,
+            only_if=partial(is_chosen, cluster.peers),
+            on_error=lambda error: log.info("expired tokens not removed yet", reason=str(error)),
+        )
 
     async def round(self) -> None:
         """Raises ``NodeError``, also if no majority of the clocks agrees."""

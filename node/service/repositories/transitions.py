@@ -19,8 +19,10 @@ from math import inf
 import structlog
 from msgspec import structs
 
+from node.cluster.peers.choice import as_preferred_writer, is_chosen
 from node.cluster.replica.history import HistoryReader
 from node.cluster.replica.parts import ClusterView, Environment
+from node.common.jobs import Periodic
 from node.common.ports.errors import Busy, HistorySkipped, NodeError, ReadUnavailable
 from node.common.tasks import Tasks
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -28,8 +30,7 @@ from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import ChangeKind, Label, Request
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
-from node.protocol.model.quorum import VoterSet
-from node.protocol.model.register import Register, preferred
+from node.protocol.model.register import Register
 from node.protocol.model.times import AGREE_MS, UNDECIDED, Now
 from node.protocol.queries import Location
 from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
@@ -50,8 +51,8 @@ A transition that is pending at two consecutive checks counts as abandoned."""
 CLEAR_AFTER_S = 0.5
 """How long after the answer ``pending`` is cleared, so that this write does not compete with the
 client's next one."""
-EXPIRY_ROUNDS = 12
-"""The number of rounds between two checks of the trash."""
+EXPIRY_S = 60.0
+"""The interval between two checks of the trash."""
 SEARCHED_MAX = 256
 """How many of a repository's last changes are searched for one that another node has written."""
 
@@ -79,6 +80,12 @@ class Transitions:
         self._writes = writes
         self._writer = writer
         self._tasks = tasks
+        self._pending: dict[RepoId, Listing | None] = {}
+        """The transitions that were pending at the last check."""
+        self.takeover = Periodic(
+            "abandoned_transitions", self._finish_abandoned, first_s=0, every_s=ROUND_S
+        )
+        self.expiry = Periodic("trash_expiry", self._expire_trash, every_s=EXPIRY_S)
 
     def step(
         self, action: Action, before: Listing, actor: str, key: str | None = None
@@ -280,41 +287,33 @@ class Transitions:
 
     # ------------------------------------------------------------ in the background
 
-    async def run(self) -> None:
-        """Runs until cancelled."""
+    async def _finish_abandoned(self) -> None:
         catalog = self._catalog
-        while True:
-            for _ in range(EXPIRY_ROUNDS):
-                before = {
-                    repository: catalog.get(repository)
-                    async for repository in catalog.walk(Kind.PENDING)
-                }
-                await asyncio.sleep(ROUND_S)
-                for repository, listing in before.items():
-                    if catalog.get(repository) == listing:
-                        await self._attend(repository)
-            now = self._env.clock.bounds()
-            async for repository in catalog.expiring(0, now.earliest_ms):
-                await self._attend(repository, self._erased_if_due)
-            async for repository in catalog.expiring(
-                now.latest_ms + catalog.lists.trash_days * DAY_MS, inf
-            ):
-                listing = catalog.get(repository)
-                if listing and listing.last and now.ahead(listing.last.at_ms - AGREE_MS):
-                    await self._attend(
-                        repository,
-                        lambda each, access, now: naming.redated(access.lists, each, now.latest_ms),
-                    )
+        for repository, listing in self._pending.items():
+            if catalog.get(repository) == listing:
+                await self._attend(repository)
+        self._pending = {each: catalog.get(each) async for each in catalog.walk(Kind.PENDING)}
+
+    async def _expire_trash(self) -> None:
+        catalog = self._catalog
+        now = self._env.clock.bounds()
+        async for repository in catalog.expiring(0, now.earliest_ms):
+            await self._attend(repository, self._erased_if_due)
+        too_late_ms = now.latest_ms + catalog.lists.trash_days * DAY_MS
+        async for repository in catalog.expiring(too_late_ms, inf):
+            listing = catalog.get(repository)
+            if listing and listing.last and now.ahead(listing.last.at_ms - AGREE_MS):
+                await self._attend(
+                    repository,
+                    lambda each, access, now: naming.redated(access.lists, each, now.latest_ms),
+                )
 
     async def _attend(
         self, repository: RepoId, edit: Callable[[RepoId, AccessState, Now], Tags] | None = None
     ) -> None:
         """Makes the edit by a confirmed time, and finishes any pending transition.
         One responsive node does this for all."""
-        me = self._env.config.me
-        peers = self._cluster.peers
-        alive = {me, *peers.others} - peers.suspected
-        if preferred(repository, VoterSet.of(alive), alive) != me:
+        if not is_chosen(self._cluster.peers, as_preferred_writer(repository)):
             return
         try:
             if edit is None:

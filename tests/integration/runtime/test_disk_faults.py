@@ -13,9 +13,9 @@ from node.cluster.peers.epochs import SeenEpochs
 from node.cluster.peers.heartbeats import Heartbeats
 from node.cluster.peers.nodes import Nodes
 from node.cluster.replica.syncer import DEFERRED_DELAYS, SYNC_DELAY_S
+from node.common.jobs import Supervisor
 from node.common.platform.system import SystemClock
 from node.common.ports.errors import DiskFailed, DiskFull
-from node.common.tasks import Supervisor
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import Needs

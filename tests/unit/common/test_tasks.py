@@ -3,7 +3,6 @@ for a while."""
 
 import asyncio
 from collections.abc import Iterator
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,9 +11,8 @@ from structlog.testing import capture_logs
 from broker import connection
 from broker.connection import Link
 from node.common.backoff import Backoff
-from node.common.jobs import LOG_EVERY_S, SHOWN_S, Loop
+from node.common.jobs import LOG_EVERY_S, SHOWN_S, Loop, Periodic, Supervisor
 from node.common.ports.errors import StorageError
-from node.common.tasks import Supervisor
 from node.protocol.events import Suspected
 from node.protocol.messages import Ping
 from node.protocol.model.ids import NodeId
@@ -131,7 +129,12 @@ async def _outlasts(what: str) -> None:
                 case "transport":
                     patch.setattr("node.cluster.peers.peers.Peers._changed", faulty)
                 case "disk":
-                    patch.setattr("node.service.disk.asyncio", SimpleNamespace(sleep=faulty))
+                    one_round = Periodic._round
+                    patch.setattr(
+                        Periodic,
+                        "_round",
+                        lambda job: faulty() if job.name == "disk" else one_round(job),
+                    )
                 case "scrub":
                     patch.setattr(type(box.journal.integrity), "aside", faulty)
                 case _:

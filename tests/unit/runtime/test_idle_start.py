@@ -85,7 +85,7 @@ async def work_of_a_start(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> Co
     with monkeypatch.context() as patched:
         patched.setattr(sqlite3, "connect", connected)
         # It counts the repositories in the background, after each start.
-        patched.setattr(Rebalancer, "run", lambda _: asyncio.Event().wait())
+        patched.setattr(Rebalancer, "_find_work", lambda _: asyncio.Event().wait())
         for name in ("open", "stat", "lstat", "listdir", "scandir"):
             patched.setattr(os, name, counted(getattr(os, name)))
         async with running(data_dir):

@@ -127,7 +127,7 @@ async def test_a_copy_is_dropped_if_its_node_was_replaced_while_it_stalled(monke
 @simulated
 async def test_a_copy_is_dropped_if_a_snapshot_has_skipped_the_other_copy(monkeypatch):
     monkeypatch.setattr(snapshot, "FAR", 0)
-    monkeypatch.setattr(Backfill, "run", lambda _: asyncio.sleep(3600))
+    monkeypatch.setattr(Backfill, "_fill_all", lambda _: asyncio.sleep(3600))
     async with InProcessCluster(trash_days=0) as cluster:
         other = Client(cluster, B)
         committed(await other.create(APP))

@@ -233,7 +233,7 @@ async def test_a_node_that_has_skipped_the_first_copy_does_not_write_the_repeat(
     monkeypatch, undone_by
 ):
     monkeypatch.setattr(snapshot, "FAR", 0)
-    monkeypatch.setattr(Backfill, "run", lambda _: asyncio.sleep(3600))
+    monkeypatch.setattr(Backfill, "_fill_all", lambda _: asyncio.sleep(3600))
     async with Cluster() as cluster:
         await cluster.read(C)
         await cluster[C].crash()

@@ -8,7 +8,7 @@ looks, and all but the first find nothing to write.
 from contextlib import suppress
 
 from node.cluster.replica.parts import ClusterView, Environment, Storage
-from node.common.jobs import Periodic
+from node.common.jobs import Periodic, ignore
 from node.common.ports.errors import Busy, NodeError
 from node.common.ports.journal import Held
 from node.protocol.consensus.outcome import OutcomeKind
@@ -45,7 +45,9 @@ class AbandonedPulls:
         attention: Attention,
         access: Access,
     ) -> None:
-        self.job = Periodic("abandoned_pulls", self._round, every_s=ROUND_S, only_if=self._is_on)
+        self.job = Periodic(
+            "abandoned_pulls", self._round, every_s=ROUND_S, only_if=self._is_on, on_error=ignore
+        )
         self._me = env.config.me
         self._journal = storage.journal
         self._catalog = cluster.catalog

@@ -328,7 +328,7 @@ async def test_skipped_history_is_backfilled_even_after_a_second_snapshot(
 ) -> None:
     async with InProcessCluster() as cluster:
         with monkeypatch.context() as patch:
-            patch.setattr(backfill.Backfill, "run", lambda _: asyncio.Event().wait())
+            patch.setattr(backfill.Backfill, "_fill_all", lambda _: asyncio.Event().wait())
             await away(cluster, 2 * FAR)
             for last in (4 * FAR, 4 * FAR + 1):
                 await cluster[C].start()

@@ -9,7 +9,7 @@ from broker.codec import OUTDATED
 from node.common.counts import Histogram
 from node.runtime.telemetry.metrics import GIT_COMMANDS, METRICS, REFUSALS, TIMED_ROUTES
 from node.runtime.telemetry.text import Reading, Text
-from tests.support.metrics import Figures
+from tests.support.metrics import JOBS_MAX, Figures
 
 ROOT = Path(__file__).parents[4]
 
@@ -32,11 +32,12 @@ def test_all_label_values_are_declared_in_advance() -> None:
     assert METRICS["requests_total"].labels["told"] == get_args(RequestResult)
 
 
-def test_a_node_exports_at_most_800_series_with_two_peers_and_30_more_per_further_peer() -> None:
+def test_a_node_exports_at_most_850_series_with_two_peers_and_30_more_per_further_peer() -> None:
     def series(peers: int) -> int:
         return len(Figures(bytes(Text((), [f"node-{number}" for number in range(peers)]))).samples)
 
-    assert series(2) + 20 + sum(metric.optional for metric in METRICS.values()) * 2 <= 800
+    optional = 2 * sum(metric.optional for metric in METRICS.values())
+    assert series(2) + 20 + optional + 2 * JOBS_MAX <= 850
     assert 0 < series(3) - series(2) <= 30
 
 

@@ -9,7 +9,7 @@ from node.records.access.hooks import hook_listing
 from node.records.access.records import RecordRefused
 from node.service.hooks import upkeep as hook_upkeep
 from tests.support.in_process.hook_owners import listed, pushed, undelete
-from tests.support.in_process.runtime import OPERATOR, A, simulated
+from tests.support.in_process.runtime import OPERATOR, A, B, C, simulated
 from tests.unit.service.delivery.hook_cluster import ADA, BOB, EVE, URL, HookCluster
 
 BOB_IS_ADMIN = {"eve/web": {"grants": {"bob": "admin"}}}
@@ -130,8 +130,10 @@ async def test_the_record_of_an_ended_hook_is_removed_once_its_last_event_has_ha
         assert await listed(world, EVE) == {"both": ("eve/api",)}
         assert len(world.service.access.state.hooks) == 2
         monkeypatch.setattr(hook_upkeep, "ENDED_MS", 1000)
-        monkeypatch.setattr(hook_upkeep, "EXPIRY_ROUNDS", 2)
         await world.settle(30)
+        for node in (A, B, C):
+            await world[node].runtime.jobs["hook_expiry"].run_until_idle()
+        await world.settle()
         assert {name: hook.deleted for name, hook in world.service.access.state.hooks.items()} == {
             "hook:both": ()
         }
