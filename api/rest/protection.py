@@ -1,5 +1,7 @@
 """The protection rules that apply to a repository. ``PATCH /access`` changes them."""
 
+from typing import cast
+
 from fastapi import Response
 
 from api.rest.answers import TaggedRoute, answer
@@ -7,6 +9,7 @@ from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name
 from api.rest.router import RestRouter
 from node.common.answers.access import ProtectionRule, ProtectionRules
+from node.records.access.protection.fields import SETTINGS
 from node.records.access.protection.protect import Rule, rules_of
 from node.service.facade import Service
 from node.service.read.reads import Consistency
@@ -38,18 +41,6 @@ class ProtectionRoutes:
 
 
 def _shown(rule: Rule) -> ProtectionRule:
-    protection = rule.protection
-    return ProtectionRule(
-        pattern=rule.pattern,
-        owner=rule.owner or None,
-        push=list(protection.push),
-        force=list(protection.force),
-        statuses=list(protection.statuses or ()),
-        strict=protection.strict,
-        bypass=list(protection.bypass),
-        reporters=list(protection.reporters),
-        approvals=protection.approvals,
-        approvers=list(protection.approvers),
-        code_owners=protection.code_owners,
-        skip_review=list(protection.skip_review),
-    )
+    stored = rule.protection.as_json() | {"statuses": rule.protection.statuses or ()}
+    fields = {field.name: field.of(stored) for field in SETTINGS}
+    return cast("ProtectionRule", {"pattern": rule.pattern, "owner": rule.owner or None, **fields})

@@ -17,6 +17,7 @@ from api.rest.bodies import read_body
 from api.shared.request import ClientRequest
 from node.common.platform.machine import Sampler
 from node.records.access.credentials import sessions
+from node.records.access.protection.fields import FIELDS
 from node.records.access.rules import CLUSTER, Right
 from node.service.workers.html.formatting import environment
 from node.service.workers.links import Links
@@ -39,6 +40,7 @@ def templates() -> Environment:
     """Compiles all templates.
     The first call takes a tenth of a second, so it is made in a thread."""
     made = environment(Path(__file__).with_name("templates"))
+    made.globals["RULE_FIELDS"] = FIELDS
     for file in Path(__file__).with_name("templates").iterdir():
         made.get_template(file.name)
     return made

@@ -24,9 +24,9 @@ from api.github.settings.people import People
 from api.github.settings.reviews import Reviews
 from api.github.settings.status_checks import StatusChecks
 from api.problems import problem
+from node.records.access.protection.fields import Aspect, Protection, defaults_of
 from node.records.access.protection.protect import Rule
 from node.records.access.protection.rule_patches import adds_approvals
-from node.records.access.records import EVERY_WRITER, REVIEW_FIELDS, Protection
 from node.records.access.rules import Right
 from node.records.access.state import AccessState
 from node.service.github.values import Json, escaped
@@ -36,14 +36,7 @@ _LACKING = (
     "allow_fork_syncing"
 )
 _FIXED = dict.fromkeys(_LACKING.split(), False)
-_UNCHECKED: Json = {
-    "statuses": None,
-    "strict": False,
-    "bypass": (),
-    "terraform": None,
-    "reporters": EVERY_WRITER,
-}
-_UNREVIEWED: Json = {field: getattr(Protection(), field) for field in REVIEW_FIELDS}
+_UNCHECKED = defaults_of(Aspect.STATUSES)
 _APPROVALS_KEPT = (
     "The rule still requires pull requests. To stop that, "
     "send DELETE to its required_pull_request_reviews"
@@ -127,7 +120,7 @@ async def update(req: ApiRequest) -> Json:
     if asked.required_pull_request_reviews is not None:
         fields |= await reviews.fields_of(req, asked.required_pull_request_reviews, reviews.INITIAL)
     before = _own_rule(req) or Protection()
-    adds = adds_approvals(structs.asdict(before), fields)
+    adds = adds_approvals(before.as_json(), fields)
     if checks and checks.strict is None:
         fields["strict"] = adds or (before.strict and before.needs_pull_request)
     # GitHub requires the field, and Terraform's default is false, so only a change is a choice.
@@ -160,7 +153,7 @@ async def delete_reviews(req: ApiRequest) -> None:
     """Succeeds even if there are none, because Terraform sends this after every update."""
     rule = _own_rule(req)
     if rule and rule.needs_pull_request:
-        await _change(req, rule, _UNREVIEWED)
+        await _change(req, rule, defaults_of(Aspect.REVIEW))
 
 
 async def update_checks(req: ApiRequest) -> object:

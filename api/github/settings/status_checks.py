@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from api.github.request import ApiRequest, from_terraform
 from api.github.settings import fixed
-from node.records.access.records import Protection
+from node.records.access.protection.fields import Protection
 from node.service.github.values import Json
 
 _ANY_APP = (None, -1)

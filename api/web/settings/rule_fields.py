@@ -5,9 +5,16 @@ from collections.abc import Sequence
 from typing import Any
 
 from api.web.forms import Fields, NotDone
-from node.records.access.records import APPROVALS_MAX, CREDENTIAL_PREFIX, NAME_LISTS, Protection
+from node.records.access.protection.fields import (
+    APPROVALS_MAX,
+    CREDENTIAL_PREFIX,
+    NAME_LISTS,
+    Holds,
+    Protection,
+    holding,
+)
 
-_FLAGS = ("strict", "code_owners")
+_ANSWERS = {"yes": True, "no": False}
 _APPROVALS = {str(count): count for count in range(APPROVALS_MAX + 1)}
 
 
@@ -29,7 +36,7 @@ def changed_in(fields: Fields, present: Protection) -> dict[str, Any]:
 def _settings(fields: Fields, required: Sequence[str] = ()) -> dict[str, Any]:
     rule: dict[str, Any] = {how: _names(fields.get(how, "")) for how in NAME_LISTS}
     rule["statuses"] = _statuses(fields.get("statuses", ""), required)
-    rule |= {flag: {"yes": True, "no": False}.get(fields.get(flag, "")) for flag in _FLAGS}
+    rule |= {flag: _ANSWERS.get(fields.get(flag, "")) for flag in holding(Holds.FLAG)}
     approvals = fields.get("approvals", "")
     if approvals not in (*_APPROVALS, "", "off"):
         raise NotDone(f"Not done: a rule needs 0 to {APPROVALS_MAX} approvals.", at="approvals")

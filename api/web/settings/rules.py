@@ -21,30 +21,26 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.records.access.descriptions import ANY_REPORTER
+from node.records.access.protection.fields import (
+    SETTINGS,
+    Aspect,
+    Holds,
+    Protection,
+    defaults_of,
+    holding,
+)
 from node.records.access.protection.protect import ALWAYS, full_pattern
 from node.records.access.protection.ref_patterns import unmatched
 from node.records.access.protection.reporters import why_unknown
 from node.records.access.protection.rule_patches import completed
-from node.records.access.records import (
-    NAME_LISTS,
-    REVIEW_FIELDS,
-    Protection,
-    Record,
-    RepositoryRecord,
-    protect_of,
-)
+from node.records.access.records import Record, RepositoryRecord, protect_of
 from node.records.access.removals import Json, added_to
 from node.service.read.reads import Consistency
 
 REPOSITORIES_MAX = 100
 """How many repositories are searched for a ref that an owner's rule matches."""
 
-_LABELS = {
-    "reporters": "Whose statuses count",
-    "approvers": "Whose approvals count",
-    "skip_review": "Who may skip the review",
-}
-_NO_APPROVALS = dict.fromkeys(REVIEW_FIELDS)
+_NO_APPROVALS = dict.fromkeys(defaults_of(Aspect.REVIEW))
 
 
 async def _protect(req: PageRequest, fields: Fields) -> None:
@@ -73,7 +69,7 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
         has_statuses = rule.get("statuses", kept_statuses)
         was_reviewed = present is not None and present.needs_pull_request
         has_approvals = "approvals" in rule or (was_reviewed and not ends_review)
-        if any(map(rule.get, ("approvers", "code_owners", "skip_review"))) and not has_approvals:
+        if any(map(rule.get, _NO_APPROVALS)) and not has_approvals:
             raise NotDone("Not done: choose the required approvals too.", at="approvals")
         for_statuses = {"reporters"} if has_approvals else {"bypass", "reporters", "strict"}
         if any(map(rule.get, for_statuses)) and not has_statuses:
@@ -86,7 +82,9 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
             return {
                 "protect": {pattern: ended | added_to(msgspec.to_builtins(present or {}), rule)}
             }
-        cleared: dict[str, Any] = {"skip_review": None} if "approvals" in rule else {}
+        cleared: dict[str, Any] = {}
+        if "approvals" in rule:
+            cleared |= {name: None for name in holding(Holds.EXEMPT) if name in _NO_APPROVALS}
         is_review_alone = not (present and present.statuses) and (
             ends_review or "approvals" in rule
         )
@@ -97,7 +95,7 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
         return {"protect": {pattern: ended | cleared | rule}}
 
     patch = patch_of(record)["protect"][pattern]
-    message = _described(completed(msgspec.to_builtins(present), patch), present)
+    message = _described(completed(msgspec.to_builtins(present), patch), present, typed)
     if req.found and "reporters" in rule:
         _check_reporters(req, pattern, rule["reporters"])
     scope = "" if req.found else f" in all repositories of {forms.record_of(req)}"
@@ -136,17 +134,18 @@ async def _owners_registers(req: PageRequest) -> list[Register]:
     return [await service.reads.read(RepositoryName.parse(each), Consistency.LOCAL) for each in ids]
 
 
-def _described(rule: Json, present: Protection) -> str:
+def _described(rule: Json, present: Protection, refs: str) -> str:
     said = [
-        f"{_LABELS.get(how, f'Who may {how}')}: {', '.join(rule[how])}."
-        for how in NAME_LISTS
-        if rule.get(how)
+        f"Who may {field.verb or field.label}: {', '.join(rule[field.name])}."
+        for field in SETTINGS
+        if field.lists_names and rule.get(field.name)
     ]
     if rule.get("approvals") is not None:
         needed = counted(rule["approvals"], "approval")
         said.append(f"It then moves only by the merge of a pull request with {needed}.")
-    if rule.get("code_owners"):
-        said.append("Each changed path needs the approval of one of its code owners.")
+    for field in SETTINGS:
+        if field.aspect is Aspect.REVIEW and field.holds is Holds.FLAG and rule.get(field.name):
+            said.append(f"The rule requires {field.effect.format(refs=refs)}.")
     statuses = rule.get("statuses", present.statuses)
     if rule.get("strict") and not statuses:
         said.append(

@@ -8,8 +8,9 @@ from typing import Any
 from node.cli.client.records import Patch, portions
 from node.common.answers.records import ShownRecord
 from node.records.access.hooks.hooks import PREFIX
+from node.records.access.protection.fields import CREDENTIAL_PREFIX, NAME_LISTS
 from node.records.access.protection.rule_patches import adds_approvals
-from node.records.access.records import CREDENTIAL_PREFIX, NAME_LISTS, decode, encode
+from node.records.access.records import decode, encode
 
 CLOSING = (
     ("disabled", True),

@@ -4,7 +4,7 @@
 its default value is absent.
 """
 
-from typing import Annotated, Literal, Required, TypedDict
+from typing import Annotated, Any, Literal, Required, TypedDict
 
 from node.common.answers.common import Day, Time
 
@@ -35,19 +35,8 @@ class ShownJob(TypedDict, total=False):
     by: str
 
 
-class ShownRule(TypedDict, total=False):
-    push: list[str]
-    force: list[str]
-    statuses: list[str]
-    strict: bool
-    bypass: list[str]
-    terraform: str
-    reporters: list[str]
-    approvals: int
-    approvers: list[str]
-    code_owners: bool
-    skip_review: list[str]
-    github_flags: list[str]
+ShownRule = dict[str, Any]
+"""Its fields are those of ``Protection``, which ``protection/fields.py`` describes."""
 
 
 class ShownDeletion(TypedDict, total=False):

@@ -10,7 +10,7 @@ from node.common.text.printable import printable
 from node.records.access.changes import SettingChange
 from node.records.access.credentials.ssh_keys import fingerprint_of_line
 from node.records.access.hooks.hooks import RETRY_PREFIX
-from node.records.access.records import NAME_LISTS, REVIEW_FIELDS
+from node.records.access.protection.fields import ALLOWING, FIELDS
 
 ANY_REPORTER = "every writer's reports count"
 
@@ -22,8 +22,6 @@ ONE_OF = {
     "jobs": "job",
     "autolinks": "autolink",
 }
-_RULE_FIELDS = frozenset((*NAME_LISTS, *REVIEW_FIELDS, "statuses", "strict"))
-_PERMISSIONS = ("push", "force", "bypass", "skip_review")
 
 
 def words(before: Mapping[str, Any] | None, after: Mapping[str, Any] | None) -> Iterator[str]:
@@ -134,7 +132,7 @@ def _text(value: Any) -> str:
             return "yes" if value else "no"
         case list() | tuple():
             return " ".join(map(_text, value))
-        case dict() if not value or value.keys() & _RULE_FIELDS:
+        case dict() if not value or value.keys() & FIELDS.keys():
             return ", ".join(_rule_field(*field) for field in value.items()) or "protected"
         case dict() if "url" in value:
             return _text(value["url"]) + (" (digits only)" if value.get("numeric") else "")
@@ -156,7 +154,7 @@ def _text(value: Any) -> str:
 def _rule_field(name: str, value: Any) -> str:
     if value is True:
         return name
-    if name in _PERMISSIONS:
+    if name in ALLOWING:
         return f"{name} by {_text(value) or 'nobody'}"
     return f"{name} {_text(value)}"
 

@@ -9,7 +9,8 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from node.records.access.entries import Field
-from node.records.access.records import NAME_LISTS, ROLES
+from node.records.access.protection.fields import NAME_LISTS
+from node.records.access.records import ROLES
 from node.records.access.state import AccessState
 
 ROLE_FIELDS: tuple[Field, ...] = ("members", "grants")

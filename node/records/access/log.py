@@ -15,8 +15,8 @@ from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
 from node.protocol.model.names import NameRefused
 from node.records.access.entries import decode_value, entry_of
 from node.records.access.hooks.hooks import Hook, patterns_of
+from node.records.access.protection.fields import NAME_LISTS
 from node.records.access.records import (
-    NAME_LISTS,
     REPOSITORY_PREFIX,
     Group,
     Name,

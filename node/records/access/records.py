@@ -30,6 +30,7 @@ from node.records.access.entries import Entries, Field, Part, inline
 from node.records.access.entries import Role as Role
 from node.records.access.hooks.hooks import PREFIX, Hook, HookName, hook_name, short_name
 from node.records.access.merge_methods import Method, check_forbidden
+from node.records.access.protection.fields import FIELDS, Protection
 from node.records.access.protection.ref_patterns import check_pattern
 from node.records.access.unfinished import UnfinishedRun
 from node.records.access.visibility import Visibility
@@ -66,21 +67,6 @@ one of them two holders (S3). It is not a record."""
 RULES_MAX = 100
 """The maximum number of protected patterns per repository or owner.
 Every node loads all of them when it reads the record."""
-
-CONTEXTS_MAX = 100
-"""How many statuses one rule may require."""
-CONTEXT_LENGTH_MAX = 255
-APPROVALS_MAX = 10
-
-NAME_LISTS = ("push", "force", "bypass", "reporters", "approvers", "skip_review")
-"""The fields of a protection rule that list roles, accounts and groups."""
-REVIEW_FIELDS = ("approvals", "approvers", "code_owners", "skip_review", "github_flags")
-"""The fields of a protection rule that apply only to pull requests."""
-
-EVERY_WRITER = ("write",)
-CREDENTIAL_PREFIX = "token:"
-"""Among a rule's ``reporters``, this and a label stand for one of the repository's tokens or CI
-jobs."""
 
 LOST_FILES_MAX = 500
 
@@ -126,85 +112,6 @@ class Job(_Strict, frozen=True):
     def __post_init__(self) -> None:
         check_token_name(self.issuer)
         _check_subject(self.sub)
-
-
-class Protection(_Strict, frozen=True):
-    """The protection rule for one ref pattern.
-    It lists the roles, accounts and groups that may change matching refs."""
-
-    push: tuple[str, ...] = ("write",)
-    force: tuple[str, ...] = ("admin",)
-    """Who may rewind or delete the refs, or move a tag.
-    These users must also be allowed by ``push``."""
-    statuses: tuple[str, ...] | None = None
-    """The contexts that must be ``success`` on a commit before a ref may point to it.
-    An empty list requires nothing."""
-    strict: bool = False
-    """Whether the new commit must contain the old one, even if ``force`` would allow a rewind.
-    It also forbids deletions."""
-    bypass: tuple[str, ...] = ()
-    """Who is exempt from ``statuses`` and ``strict``."""
-    terraform: Literal["contexts", "checks"] | None = None
-    """The argument in which Terraform has listed ``statuses``.
-    It has no effect on pushes (``status_checks.py``)."""
-    reporters: tuple[str, ...] = EVERY_WRITER
-    """Whose reports count for ``statuses`` (``reporters.py``). If it is empty, nobody's do."""
-    approvals: Annotated[int, msgspec.Meta(ge=0, le=APPROVALS_MAX)] | None = None
-    """If it is set, the branches move only by the merge of a pull request with so many approvals.
-    ``statuses`` and ``strict`` then apply to the request's head."""
-    approvers: tuple[str, ...] = EVERY_WRITER
-    """Whose approvals count. If it is empty, nobody's do."""
-    code_owners: bool = False
-    """Whether each path that a merge changes also needs the approval of one of its owners."""
-    skip_review: tuple[str, ...] = ()
-    """Who is exempt from ``approvals`` and ``code_owners``."""
-    github_flags: tuple[Literal["dismiss_stale_reviews", "require_last_push_approval"], ...] = ()
-    """Which of these were set through GitHub's API. Both are always enforced."""
-
-    def __post_init__(self) -> None:
-        # Only this very object is omitted as the default.
-        for name in ("reporters", "approvers"):
-            if getattr(self, name) == EVERY_WRITER:
-                msgspec.structs.force_setattr(self, name, EVERY_WRITER)
-        for label in self.credentials:
-            check_token_name(label)
-        _check_owners(self.names.difference(ROLES))
-        if len(self.statuses or ()) > CONTEXTS_MAX:
-            raise ValueError(
-                f"a rule can require at most {CONTEXTS_MAX} statuses: "
-                "let one CI job report for several"
-            )
-        contexts = self.statuses or ()
-        if not all(0 < len(each) <= CONTEXT_LENGTH_MAX and each.isprintable() for each in contexts):
-            raise ValueError(
-                f"the context of a status must have 1 to {CONTEXT_LENGTH_MAX} printable characters"
-            )
-
-    @property
-    def needs_pull_request(self) -> bool:
-        """Whether the branches move only by the merge of a pull request."""
-        return self.approvals is not None
-
-    @property
-    def names(self) -> set[str]:
-        """The roles that the rule lets push, force, bypass or skip review, and all accounts and
-        groups that it lists."""
-        reporters = (
-            each
-            for each in self.reporters
-            if each not in ROLES and not each.startswith(CREDENTIAL_PREFIX)
-        )
-        approvers = (each for each in self.approvers if each not in ROLES)
-        return {*self.push, *self.force, *self.bypass, *self.skip_review, *reporters, *approvers}
-
-    @property
-    def credentials(self) -> list[str]:
-        """The labels of the repository's credentials whose reports count."""
-        return [
-            each.removeprefix(CREDENTIAL_PREFIX)
-            for each in self.reporters
-            if each.startswith(CREDENTIAL_PREFIX)
-        ]
 
 
 class User(_Strict, frozen=True, tag_field="kind", tag="user"):
@@ -421,6 +328,10 @@ def check_level(record: Record | None, level: int) -> None:
         _require(Feature.MERGE_SETTINGS, "choosing how pull requests are merged", level)
     if isinstance(record, User) and record.commit_email:
         _require(Feature.MERGE_SETTINGS, "choosing an address for commits", level)
+    rules = protect_of(record).values()
+    for field in FIELDS.values():
+        if field.feature and any(field.is_set(rule.as_json()) for rule in rules):
+            _require(field.feature, f"a rule with {field.label}", level)
 
 
 def _require(feature: Feature, what: str, level: int) -> None:

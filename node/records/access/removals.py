@@ -7,27 +7,21 @@ refused. Members of groups and other rules are not considered, because they can 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-import msgspec
-
 from node.records.access.credentials import links
 from node.records.access.edit import merged
+from node.records.access.protection.fields import (
+    SETTINGS,
+    Holds,
+    RuleField,
+    in_force,
+)
 from node.records.access.protection.protect import ALWAYS
 from node.records.access.protection.rule_patches import adds_approvals, with_completed_rules
-from node.records.access.records import NAME_LISTS, Protection
 from node.records.access.rules import RIGHTS
 from node.records.access.visibility import completed
 
 Json = Mapping[str, Any]
 
-_DEFAULT_RULE = msgspec.structs.asdict(Protection())
-_ACTIONS = {
-    "push": "push to",
-    "force": "force-push or delete",
-    "bypass": "bypass the statuses of",
-    "reporters": "report statuses for",
-    "approvers": "approve pull requests into",
-    "skip_review": "skip the review of",
-}
 _ROLES = {"read": "every writer", "write": "every writer", "admin": "every admin"}
 _CREDENTIALS = {"tokens": "token", "keys": "key", "jobs": "CI job"}
 _WITH_ENTRIES = ("protect", "grants", "members", *_CREDENTIALS)
@@ -104,57 +98,50 @@ def _of_setting(setting: str, label: str, old: Any, new: Any) -> Iterator[Remova
 
 def added_to(rule: Json, patch: Json) -> dict[str, Any]:
     """Returns a rule's patch with lists that extend the present ones, or else the default ones."""
-    present = {**_DEFAULT_RULE, **rule}
     result = dict(patch)
-    for field in NAME_LISTS:
-        if patch.get(field):
-            result[field] = [*present[field], *_missing(patch[field], present[field])]
-    if patch.get("statuses"):
-        required = present["statuses"] or ()
-        result["statuses"] = [*required, *_missing_statuses(patch["statuses"], required)]
+    for field in SETTINGS:
+        if field.is_list and patch.get(field.name):
+            present = field.of(rule) or []
+            missing = _missing if field.lists_names else _missing_statuses
+            result[field.name] = [*present, *missing(patch[field.name], present)]
     return result
 
 
-def _of_rule(pattern: str, before: Json, after: Json | None) -> Iterator[Removal]:
+def _of_rule(pattern: str, old: Json, after: Json | None) -> Iterator[Removal]:
     refs = "the default branch" if pattern == "HEAD" else pattern.removeprefix("refs/heads/")
-    old = {**_DEFAULT_RULE, **before}
-    new = {**_DEFAULT_RULE, **(after or {})}
+    new = after or {}
     if after is None:
-        push = ", ".join(old["push"]) or "nobody"
-        force = ", ".join(old["force"]) or "nobody"
-        yield Removal(f"remove the rule for {refs} (push: {push}; force: {force})")
-    for context in _missing_statuses(old["statuses"] or (), new["statuses"] or ()):
-        yield Removal(f"stop requiring the status {context} for {refs}")
-    if old["strict"] and not new["strict"]:
-        yield Removal(f"stop requiring that a new commit of {refs} contains the current one")
-    elif adds_approvals(old, new) and not new["strict"]:
+        who = "; ".join(field.text(old) for field in in_force({}))
+        yield Removal(f"remove the rule for {refs} ({who})")
+    for field in SETTINGS:
+        yield from map(Removal, _of_requirement(field, refs, field.of(old), field.of(new)))
+    is_strict = old.get("strict") or new.get("strict")
+    if new.get("statuses") and adds_approvals(old, new) and not is_strict:
         yield Removal(f"let a merge into {refs} land files that the statuses have not tested")
-    yield from _of_approvals(refs, old["approvals"], new["approvals"])
-    if old["code_owners"] and not new["code_owners"]:
-        yield Removal(f"stop requiring the approval of code owners for {refs}")
     if after is None:
         return
 
-    fields = ["push", "force"]
-    if all(each["statuses"] or each["strict"] for each in (old, new)):
-        fields += ["bypass", "reporters"]
-    if all(each["approvals"] is not None for each in (old, new)):
-        fields += ["approvers", "skip_review"]
-    for field in fields:
-        action = f"{_ACTIONS[field]} {refs}"
-        for who in _not_covered(old[field], new[field]):
-            yield Removal(f"no longer let {who} {action}", needs_consent=False)
-        for who in _not_covered(new[field], old[field]):
-            yield Removal(f"let {who} {action}")
+    for field in in_force(old):
+        if field.lists_names and field in in_force(new):
+            action = field.effect.format(refs=refs)
+            for who in _not_covered(field.of(old), field.of(new)):
+                yield Removal(f"no longer let {who} {action}", needs_consent=False)
+            for who in _not_covered(field.of(new), field.of(old)):
+                yield Removal(f"let {who} {action}")
 
 
-def _of_approvals(refs: str, old: int | None, new: int | None) -> Iterator[Removal]:
-    if old is None:
-        return
-    if new is None:
-        yield Removal(f"stop requiring pull requests for {refs} (approvals: {old})")
-    elif new < old:
-        yield Removal(f"lower the required approvals for {refs} from {old} to {new}")
+def _of_requirement(field: RuleField, refs: str, old: Any, new: Any) -> Iterator[str]:
+    required = field.effect.format(refs=refs)
+    match field.holds:
+        case Holds.CONTEXTS:
+            for context in _missing_statuses(old or (), new or ()):
+                yield f"stop requiring the status {context} for {refs}"
+        case Holds.FLAG if old and not new:
+            yield f"stop requiring {required}"
+        case Holds.COUNT if old is not None and new is None:
+            yield f"stop requiring {required} ({field.label}: {old})"
+        case Holds.COUNT if old is not None and new < old:
+            yield f"lower the required {field.label} for {refs} from {old} to {new}"
 
 
 def _not_covered(names: Sequence[str], others: Sequence[str]) -> list[str]:

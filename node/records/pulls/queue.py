@@ -166,7 +166,7 @@ def without_exemptions(rule: Rule) -> Rule:
 def safeguards_of(rules: Sequence[Rule]) -> tuple[Safeguard, ...]:
     protections = [rule.protection for rule in rules]
     found: list[Safeguard] = []
-    if any(each.approvals or each.code_owners for each in protections if each.needs_pull_request):
+    if any(each.approvals or each.needs_owners for each in protections):
         found.append("approvals")
     if any(each.statuses for each in protections):
         found.append("statuses")

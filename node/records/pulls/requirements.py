@@ -15,8 +15,8 @@ from typing import NamedTuple
 
 from node.protocol.model.ids import Oid, RepoId
 from node.records.access.merge_settings import merge_settings
+from node.records.access.protection.fields import EVERY_WRITER
 from node.records.access.protection.protect import Rule, lists_client
-from node.records.access.records import EVERY_WRITER
 from node.records.access.rules import Who, is_guest, right_of
 from node.records.access.state import AccessState
 from node.records.pulls import people
@@ -372,7 +372,7 @@ def _needs_owners(facts: MergeFacts) -> bool:
 
 
 def _requires_owners(rules: Sequence[Rule]) -> bool:
-    return any(rule.protection.code_owners and rule.protection.needs_pull_request for rule in rules)
+    return any(rule.protection.needs_owners for rule in rules)
 
 
 def _owners(access: AccessState, facts: MergeFacts, merger: str) -> Owners:

@@ -12,6 +12,7 @@ from node.common.ports.errors import NodeError, ReadUnavailable, RepositoryAbsen
 from node.protocol.model.ids import Oid, RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.records.access.protection.fields import EVERY_WRITER
 from node.records.access.protection.protect import RequiredStatus
 from node.records.access.protection.reporters import (
     Listed,
@@ -20,7 +21,6 @@ from node.records.access.protection.reporters import (
     is_listed,
     rights_now,
 )
-from node.records.access.records import EVERY_WRITER
 from node.records.access.rules import Credential, Right
 from node.records.access.state import AccessState
 from node.service.access.authorizer import Access

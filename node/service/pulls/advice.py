@@ -5,7 +5,7 @@ from collections.abc import Sequence, Set
 
 from node.protocol.model.ids import RefName
 from node.protocol.model.register import Register
-from node.records.access.protection.protect import Rule, covering, lists_client
+from node.records.access.protection.protect import Rule, covering, lists_client, needs_review
 from node.records.access.rules import Who, right_of
 from node.records.pulls.records import Pull, Summary
 from node.service.access.authorizer import Access
@@ -55,11 +55,10 @@ class Advice:
 
     def needs_request(self, register: Register, who: Who, ref: RefName) -> bool:
         """Whether this client can move the branch only by merging a request."""
-        return any(
-            rule.protection.needs_pull_request
-            and not self._lists(register, who, rule.protection.skip_review)
-            for rule in self._rules(register, ref)
-        )
+        state = self._access.state
+        has = right_of(state, who, register.repository)
+        rules = self._rules(register, ref)
+        return any(needs_review(state, who, has, rule.protection) for rule in rules)
 
     def needs_statuses(self, register: Register, who: Who, ref: RefName) -> bool:
         return bool(self._reader.required_statuses(register, who, self._rules(register, ref)))

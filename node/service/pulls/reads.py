@@ -15,14 +15,15 @@ from node.common.ports.errors import EditRefused, HistorySkipped
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
 from node.records.access.actors import Actor
+from node.records.access.protection.fields import Protection
 from node.records.access.protection.protect import (
     RequiredStatus,
     Rule,
     covering,
     lists_client,
+    needs_review,
     required_by,
 )
-from node.records.access.records import Protection
 from node.records.access.rules import Right, Who, right_of
 from node.records.pulls import intents, people
 from node.records.pulls.commits import Assessment, Commits
@@ -340,7 +341,7 @@ class PullReader:
             return False
 
         def allows_push(rule: Protection) -> bool:
-            if rule.needs_pull_request and not lists_client(state, who, has, rule.skip_review):
+            if needs_review(state, who, has, rule):
                 return False
             return lists_client(state, who, has, rule.push)
 

@@ -20,7 +20,8 @@ from node.cli.client.restoration import restoration_at
 from node.common.answers.access import AccessChange, AccessLog
 from node.common.answers.records import ShownRecord
 from node.protocol.model.ids import RefName
-from node.records.access.records import ACCESS_REPOSITORY, NAME_LISTS, Protection, tag_of
+from node.records.access.protection.fields import FIELDS, NAME_LISTS
+from node.records.access.records import ACCESS_REPOSITORY, tag_of
 from node.records.catalog.restoration import RESTORED_TAG
 
 Item = tuple[str, ...]
@@ -167,7 +168,7 @@ class MissingRights:
                 yield (field,)
         for pattern, rule in record.get("protect", {}).items():
             for field in NAME_LISTS:
-                for who in _listed(rule, field):
+                for who in FIELDS[field].of(rule):
                     yield "protect", pattern, field, self._present_name(who)
 
     def _present_name(self, owner: str) -> str:
@@ -197,18 +198,14 @@ def _with_missing_names(
     patch: Patch = {}
     for pattern in sorted(wanted.keys() & present.keys()):
         for field in NAME_LISTS:
-            saved = _listed(wanted[pattern], field)
-            listed = _listed(present[pattern], field)
+            saved = FIELDS[field].of(wanted[pattern])
+            listed = FIELDS[field].of(present[pattern])
             missing = [who for who in saved if ("protect", pattern, field, who) not in had]
             if missing:
                 kept = [who for who in saved if who in listed or who in missing]
                 added = [who for who in listed if who not in saved]
                 patch.setdefault(pattern, {})[field] = kept + added
     return patch
-
-
-def _listed(rule: Mapping[str, Any], field: str) -> list[str]:
-    return list(rule.get(field, getattr(Protection(), field)))
 
 
 def _secrets(record: ShownRecord) -> set[str | None]:

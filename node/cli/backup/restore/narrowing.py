@@ -16,7 +16,8 @@ from node.records.access.credentials.links import issuer_of
 from node.records.access.former_names import ROLE_FIELDS, with_names
 from node.records.access.hooks.hook_events import EVENTS
 from node.records.access.hooks.hooks import PREFIX, patterns_of
-from node.records.access.records import CREDENTIAL_PREFIX, NAME_LISTS, ROLES, Protection
+from node.records.access.protection.fields import CREDENTIAL_PREFIX, FIELDS, NAME_LISTS
+from node.records.access.records import ROLES
 
 Json = dict[str, Any]
 
@@ -143,9 +144,8 @@ class _Narrowing:
             return saved
         result = dict(saved)
         for field in NAME_LISTS:
-            default = list(getattr(Protection(), field))
-            before = saved.get(field, default)
-            after = later.get(field, default)
+            before = FIELDS[field].of(saved)
+            after = FIELDS[field].of(later)
             if _EVERY_WRITER.intersection(after):
                 continue
             if _EVERY_WRITER.intersection(before):

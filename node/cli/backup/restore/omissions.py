@@ -10,6 +10,7 @@ from node.cli.client.patches import GIVING
 from node.common.answers.records import ShownRecord, ShownRule
 from node.protocol.model.ids import RepoId
 from node.records.access.hooks.hooks import PREFIX, patterns_of, short_name
+from node.records.access.protection.fields import FIELDS
 from node.records.catalog.recovery_edits import may_succeed
 from node.records.catalog.repositories import Lists
 
@@ -159,8 +160,5 @@ def _differences(name: str, saved: Mapping[str, Any], present: Mapping[str, Any]
 
 
 def _rule(rule: ShownRule) -> str:
-    lists = {field: value for field, value in rule.items() if isinstance(value, list)}
-    parts = [f"{field}: {', '.join(value) or 'nobody'}" for field, value in lists.items()]
-    if "strict" in rule:
-        parts.append("strict")
+    parts = (field.text(rule) for field in FIELDS.values() if field.name in rule)
     return "; ".join(parts) or "the default"

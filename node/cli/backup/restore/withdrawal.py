@@ -16,6 +16,7 @@ from node.cli.client.records import Patch, renames_in
 from node.common.answers.access import WhoAmI
 from node.common.answers.records import ShownRecord, ShownRule
 from node.records.access.hooks.hooks import PREFIX
+from node.records.access.protection.fields import SETTINGS
 from node.records.access.protection.protect import ALWAYS
 
 Setting = tuple[str, ...]
@@ -95,14 +96,10 @@ def _with_saved_requirements(record: ShownRecord, saved: ShownRecord) -> ShownRe
 
 
 def _stricter(present: ShownRule, saved: ShownRule) -> ShownRule:
-    rule: dict[str, Any] = dict(present)
-    rule |= {flag: True for flag in ("strict", "code_owners") if saved.get(flag)}
-    approvals = [each["approvals"] for each in (present, saved) if "approvals" in each]
-    if approvals:
-        rule["approvals"] = max(approvals)
-    if saved.get("statuses"):
-        rule["statuses"] = list(dict.fromkeys([*present.get("statuses", ()), *saved["statuses"]]))
-    return cast("ShownRule", rule)
+    required = (field for field in SETTINGS if not field.lists_names and field.is_set(saved))
+    return present | {
+        field.name: field.stricter(field.of(present), field.of(saved)) for field in required
+    }
 
 
 def _with_settings(

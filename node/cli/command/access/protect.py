@@ -14,30 +14,29 @@ from node.cli.client.errors import CommandError, Exit
 from node.cli.client.records import Patch, change_record, owner_name, record, repository_key
 from node.cli.client.repositories import each_listed, path_of, repository_name
 from node.cli.client.rest import NodeSilent, get
-from node.cli.command.access.approvals import (
-    NO_APPROVALS,
-    Approvals,
-    Approvers,
-    CodeOwners,
-    NoApprovals,
-    NoSkipReview,
-    SkipReview,
-    required_approvals,
-    review_patch,
-)
-from node.cli.command.options import Confirm, Consent, NodeUrl, never_ask
+from node.cli.command.access.rule_options import NO_APPROVALS, NO_STATUSES, RuleOptions, option_of
+from node.cli.command.options import Confirm, Consent, From, NodeUrl, never_ask
 from node.cli.command.output import Output, table
 from node.cli.command.previews import drops_more, review
 from node.common.answers.access import ProtectionRule, ProtectionRules
 from node.common.answers.records import ShownRecord, ShownRule
 from node.common.answers.repositories import Repository
 from node.records.access.descriptions import ANY_REPORTER
+from node.records.access.protection.fields import (
+    CREDENTIAL_PREFIX,
+    EVERY_WRITER,
+    SETTINGS,
+    Aspect,
+    Holds,
+    RuleJson,
+    in_force,
+    summary,
+)
 from node.records.access.protection.protect import ALWAYS, full_pattern
 from node.records.access.protection.ref_patterns import lookup, overlap
 from node.records.access.protection.reporters import why_unknown
 from node.records.access.protection.rule_patches import adds_approvals, completed
 from node.records.access.protection.short_names import branches_hidden_by
-from node.records.access.records import CREDENTIAL_PREFIX, EVERY_WRITER
 from node.records.access.removals import added_to, removed_by
 
 Target = Annotated[
@@ -47,9 +46,9 @@ Target = Annotated[
     ),
 ]
 
-_DEFAULT = ShownRule(push=["write"], force=["admin"])
+_DEFAULT = {field.name: field.of({}) for field in in_force({})}
+_REQUIRED = {"required statuses": Aspect.STATUSES, "required approvals": Aspect.REVIEW}
 _ADD_HINT = "to extend a list instead of replacing it, use --add"
-_NO_STATUSES = dict.fromkeys(("statuses", "bypass", "terraform", "reporters"))
 _WITHHELD_NAMED = 5
 _CHECKED_MAX = 200
 
@@ -67,68 +66,8 @@ def protect(
         ),
     ],
     output: Output,
+    options: Annotated[RuleOptions, From(RuleOptions)],
     *,
-    push: Annotated[
-        list[str] | None,
-        typer.Option(
-            description=(
-                "Who may push to these refs: read, write, admin, an account or a group. Repeatable."
-            ),
-            metavar="NAME",
-        ),
-    ] = None,
-    force: Annotated[
-        list[str] | None,
-        typer.Option(
-            description="Who may also force-push or delete them. Default: admin.", metavar="NAME"
-        ),
-    ] = None,
-    status: Annotated[
-        list[str] | None,
-        typer.Option(
-            description="Accept only commits on which this status has succeeded. Repeatable.",
-            metavar="CONTEXT",
-        ),
-    ] = None,
-    strict: Annotated[
-        bool | None,
-        typer.Option(
-            "--strict/--no-strict",
-            description=(
-                "For a rule with statuses or approvals: also require that the new commit, or the "
-                "pull request's head, contains the current commit, and forbid deletion."
-            ),
-        ),
-    ] = None,
-    bypass: Annotated[
-        list[str] | None,
-        typer.Option(
-            description="Who is exempt from the statuses and --strict. Repeatable.", metavar="NAME"
-        ),
-    ] = None,
-    no_bypass: Annotated[
-        bool, typer.Option("--no-bypass", description="Remove all exemptions from the statuses.")
-    ] = False,
-    reporter: Annotated[
-        list[str] | None,
-        typer.Option(
-            description=(
-                "Whose statuses count: an account, a group, admin, or token:NAME for a token or "
-                "CI job of the repository. The value write lets every writer's statuses count, "
-                "and is the default for a new rule. Repeatable."
-            ),
-            metavar="NAME",
-        ),
-    ] = None,
-    no_status: Annotated[
-        bool, typer.Option("--no-status", description="Remove all required statuses from the rule.")
-    ] = False,
-    approvals: Approvals = None,
-    approver: Approvers = None,
-    code_owners: CodeOwners = None,
-    skip_review: SkipReview = None,
-    no_skip_review: NoSkipReview = False,
-    no_approvals: NoApprovals = False,
     add: Annotated[
         bool,
         typer.Option(
@@ -147,42 +86,7 @@ def protect(
     give replaces the present one, unless you use --add."""
     name = name.removesuffix("/*")
     key = repository_key(name) if "/" in name else owner_name(name)
-    if bypass and no_bypass:
-        raise CommandError("--bypass cannot be used with --no-bypass", Exit.USAGE)
-    if no_status and (status or strict or bypass or reporter):
-        raise CommandError(
-            "--no-status cannot be used with --status, --strict, --bypass or --reporter", Exit.USAGE
-        )
-    if add and not (push or force or status or bypass or reporter or approver or skip_review):
-        raise CommandError(
-            "--add needs --status, --push, --force, --bypass, --reporter, --approver or "
-            "--skip-review",
-            Exit.USAGE,
-        )
-
-    rule = review_patch(
-        approvals,
-        approver,
-        skip_review,
-        code_owners=code_owners,
-        no_skip_review=no_skip_review,
-        no_approvals=no_approvals,
-    )
-    if push:
-        rule["push"] = list(push)
-    if force:
-        rule["force"] = list(force)
-    if status:
-        rule["statuses"] = status
-    elif no_status:
-        rule |= _NO_STATUSES
-    if strict is not None:
-        rule["strict"] = strict or None
-    if bypass or no_bypass:
-        rule["bypass"] = bypass or None
-    if reporter:
-        rule["reporters"] = list(dict.fromkeys(reporter))
-
+    rule = options.patch(adds=add)
     if off and rule:
         raise CommandError(
             "--off cannot be used with --push, --force or any option about statuses or approvals",
@@ -256,16 +160,8 @@ def _change(
             "statuses still test the files that land; to accept untested merges, add --no-strict"
         )
     rule = rule and _completed(old, rule)
-    if rule and "approvals" in rule and "skip_review" in old and "skip_review" not in rule:
-        output.warning(
-            f"the rule still exempts {', '.join(old['skip_review'])} from review; "
-            "to end that, add --no-skip-review"
-        )
+    _warn_of_exemptions(old, rule or {}, output)
     if rule and rule.get("statuses"):
-        if "bypass" in old and "bypass" not in rule:
-            output.warning(
-                f"the rule still exempts {', '.join(old['bypass'])}; to end that, add --no-bypass"
-            )
         rule = {"strict": old.get("strict"), "bypass": old.get("bypass")} | rule
         if "reporters" not in old and "reporters" not in rule:
             output.warning(
@@ -293,7 +189,7 @@ def _completed(present: ShownRule, patch: Patch) -> Patch:
 
 def _check_settings(name: str, refs: str, present: ShownRule | None, patch: Patch) -> None:
     """Refuses a patch with a setting that would have no effect in the rule."""
-    only_removes = patch in (_NO_STATUSES, NO_APPROVALS, _NO_STATUSES | NO_APPROVALS)
+    only_removes = patch in (NO_STATUSES, NO_APPROVALS, NO_STATUSES | NO_APPROVALS)
     if only_removes and present is None:
         raise CommandError(
             f"{name} has no rule for {refs}; see: gitquorum repo protect {name}", Exit.NOT_FOUND
@@ -303,7 +199,7 @@ def _check_settings(name: str, refs: str, present: ShownRule | None, patch: Patc
         raise CommandError(
             f"the rule for {refs} requires no pull request: add --approvals N", Exit.USAGE
         )
-    needing_statuses = patch.keys() & {*_NO_STATUSES, "strict"}
+    needing_statuses = patch.keys() & {*NO_STATUSES, "strict"}
     if "approvals" in rule or (present or {}).get("strict"):
         needing_statuses -= {"strict"}
     if rule.get("strict") or (present or {}).get("bypass"):
@@ -315,10 +211,21 @@ def _check_settings(name: str, refs: str, present: ShownRule | None, patch: Patc
 
 
 def _warn_of_open_lists(rule: Patch, output: Output) -> None:
-    options = {"push": "--push", "reporters": "--reporter", "approvers": "--approver"}
-    for field, option in options.items():
-        if "write" in (rule.get(field) or ()):
-            output.warning(f"{option} still includes every writer; to restrict it, omit --add")
+    for field in SETTINGS:
+        if field.default == EVERY_WRITER and "write" in (rule.get(field.name) or ()):
+            output.warning(
+                f"{option_of(field)} still includes every writer; to restrict it, omit --add"
+            )
+
+
+def _warn_of_exemptions(old: ShownRule, patch: Patch, output: Output) -> None:
+    """Names those who stay exempt from the statuses or approvals that the patch requires."""
+    for field in in_force({**patch, "strict": False}):
+        if field.holds is Holds.EXEMPT and field.is_set(old) and field.name not in patch:
+            output.warning(
+                f"the rule still exempts {', '.join(field.of(old))} from {field.aspect}; "
+                f"to end that, add {option_of(field, 'no-')}"
+            )
 
 
 def _warn_of_overlaps(
@@ -377,7 +284,7 @@ def _show(url: str, name: str, key: str, output: Output) -> None:
     found = record(url, key, entries=False)
     own = {refs: _DEFAULT | rule for refs, rule in _own(key, found).items()}
     inherited = _inherited(url, name) if "/" in key else []
-    rules: dict[str, ShownRule | ProtectionRule] = {
+    rules: dict[str, RuleJson] = {
         **own,
         **{f"{each['owner']}:{each['pattern']}": each for each in inherited},
     }
@@ -389,12 +296,10 @@ def _show(url: str, name: str, key: str, output: Output) -> None:
             ", ".join(rule["force"]) for rule in rules.values()
         ],
     }
-    required = list(map(_required, rules.values()))
-    if any(required):
-        columns["required statuses"] = required
-    approvals = list(map(required_approvals, rules.values()))
-    if any(approvals):
-        columns["required approvals"] = approvals
+    for heading, aspect in _REQUIRED.items():
+        cells = [_required(rule, aspect) for rule in rules.values()]
+        if any(cells):
+            columns[heading] = cells
     if inherited:
         columns["inherited from"] = [""] * len(own) + [each["owner"] or "" for each in inherited]
     rows = list(zip(*columns.values(), strict=True))
@@ -404,16 +309,14 @@ def _show(url: str, name: str, key: str, output: Output) -> None:
     )
 
 
-def _required(rule: ShownRule | ProtectionRule) -> str:
-    notes = ["strict"] if rule.get("strict") else []
-    if bypass := rule.get("bypass"):
-        notes.append(f"bypass: {', '.join(bypass)}")
-    if rule.get("statuses"):
-        reporters = tuple(rule.get("reporters", EVERY_WRITER))
-        if reporters != EVERY_WRITER:
-            notes.append(f"reported by: {', '.join(reporters) or 'nobody'}")
-    statuses = ", ".join(map(quote, rule.get("statuses", ())))
-    return "; ".join(filter(None, (statuses, *notes)))
+def _required(rule: RuleJson, aspect: Aspect) -> str:
+    notes = summary(rule, aspect)
+    # The column's heading names these two.
+    if "statuses" in notes:
+        notes["statuses"] = ", ".join(map(quote, rule["statuses"]))
+    if "approvals" in notes:
+        notes["approvals"] = str(rule["approvals"])
+    return "; ".join(notes.values())
 
 
 def _own(key: str, found: ShownRecord) -> dict[str, ShownRule]:

@@ -24,6 +24,7 @@ from node.cli.importing.protection.source_rules import HEAD, Translation
 from node.common.answers.access import ProtectionRules
 from node.common.answers.records import ShownRecord
 from node.protocol.model.names import RepositoryName
+from node.records.access.protection.fields import ALLOWING, in_force
 from node.records.access.protection.ref_patterns import lookup
 from node.records.access.records import ROLES, RULES_MAX
 
@@ -168,9 +169,5 @@ def _resolved(pattern: str, head: str | None) -> str:
 
 
 def _binds_admins(rule: Stored) -> bool:
-    fields = ["push", "force"]
-    if rule["statuses"] or rule["strict"]:
-        fields.append("bypass")
-    if rule["approvals"] is not None:
-        fields.append("skip_review")
-    return any(Allowed.of(rule[each]) is Allowed.NOBODY for each in fields)
+    lists = (field.of(rule) for field in in_force(rule) if field.name in ALLOWING)
+    return Allowed.NOBODY in map(Allowed.of, lists)

@@ -7,9 +7,10 @@ from msgspec import Struct
 from node.cli.client.errors import CommandError
 from node.cli.importing.hosts.api import Response
 from node.cli.importing.protection.fields import Fields, Json, parsed
-from node.cli.importing.protection.rule import Rule, spelled_out
+from node.cli.importing.protection.rule import Rule
 from node.cli.importing.protection.source_rules import PEOPLE, SourceRule, SourceRules, lacking
-from node.records.access.records import EVERY_WRITER, NAME_LISTS, ROLES
+from node.records.access.protection.fields import EVERY_WRITER, NAME_LISTS, SETTINGS, TRUSTED
+from node.records.access.records import ROLES
 
 
 class _Rule(Fields, frozen=True):
@@ -56,9 +57,9 @@ def rules_in(answer: Response) -> SourceRules | None:
 
 def _translated(shown: Json) -> SourceRule:
     found, unknown = parsed(shown, _Rule)
-    fields = spelled_out(shown)
+    fields = {field.name: field.of(shown) for field in SETTINGS}
     roles = {name: [each for each in fields[name] if each in ROLES] for name in NAME_LISTS}
-    narrowed = [name for name in ("approvers", "reporters") if tuple(fields[name]) != EVERY_WRITER]
+    narrowed = [name for name in sorted(TRUSTED) if tuple(fields[name]) != EVERY_WRITER]
     lacks = {
         PEOPLE: any(roles[name] != fields[name] for name in NAME_LISTS),
         f"it chooses its {' and '.join(narrowed)}, and here every writer counts": narrowed,

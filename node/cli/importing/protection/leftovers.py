@@ -5,9 +5,8 @@ from collections.abc import Iterator
 from node.cli.importing.baseline import is_as_written
 from node.cli.importing.protection.rule import spelled_out
 from node.common.answers.records import ShownRecord
+from node.records.access.protection.fields import ALLOWING
 from node.records.access.records import ROLES
-
-_LISTS = ("push", "force", "bypass", "skip_review")
 
 
 def left_exempt(record: ShownRecord) -> Iterator[tuple[str, list[str]]]:
@@ -15,6 +14,8 @@ def left_exempt(record: ShownRecord) -> Iterator[tuple[str, list[str]]]:
     Otherwise, a rule that an import has written names only roles."""
     for pattern, stored in record.get("protect", {}).items():
         rule = spelled_out(stored)
-        accounts = sorted({who for field in _LISTS for who in rule[field]}.difference(ROLES))
+        accounts = sorted(
+            {who for name in ALLOWING for who in rule.get(name, ())}.difference(ROLES)
+        )
         if accounts and is_as_written(record, pattern, rule):
             yield pattern, accounts

@@ -8,8 +8,8 @@ import msgspec
 
 from node.cli.importing.protection.globs import BRANCHES, Glob
 from node.cli.importing.protection.rule import UNRESTRICTED, Allowed, Rule
+from node.records.access.protection.fields import Protection
 from node.records.access.protection.protect import ALWAYS
-from node.records.access.records import Protection
 from node.records.pulls.owners.file import Host
 from node.records.pulls.records import Method
 

@@ -11,12 +11,12 @@ from typing import Any
 
 from node.records.access.offboarding.effects import Patch
 from node.records.access.offboarding.remaining import Remaining
-from node.records.access.records import NAME_LISTS, Removed, protect_of
+from node.records.access.protection.fields import NAME_LISTS, Holds, holding
+from node.records.access.records import Removed, protect_of
 from node.records.access.state import AccessState
 from node.records.access.terms import Term
 
 _TOMBSTONE = Removed()
-_EXEMPTIONS = ("bypass", "skip_review")
 
 
 def is_removed(access: AccessState, name: str) -> bool:
@@ -79,6 +79,6 @@ def cleanups(access: AccessState, name: str, after: str = "") -> Iterator[tuple[
         for pattern, rule in protect_of(record).items():
             for action in NAME_LISTS:
                 left = [each for each in getattr(rule, action) if each != name]
-                if name in getattr(rule, action) and (left or action in _EXEMPTIONS):
+                if name in getattr(rule, action) and (left or action in holding(Holds.EXEMPT)):
                     fields.setdefault("protect", {}).setdefault(pattern, {})[action] = left
         yield other, fields

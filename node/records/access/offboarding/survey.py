@@ -25,13 +25,12 @@ from node.records.access.offboarding.credentials import Creations, Found, TrashS
 from node.records.access.offboarding.effects import Effect
 from node.records.access.offboarding.lineage import Lineage
 from node.records.access.offboarding.remaining import Remaining
+from node.records.access.protection.fields import FIELDS, NAME_LISTS, Protection
 from node.records.access.protection.protect import ALWAYS
 from node.records.access.protection.ref_patterns import lookup
 from node.records.access.records import (
-    NAME_LISTS,
     ROLES,
     Group,
-    Protection,
     Record,
     Removed,
     User,
@@ -48,8 +47,6 @@ NO_ADMIN_LEFT = "no cluster admin is left: only an operator can appoint one"
 Section = Iterator[tuple[str, list[Effect]]]
 _Lists = Mapping[tuple[str, str, str], tuple[str, ...]]
 """The lists of names in rules, by record, pattern and action."""
-
-_VERBS = {"reporters": "report statuses", "approvers": "approve", "skip_review": "skip review"}
 
 
 class Survey:
@@ -311,7 +308,7 @@ class Survey:
         own = set(self.names)
         fields = [field for field in NAME_LISTS if not own.isdisjoint(getattr(rule, field))]
         if fields:
-            verbs = " and ".join(_VERBS.get(field, field) for field in fields)
+            verbs = " and ".join(FIELDS[field].verb or FIELDS[field].label for field in fields)
             text = f"the right to {verbs} in the rule for {pattern} of {record}"
             yield Effect("stops", "rule", record, pattern, text)
         if rule.approvals and self._is_last_among(rule.approvers):

@@ -23,6 +23,7 @@ from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import INCOMPLETE_PREFIXES, STANDARD_NAMESPACES, TEMPORARY_PREFIXES
 from node.protocol.model.refs import Ref, RefTable
 from node.records.access.protection.exemptions import is_exempt
+from node.records.access.protection.fields import ALLOWING, EVERY_WRITER, Protection
 from node.records.access.protection.ref_patterns import lookup
 from node.records.access.protection.short_names import (
     branches_hidden_by,
@@ -30,7 +31,7 @@ from node.records.access.protection.short_names import (
     refs_hiding,
     tracked_as,
 )
-from node.records.access.records import EVERY_WRITER, Protection, protect_of, tag_of
+from node.records.access.records import protect_of, tag_of
 from node.records.access.rules import CLUSTER, RIGHTS, Right, Who, right_of
 from node.records.access.state import AccessState
 
@@ -40,9 +41,6 @@ A repository's own rule for the same pattern replaces the default."""
 
 _UNREADABLE = {"HEAD": Protection((), ()), "refs/*": Protection((), ())}
 """The rules of an owner whose record is unreadable. They are unknown, so they allow nothing."""
-
-_LIFTED = ("push", "force", "bypass", "skip_review")
-"""The lists of a rule that an exemption adds the admins to."""
 
 _STRICT = "the new commit must contain the current one, so merge or rebase first"
 _UNDELETABLE = "a strict rule forbids deleting it, because it could then be created at any commit"
@@ -159,7 +157,7 @@ def _rules_for(access: AccessState, who: Who, repository: RepoId) -> list[Rule]:
     def applied(rule: Rule) -> Rule:
         if rule.owner or not is_exempt(record, rule.pattern, who.exemption):
             return rule
-        lists = {field: (*getattr(rule.protection, field), "admin") for field in _LIFTED}
+        lists = {field: (*getattr(rule.protection, field), "admin") for field in ALLOWING}
         return rule._replace(protection=replace(rule.protection, **lists))
 
     return list(map(applied, rules))
@@ -227,10 +225,12 @@ def head_needs_review(access: AccessState, who: Who, repository: RepoId) -> bool
     rules = (
         rule.protection for rule in _rules_for(access, who, repository) if rule.pattern == "HEAD"
     )
-    return any(
-        rule.needs_pull_request and not lists_client(access, who, has, rule.skip_review)
-        for rule in rules
-    )
+    return any(needs_review(access, who, has, rule) for rule in rules)
+
+
+def needs_review(access: AccessState, who: Who, has: Right, rule: Protection) -> bool:
+    """Whether the rule lets this client move a branch only by the merge of a pull request."""
+    return rule.needs_pull_request and not lists_client(access, who, has, rule.skip_review)
 
 
 def required_of_head(
@@ -290,11 +290,10 @@ class _Rules:
         self._push = self._lookup(refusals("push"))
         self._force = self._lookup(refusals("force"))
 
-        reviewing = [rule for rule in rules if rule.protection.needs_pull_request]
         self._reviewing = [
             (self._lookup([(rule, "yes")]), rule)
-            for rule in reviewing
-            if not is_among(rule.protection.skip_review)
+            for rule in rules
+            if needs_review(access, who, has, rule.protection)
         ]
 
         checking = [rule for rule in rules if rule.protection.statuses or rule.protection.strict]

@@ -16,8 +16,9 @@ from msgspec import Struct
 
 from node.protocol.model.ids import RepoId
 from node.records.access.actors import Actor
+from node.records.access.protection.fields import CREDENTIAL_PREFIX
 from node.records.access.protection.protect import rules_of
-from node.records.access.records import CREDENTIAL_PREFIX, ROLES, Group, User
+from node.records.access.records import ROLES, Group, User
 from node.records.access.rules import Right, Who, right_of
 from node.records.access.state import AccessState
 

@@ -83,7 +83,7 @@ class OwnerRequests:
             with suppress(EditRefused):  # the change is too large
                 ownership = await commits.owners(register, pull.base_oid, pull.head_oid)
                 rules = (each.protection for each in self._reader.rules(register, pull))
-                are_required = any(each.code_owners and each.needs_pull_request for each in rules)
+                are_required = any(each.needs_owners for each in rules)
                 return with_owners(
                     self._access.state,
                     register.repository,

@@ -10,8 +10,9 @@ import pytest
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.refs import Ref
+from node.records.access.protection.fields import Protection
 from node.records.access.protection.protect import refused
-from node.records.access.records import Protection, RecordRefused, decode
+from node.records.access.records import RecordRefused, decode
 from node.records.access.rules import identify
 from node.service.write.client_pushes import ClientPushes
 from tests.simulation.scenarios.values import oid
@@ -193,7 +194,7 @@ async def test_stock_git_imports_and_restores_obey_the_rule(tmp_path, capsys):
         await there.edit({"acme": group() | {"protect": {"HEAD": REVIEWED}}})
         restore = f"restore {tmp_path / 'saved'} --trust-names"
         await shell.run(restore)
-        assert "1; from: nobody" in (await shell.run(f"repo protect {WEB}")).out
+        assert "1; approvers: nobody" in (await shell.run(f"repo protect {WEB}")).out
         await shell.run(f"{restore} --accounts --yes")
         restored = there.service.access.state.named(WEB).protect[MAIN]
         assert restored == Protection(approvals=1, approvers=("carol",), skip_review=("bob",))
@@ -380,7 +381,7 @@ async def test_an_edit_changes_the_approvals_only_if_it_names_them(tmp_path, cap
         await shell.run("repo protect acme HEAD --approvals 0")
         await shell.run("user rename bob rob")
         shown = (await shell.run(protect)).out
-        assert "2; from: qa; skip review: rob" in shown
+        assert "2; approvers: qa; skip review: rob" in shown
         assert shown.split()[-2:] == ["0", "acme"]
         assert "nobody's approvals count" in (await shell.run("user disable carol --dry-run")).out
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from node.records.access.merge_settings import MergeSettings, settings_in
-from node.records.access.records import Protection
+from node.records.access.protection.fields import Protection
 from tests.support.github import WEB
 from tests.support.in_process.terminal import terminal
 from tests.support.page_forms import FormPage, visit

@@ -6,7 +6,7 @@ import io
 import pytest
 
 from api.web.settings import report
-from node.records.access.records import Protection
+from node.records.access.protection.fields import Protection
 from tests.support.github import WEB
 from tests.support.in_process.site import words
 from tests.support.pulls import team

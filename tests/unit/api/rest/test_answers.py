@@ -13,7 +13,7 @@ from node.common.answers import records
 from node.records.access.credentials.ssh_keys import Key
 from node.records.access.credentials.tokens import Token
 from node.records.access.hooks.hooks import Deleted
-from node.records.access.records import NOT_EXPORTED, Job, Protection, Record
+from node.records.access.records import NOT_EXPORTED, Job, Record
 from node.records.access.unfinished import UnfinishedRun
 from tests import ROOT
 
@@ -34,7 +34,6 @@ def read(answer: Answer) -> int:
         (records.ShownToken, Token),
         (records.ShownKey, Key),
         (records.ShownJob, Job),
-        (records.ShownRule, Protection),
         (records.ShownDeletion, Deleted),
         (records.ShownRun, UnfinishedRun),
     ],

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from node.protocol.model.candidate_refs import CandidateName, is_candidate
+from node.records.access.protection.fields import Protection
 from node.records.access.protection.protect import Rule
-from node.records.access.records import Protection
 from node.records.pulls import intents, notes, queue
 from node.records.pulls.edits import Edited
 from node.records.pulls.intents import Why
