@@ -76,6 +76,7 @@ def sweep(
             ),
         ),
     ] = None,
+    # The manual documents --keep-orphans, with which a script states the default.
     delete_orphans: Annotated[
         bool | None,
         typer.Option(

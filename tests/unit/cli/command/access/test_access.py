@@ -31,6 +31,7 @@ from node.cli.command.access import (
     users,
 )
 from node.cli.command.access.offboarding import Choices
+from node.cli.command.access.rule_options import RuleOptions
 from node.cli.command.access.tokens import whose
 from node.cli.command.output import Output
 from node.cli.command.repo import settings
@@ -390,15 +391,15 @@ def test_repo_edit_changes_only_the_given_settings(node: AccessNode) -> None:
 
 def test_a_branch_can_be_protected_using_its_short_name(node: AccessNode, capsys: Capture) -> None:
     name = "alice/project"
-    protect.protect(node.url, name, "release/*", Recorder(), push=["acme"], force=(), off=False)
-    protect.protect(node.url, name, "main", Recorder(), push=(), force=(), off=False)
+    protect.protect(node.url, name, "release/*", Recorder(), RuleOptions(push=["acme"]))
+    protect.protect(node.url, name, "main", Recorder(), RuleOptions())
     assert node.record(name)["protect"] == {
         "refs/heads/release/*": {"push": ("acme",)},
         "refs/heads/main": {},
     }
-    protect.protect(node.url, name, None, Output())
+    protect.protect(node.url, name, None, Output(), RuleOptions())
     assert "refs/heads/release/*  acme          admin" in capsys.readouterr().out
-    protect.protect(node.url, name, "release/*", Recorder(), push=(), force=(), off=True)
+    protect.protect(node.url, name, "release/*", Recorder(), RuleOptions(), off=True)
     assert set(node.record(name)["protect"]) == {"refs/heads/main"}
 
 
@@ -469,9 +470,8 @@ def test_overlapping_protection_rules_are_reported(
 ) -> None:
     node.answer("GET /repos/alice/project", 200, {"head": "refs/heads/main"})
     output = Recorder()
-    protect.protect(
-        node.url, "alice/project", pattern, output, push=(), force=() if off else ["write"], off=off
-    )
+    options = RuleOptions(force=None if off else ["write"])
+    protect.protect(node.url, "alice/project", pattern, output, options, off=off)
     warnings = [line for line in output.said if not line.startswith("This will:")]
     assert [line.partition(";")[0] for line in warnings] == said
 
