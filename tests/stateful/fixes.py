@@ -125,7 +125,7 @@ _FIXES = (
         "orphans-announced",
         "sweep_as_previewed",
         "A sweep lists the orphans that it deletes.",
-        rewritten(sweeps, "_garbage", ("listed(unreached - reach.named_files)", "[]")),
+        rewritten(sweeps, "_garbage", ("listed(unreached - dropped)", "[]")),
     ),
     Mutation(
         "pull-commits",
