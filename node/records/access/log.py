@@ -8,8 +8,6 @@ the entries in a part (``parts.py``), both versions have only those that the cha
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, Self
 
-import msgspec
-
 from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
 from node.protocol.model.names import NameRefused
@@ -29,12 +27,11 @@ from node.records.access.records import (
     protect_of,
     with_fields,
 )
+from node.records.catalog.rename_history import listed_names
 from node.records.catalog.repositories import (
     ENTRY_PREFIX,
     LIST_PREFIXES,
     Lists,
-    decode_entry,
-    key_of,
 )
 
 Touched = Mapping[str, Mapping[str, Oid]]
@@ -151,19 +148,9 @@ def _repository_ids(
 ) -> tuple[dict[str, str], str | None]:
     """Maps the names that repositories had before or after a request to their IDs. Also returns the
     ``repository_id`` for any other name."""
-    ids = dict[str, str]()
-    unknown = None
-    for update in _entry_updates(request):
-        for oid in {update.old, update.new} - {ZERO_OID}:
-            key = str(key_of(update.ref))
-            try:
-                listing = decode_entry(blobs.get(oid, b"")).listing
-            except msgspec.DecodeError:
-                unknown = ""
-                continue
-            if listing and listing.state == "live":
-                ids[listing.key or key] = key
-    return ids, unknown
+    listed = list(listed_names(_entry_updates(request), blobs))
+    ids = {each.name: each.repository for each in listed if each.is_live}
+    return ids, None if all(each.name for each in listed) else ""
 
 
 def touched_by(request: Request) -> tuple[Touched, Touched]:
