@@ -12,7 +12,6 @@ reserved for them too.
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
-from types import MappingProxyType
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -169,11 +168,11 @@ def refused(
     repository: RepoId,
     head: RefName,
     updates: Iterable[RefUpdate],
-    refs: Mapping[RefName, Ref] = MappingProxyType({}),
+    refs: Mapping[RefName, Ref] = frozendict(),
     *,
     from_backup: bool = False,
     merged: RefName | None = None,
-    merges: Mapping[Oid, Sequence[ReviewedMerge]] = MappingProxyType({}),
+    merges: Mapping[Oid, Sequence[ReviewedMerge]] = frozendict(),
 ) -> RefusedUpdates:
     """Checks a push against the protection rules. ``head`` is the default branch, and ``refs`` are
     the existing refs. ``from_backup`` says whether a restore has created the repository. It matters
