@@ -338,7 +338,7 @@ class Peers:
         self, to: NodeId, message: DirectRequest[Reply], *, timeout_s: float
     ) -> Reply:
         """Sends a query over direct HTTP. A reply of the wrong kind counts as no answer
-        (``broker/kinds.py``). A read's ``Query`` waits beyond ``timeout_s`` while the peer answers
+        (``protocol/wire.py``). A read's ``Query`` waits beyond ``timeout_s`` while the peer answers
         heartbeats."""
         if isinstance(message, GUARDED):
             self._check(to)
