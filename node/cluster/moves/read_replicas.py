@@ -16,7 +16,7 @@ from node.cluster.replica.host import ReplicaHost
 from node.cluster.replica.parts import ClusterView
 from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.transfer.moves import Transfers
-from node.common.ports.journal import Held
+from node.common.ports.journal import UnverifiedRow
 from node.config import Config
 from node.protocol.messages import MakeCopy
 from node.protocol.model.ids import RepoId
@@ -82,9 +82,9 @@ class ReadReplicas:
         if state.missing:
             raise NotMoved(f"{self._config.me}: {state.missing}")
         # Fetch changes made meanwhile.
-        await self.compare([Held(repository, state.committed, state.voters, found.exists)])
+        await self.compare([UnverifiedRow(repository, state.committed, state.voters, found.exists)])
 
-    async def compare(self, copies: Sequence[Held]) -> bool:
+    async def compare(self, copies: Sequence[UnverifiedRow]) -> bool:
         """Fetches the changes that these copies have missed. Peers announce changes only to the
         copies that they know about. Returns true if at least one voter of every repository
         answered."""

@@ -28,7 +28,7 @@ from node.common.backoff import Backoff
 from node.common.jobs import Periodic
 from node.common.logs import Throttle
 from node.common.ports.errors import NodeError
-from node.common.ports.journal import Held
+from node.common.ports.journal import UnverifiedRow
 from node.config import Config
 from node.protocol.model.ids import ORIGIN, NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
@@ -125,7 +125,7 @@ class _Tally:
     counts: Counter[str] = field(default_factory=Counter)
     incoming: Counter[NodeId] = field(default_factory=Counter)
     jobs: list[_Job] = field(default_factory=list)
-    read_replicas: list[Held] = field(default_factory=list)
+    read_replicas: list[UnverifiedRow] = field(default_factory=list)
     """The read replicas on the current page."""
     followed_regions: set[str] = field(default_factory=set)
     again_at: float = math.inf
@@ -240,7 +240,7 @@ class Rebalancer:
         await asyncio.sleep(max(PASS_S, REST_SHARE * busy_s))
         return 0.0 if restoring else tally.again_at
 
-    async def _pages(self, view: _View) -> AsyncIterator[list[Held]]:
+    async def _pages(self, view: _View) -> AsyncIterator[list[UnverifiedRow]]:
         """Yields this node's copies and its missing read replicas. Also yields repositories that
         are listed with this node as an initial voter, but do not exist yet. They may still be
         created, so they must also be moved off a leaving node.
@@ -259,7 +259,7 @@ class Rebalancer:
             )
             async for first, ids in at_risk:
                 uncreated = await journal.without_history(ids)
-                yield [Held(repository, ORIGIN, first, False) for repository in uncreated]
+                yield [UnverifiedRow(repository, ORIGIN, first, False) for repository in uncreated]
 
         while True:
             rows = {each.repository: each for each in await journal.held(after, PAGE)}
@@ -277,13 +277,13 @@ class Rebalancer:
                 voters = row.voters if row else None
                 is_first_voter = not voters and me in listing.voters.nodes
                 if is_first_voter or me in catalog.read_replicas(repository):
-                    page.append(Held(repository, ORIGIN, voters or listing.voters, False))
+                    page.append(UnverifiedRow(repository, ORIGIN, voters or listing.voters, False))
             yield [each for each in page if last is None or each.repository <= last]
             if last is None:
                 return
             after = last
 
-    def _inspect(self, held: Held, voters: VoterSet, view: _View, tally: _Tally) -> None:
+    def _inspect(self, held: UnverifiedRow, voters: VoterSet, view: _View, tally: _Tally) -> None:
         repository = held.repository
         counts = tally.counts
         me = self._env.config.me
@@ -331,7 +331,7 @@ class Rebalancer:
             # This node may have missed handovers.
             self._plan(job._replace(urgency=Urgency.BALANCE), 0.0, tally)
 
-    def _inspect_read_replica(self, held: Held, job: _Job, tally: _Tally) -> None:
+    def _inspect_read_replica(self, held: UnverifiedRow, job: _Job, tally: _Tally) -> None:
         if held.position.version:
             tally.counts["copies"] += 1
             tally.counts["read_replicas"] += held.exists

@@ -86,7 +86,7 @@ class Committed(NamedTuple):
     at_ms: int
 
 
-class Held(NamedTuple):
+class UnverifiedRow(NamedTuple):
     """A repository's journal row. Its checksum is not verified, so use it only for planning.
     Version 0 means "no copy"."""
 
@@ -109,7 +109,7 @@ class FeedCursor(NamedTuple):
 
 
 class FeedPage(NamedTuple):
-    rows: Sequence[Held]
+    rows: Sequence[UnverifiedRow]
     """The changed repositories as they are now, each at most once."""
     cursor: FeedCursor
     is_reset: bool
@@ -404,16 +404,16 @@ class Journal(Protocol):
         """Returns a page of the Git LFS locks of some holders, in all repositories."""
         ...
 
-    async def with_open_pulls(self, limit: int) -> Sequence[Held]:
+    async def with_open_pulls(self, limit: int) -> Sequence[UnverifiedRow]:
         """Returns the repositories that have open pull requests, without reading the others.
         One that is set aside has no voters."""
         ...
 
-    async def with_intents(self, limit: int) -> Sequence[Held]:
+    async def with_intents(self, limit: int) -> Sequence[UnverifiedRow]:
         """Like ``with_open_pulls``, for those in which one waits for an automatic merge."""
         ...
 
-    async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[Held]:
+    async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[UnverifiedRow]:
         """Like ``with_open_pulls``, but returns those of the given repositories that have a row."""
         ...
 
@@ -423,12 +423,12 @@ class Journal(Protocol):
 
     async def changed(
         self, since: int, limit: int, *, flush: bool = True
-    ) -> tuple[int, Sequence[Held]]:
+    ) -> tuple[int, Sequence[UnverifiedRow]]:
         """Returns the last sequence number and the rows of a page of ``feed``, without a cursor's
         guarantees. Only peers read it so, because their messages have bare sequence numbers."""
         ...
 
-    async def held(self, after: str, limit: int) -> Sequence[Held]:
+    async def held(self, after: str, limit: int) -> Sequence[UnverifiedRow]:
         """Returns a page of repository rows in key order, starting after the given key."""
         ...
 

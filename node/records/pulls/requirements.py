@@ -55,7 +55,7 @@ class Unmet(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class MergeFacts:
-    """Everything on which the judgment of a request depends, except the rights."""
+    """Everything on which the judgment of a pull request depends, except the rights."""
 
     repository: RepoId
     pull: Pull
@@ -63,7 +63,7 @@ class MergeFacts:
     head: Oid | None
     """The branches' tips, or ``None`` for a deleted branch."""
     assessment: Assessment | None
-    """It is ``None`` only if the request is closed, or a branch is missing."""
+    """It is ``None`` only if the pull request is closed, or a branch is missing."""
     rules: Sequence[Rule]
     """The rules that cover the base branch."""
     lacking_statuses: str
@@ -383,7 +383,7 @@ def _owners(access: AccessState, facts: MergeFacts, merger: str) -> Owners:
 
 
 def _sole_author(access: AccessState, facts: MergeFacts, merger: str) -> str | None:
-    """Returns the author, unless somebody else may have brought a commit into the request."""
+    """Returns the author, unless somebody else may have brought a commit into the pull request."""
     pull = facts.pull
     if not all(people.is_among(access, each, [pull.author]) for each in pull.pushers):
         return None

@@ -14,7 +14,7 @@ from node.cluster.replica.parts import ClusterView, Storage
 from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.transactions.lookup import TransactionLookup
 from node.common.ports.errors import HistorySkipped, NodeError
-from node.common.ports.journal import Held
+from node.common.ports.journal import UnverifiedRow
 from node.common.tasks import Tasks
 from node.config import Config
 from node.protocol.messages import (
@@ -160,7 +160,7 @@ class PeerHistory:
         )
         return SummaryPage(journal.identity.journal, sequence, summaries)
 
-    def _follows(self, node: NodeId, held: Held) -> bool:
+    def _follows(self, node: NodeId, held: UnverifiedRow) -> bool:
         if held.repository == ACCESS_REPOSITORY.key or (held.voters and node in held.voters.nodes):
             return True
         voting = held.voters is not None and self._config.me in held.voters.nodes

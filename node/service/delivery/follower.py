@@ -22,7 +22,7 @@ from cachetools import FIFOCache
 from node.cluster.replica.parts import ClusterView, Environment
 from node.cluster.replica.replicas import Replicas
 from node.common.ports.hooks import CursorKey
-from node.common.ports.journal import FeedCursor, Held, Journal
+from node.common.ports.journal import FeedCursor, Journal, UnverifiedRow
 from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import RefTable
@@ -185,7 +185,7 @@ class Follower:
         self._tags = new
         self._mail_since_ms = mail_since
 
-    def _hooks_of(self, row: Held) -> Mapping[str, Hook]:
+    def _hooks_of(self, row: UnverifiedRow) -> Mapping[str, Hook]:
         access = self._access.state
         if access.lists.home_id(row.repository) != row.repository:
             return {}  # pushes to an outpost are reported once they reach the home repository
@@ -197,7 +197,7 @@ class Follower:
             hooks[MAIL] = mail
         return hooks
 
-    def _may_have_pulls(self, row: Held) -> bool:
+    def _may_have_pulls(self, row: UnverifiedRow) -> bool:
         """Spares the other repositories the exchange of cursors for mail."""
         replica = self._replicas.peek(row.repository)
         if replica is None or replica.register.position.version < row.position.version:
@@ -227,7 +227,9 @@ class Follower:
         backlog = self._backlogs.get(hook_id)
         return backlog is not None and repository in backlog.waiting
 
-    async def _queue(self, rows: Sequence[tuple[Held, Mapping[str, Hook]]], sequence: int) -> None:
+    async def _queue(
+        self, rows: Sequence[tuple[UnverifiedRow, Mapping[str, Hook]]], sequence: int
+    ) -> None:
         me = self._env.config.me
         cursors = await self._cursors.of(
             [(id_of(*each), row.repository) for row, hooks in rows for each in hooks.items()]

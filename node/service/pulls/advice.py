@@ -40,9 +40,9 @@ class Advice:
         return any(ref in register.refs for ref in CLOSED_REFS)
 
     async def landed_by(self, register: Register, line: Sequence[str]) -> list[Pull]:
-        """Returns the requests that have merged the first commit of ``line``. Its nearest
-        descendants follow, each after its parents. A request has merged the commit if the base's
-        new tip is among them, and its former tip is not."""
+        """Returns the pull requests that have merged the first commit of ``line``. Its nearest
+        descendants follow, each after its parents. A pull request has merged the commit if the
+        base's new tip is among them, and its former tip is not."""
         places = {oid: at for at, oid in enumerate(line)}
         entries = [
             entry
@@ -54,7 +54,7 @@ class Advice:
         return [each.pull for each in stored if each.pull.base_oid not in places]
 
     def needs_request(self, register: Register, who: Who, ref: RefName) -> bool:
-        """Whether this client can move the branch only by merging a request."""
+        """Whether this client can move the branch only by merging a pull request."""
         state = self._access.state
         has = right_of(state, who, register.repository)
         rules = self._rules(register, ref)

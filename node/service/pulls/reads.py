@@ -43,7 +43,7 @@ from node.service.metadata.statuses import of_commits
 from node.service.metadata.store import MetadataStore
 from node.service.metadata.summary import Summarizer
 from node.service.pulls.approvals.makers import CredentialMakers
-from node.service.pulls.approvals.pushers import Pushers, Pushes
+from node.service.pulls.approvals.pushers import PusherFacts, Pushers
 from node.service.pulls.deleted_bases import DeletedBases
 from node.service.pulls.push_times import PushTimes
 from node.service.pulls.store import (
@@ -202,7 +202,7 @@ class PullReader:
         return Page(pulls, len(entries) if total is None else total)
 
     async def _newest_closed(self, register: Register, last: int, count: int) -> list[Entry]:
-        """Returns at least so many of the closed requests with the highest numbers."""
+        """Returns at least so many of the closed pull requests with the highest numbers."""
         found: list[Entry] = []
         blocks = range(last // BLOCK, -1, -1)
         for block in blocks[:CLOSED_INDEXES]:
@@ -213,9 +213,9 @@ class PullReader:
         return found if len(found) >= count else await self.store.entries(register, CLOSED_REFS)
 
     async def head_refs(self, register: Register, prefixes: Sequence[str]) -> dict[RefName, Oid]:
-        """Computes ``refs/pull/N/head`` for a client that asks for these prefixes. A closed request
-        must be asked for by its number, because its head may have been removed with a secret, and
-        a fetch of all would then fail."""
+        """Computes ``refs/pull/N/head`` for a client that asks for these prefixes. A closed pull
+        request must be asked for by its number, because its head may have been removed with a
+        secret, and a fetch of all would then fail."""
         heads = {
             each.number: tip
             for each in await self.open_summaries(register)
@@ -246,7 +246,9 @@ class PullReader:
             pushed_oid=pull.head_oid if is_known else pull.pushed_oid,
         )
 
-    async def with_makers(self, register: Register, pushers: Mapping[str, Pushes]) -> list[str]:
+    async def with_makers(
+        self, register: Register, pushers: Mapping[str, PusherFacts]
+    ) -> list[str]:
         """Returns the pushers, and the makers of the repository's credentials among them."""
         logins = []
         for login, pushes in pushers.items():
@@ -354,12 +356,12 @@ class PullReader:
 
     async def _makers_in(self, register: Register, pull: Pull) -> dict[str, people.Makers]:
         """The record need not have them. A credential also becomes a pusher by changing the base,
-        and release 0.9.0 has stored no makers. A credential that has pushed before the request was
-        opened may have been revoked or replaced by then."""
+        and release 0.9.0 has stored no makers. A credential that has pushed before the pull request
+        was opened may have been revoked or replaced by then."""
         credentials = [login for login in pull.pushers if Actor.parse(login).is_repository_token]
         if not credentials:
             return {}
-        pushers: Mapping[str, Pushes] = {}
+        pushers: Mapping[str, PusherFacts] = {}
         with suppress(HistorySkipped):
             pushers = (await self._pushers.since(register, pull.head_ref, [ZERO_OID])).pushers
 

@@ -8,7 +8,7 @@ from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.transfer.moves import Transfers
 from node.common.ports.errors import ReadUnavailable, RepositoryAbsent, StorageError, TransportError
-from node.common.ports.journal import Held
+from node.common.ports.journal import UnverifiedRow
 from node.protocol.messages import (
     SUMMARY_PAGE,
     History,
@@ -90,9 +90,9 @@ class NodeSnapshots:
                 )
         return CopyPage(tuple(found), ids[-1] if len(ids) == COPIES_PAGE else None)
 
-    async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, Held]:
+    async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, UnverifiedRow]:
         """Returns the journal rows in the range that ``ids`` spans. ``ids`` must be sorted."""
-        rows = dict[RepoId, Held]()
+        rows = dict[RepoId, UnverifiedRow]()
         if not ids:
             return rows
         after = just_before(ids[0])

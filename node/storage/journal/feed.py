@@ -9,11 +9,11 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
-from node.common.ports.journal import FeedCursor, FeedPage, Held
+from node.common.ports.journal import FeedCursor, FeedPage, UnverifiedRow
 from node.common.waiters import Waiters
 from node.storage.journal.tables.timelines import Timelines
 
-type Query = Callable[[int, int], Awaitable[tuple[int, int, Sequence[Held]]]]
+type Query = Callable[[int, int], Awaitable[tuple[int, int, Sequence[UnverifiedRow]]]]
 """Takes a sequence number and a limit, and returns the journal's newest number, the number of the
 page's last row, and the rows. All three come from one snapshot."""
 

@@ -46,11 +46,11 @@ from node.common.ports.journal import (
     Changed,
     Committed,
     DatedPage,
-    Held,
     JournalOwner,
     KeySearch,
     Loaded,
     TransactionRecord,
+    UnverifiedRow,
 )
 from node.migrations.journal_formats import convert
 from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
@@ -519,13 +519,13 @@ class SqliteJournal:
     async def locks(self, query: LockQuery) -> Sequence[tuple[RepoId, Lock]]:
         return await self._query_history(lambda db: reads.held_locks(db, query))
 
-    async def with_open_pulls(self, limit: int) -> Sequence[Held]:
+    async def with_open_pulls(self, limit: int) -> Sequence[UnverifiedRow]:
         return await self._query_history(lambda db: reads.with_open_pulls(db, limit))
 
-    async def with_intents(self, limit: int) -> Sequence[Held]:
+    async def with_intents(self, limit: int) -> Sequence[UnverifiedRow]:
         return await self._query_history(lambda db: reads.with_intents(db, limit))
 
-    async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[Held]:
+    async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[UnverifiedRow]:
         return await self._query_history(lambda db: reads.held_among(db, repositories))
 
     async def recent(self, limit: int) -> Sequence[Committed]:
@@ -533,14 +533,14 @@ class SqliteJournal:
 
     async def changed(
         self, since: int, limit: int, *, flush: bool = True
-    ) -> tuple[int, Sequence[Held]]:
+    ) -> tuple[int, Sequence[UnverifiedRow]]:
         query = self._query_history if flush else self._query
         return await query(lambda db: reads.changed(db, since, limit))
 
-    async def _feed_page(self, since: int, limit: int) -> tuple[int, int, Sequence[Held]]:
+    async def _feed_page(self, since: int, limit: int) -> tuple[int, int, Sequence[UnverifiedRow]]:
         return await self._query(lambda db: (reads.sequence(db), *reads.changed(db, since, limit)))
 
-    async def held(self, after: str, limit: int) -> Sequence[Held]:
+    async def held(self, after: str, limit: int) -> Sequence[UnverifiedRow]:
         return await self._query_history(lambda db: reads.held(db, after, limit))
 
     async def without_history(self, repositories: Sequence[RepoId]) -> Sequence[RepoId]:

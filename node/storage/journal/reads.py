@@ -14,7 +14,14 @@ from node.common.ports.errors import (
     JournalDamaged,
     JournalRefused,
 )
-from node.common.ports.journal import Changed, Committed, Held, KeySearch, Loaded, TransactionRecord
+from node.common.ports.journal import (
+    Changed,
+    Committed,
+    KeySearch,
+    Loaded,
+    TransactionRecord,
+    UnverifiedRow,
+)
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.model.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, FileTable, Lock
@@ -204,7 +211,7 @@ def recent(db: sqlite3.Connection, limit: int) -> list[Committed]:
     return list(map(Committed._make, db.execute(_READ_RECENT, (limit,))))
 
 
-def changed(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list[Held]]:
+def changed(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list[UnverifiedRow]]:
     """Returns the page's last sequence number and its changed repositories.
     An empty page has the journal's latest number."""
     rows = db.execute(_READ_CHANGED, (since, limit)).fetchall()
@@ -212,19 +219,19 @@ def changed(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list[H
     return reached, [_held(*row[1:]) for row in rows]
 
 
-def held(db: sqlite3.Connection, after: str, limit: int) -> list[Held]:
+def held(db: sqlite3.Connection, after: str, limit: int) -> list[UnverifiedRow]:
     return [_held(*row) for row in db.execute(_READ_HELD, (after, limit))]
 
 
-def with_open_pulls(db: sqlite3.Connection, limit: int) -> list[Held]:
+def with_open_pulls(db: sqlite3.Connection, limit: int) -> list[UnverifiedRow]:
     return [_held(*row) for row in db.execute(_READ_WITH_OPEN_PULLS, (limit,))]
 
 
-def with_intents(db: sqlite3.Connection, limit: int) -> list[Held]:
+def with_intents(db: sqlite3.Connection, limit: int) -> list[UnverifiedRow]:
     return [_held(*row) for row in db.execute(_READ_WITH_INTENTS, (limit,))]
 
 
-def held_among(db: sqlite3.Connection, repositories: Sequence[RepoId]) -> list[Held]:
+def held_among(db: sqlite3.Connection, repositories: Sequence[RepoId]) -> list[UnverifiedRow]:
     query = f"SELECT {_HELD_IN_SERVICE} WHERE repository {AMONG}"
     return [_held(*row) for row in db.execute(query, among(repositories))]
 
@@ -240,12 +247,12 @@ def without_history(db: sqlite3.Connection, repositories: Sequence[RepoId]) -> l
 
 def _held(
     repository: RepoId, version: int, digest: Digest, voters: str | None, present: int
-) -> Held:
+) -> UnverifiedRow:
     try:
         known = read_voters(voters) if voters else None
     except JournalRefused:
         known = None  # the scrub repairs it
-    return Held(repository, Position(version, digest), known, bool(present))
+    return UnverifiedRow(repository, Position(version, digest), known, bool(present))
 
 
 def sequence(db: sqlite3.Connection) -> int:

@@ -25,11 +25,11 @@ from node.common.ports.journal import (
     Changed,
     Committed,
     DatedPage,
-    Held,
     JournalOwner,
     KeySearch,
     Loaded,
     TransactionRecord,
+    UnverifiedRow,
 )
 from node.protocol.consensus.acceptor import (
     AcceptorRecord,
@@ -474,7 +474,7 @@ class MemoryJournal:
         }
         return [found[each] for each in sorted(found) if each > query.after][:LOCKS_PAGE_MAX]
 
-    async def with_open_pulls(self, limit: int) -> Sequence[Held]:
+    async def with_open_pulls(self, limit: int) -> Sequence[UnverifiedRow]:
         self._read_history()
         found = [
             name
@@ -483,7 +483,7 @@ class MemoryJournal:
         ]
         return await self.held_among(found[:limit])
 
-    async def with_intents(self, limit: int) -> Sequence[Held]:
+    async def with_intents(self, limit: int) -> Sequence[UnverifiedRow]:
         self._read_history()
         found = [
             name
@@ -492,7 +492,7 @@ class MemoryJournal:
         ]
         return await self.held_among(found[:limit])
 
-    async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[Held]:
+    async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[UnverifiedRow]:
         self._read_history()
         return [
             self._held(name)._replace(voters=None) if self._rows[name].aside else self._held(name)
@@ -514,7 +514,7 @@ class MemoryJournal:
         ]
         return sorted(found, key=lambda each: (each.at_ms, each.version), reverse=True)[:limit]
 
-    async def _feed_page(self, since: int, limit: int) -> tuple[int, int, Sequence[Held]]:
+    async def _feed_page(self, since: int, limit: int) -> tuple[int, int, Sequence[UnverifiedRow]]:
         return self._sequence, *self._changed(since, limit)
 
     async def _flush_commits(self) -> None:
@@ -522,18 +522,18 @@ class MemoryJournal:
 
     async def changed(
         self, since: int, limit: int, *, flush: bool = True
-    ) -> tuple[int, Sequence[Held]]:
+    ) -> tuple[int, Sequence[UnverifiedRow]]:
         if flush:
             self._read_history()
         return self._changed(since, limit)
 
-    def _changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
+    def _changed(self, since: int, limit: int) -> tuple[int, Sequence[UnverifiedRow]]:
         page = sorted(
             (row.sequence, name) for name, row in self._rows.items() if row.sequence > since
         )[:limit]
         return page[-1][0] if page else self._sequence, [self._held(name) for _, name in page]
 
-    async def held(self, after: str, limit: int) -> Sequence[Held]:
+    async def held(self, after: str, limit: int) -> Sequence[UnverifiedRow]:
         self._read_history()
         return [self._held(name) for name in sorted(self._rows) if name > after][:limit]
 
@@ -548,9 +548,9 @@ class MemoryJournal:
     async def receive_list(self) -> None:
         return None
 
-    def _held(self, name: RepoId) -> Held:
+    def _held(self, name: RepoId) -> UnverifiedRow:
         row = self._rows[name]
-        return Held(
+        return UnverifiedRow(
             name,
             row.record.committed,
             row.register and row.register.voters,

@@ -33,7 +33,7 @@ SEARCHES_MAX = 2048
 """How many results are kept, so that the next search reads only what is new."""
 
 
-class Pushes(NamedTuple):
+class PusherFacts(NamedTuple):
     """What matters of one pusher's pushes."""
 
     first_ms: int
@@ -43,7 +43,7 @@ class Pushes(NamedTuple):
 
 
 class Found(NamedTuple):
-    pushers: Mapping[str, Pushes]
+    pushers: Mapping[str, PusherFacts]
     """They are in the order of their first pushes."""
     is_complete: bool
     """False if the history ends first, because of a restore, a recovery or the search's limit."""
@@ -142,13 +142,13 @@ def _push(request: Request, update: RefUpdate) -> _Push:
     return _Push(logins, request.at_ms, update.new, merged, is_import)
 
 
-def _with(earlier: Mapping[str, Pushes], later: Iterable[_Push]) -> dict[str, Pushes]:
+def _with(earlier: Mapping[str, PusherFacts], later: Iterable[_Push]) -> dict[str, PusherFacts]:
     pushers = dict(earlier)
     for push in later:
         is_imported = push.is_import and all(each.is_imported for each in pushers.values())
         for login in push.logins:
             first_ms = pushers[login].first_ms if login in pushers else push.at_ms
-            pushers[login] = Pushes(first_ms, push.tip, is_imported)
+            pushers[login] = PusherFacts(first_ms, push.tip, is_imported)
     return pushers
 
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.common.jobs import Periodic, ignore
 from node.common.ports.errors import Busy, NodeError
-from node.common.ports.journal import Held
+from node.common.ports.journal import UnverifiedRow
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature
 from node.protocol.model.ids import RepoId
@@ -74,7 +74,7 @@ class AbandonedPulls:
                 examined[row.repository] = versions
         self._examined = examined
 
-    def _is_mine(self, row: Held) -> bool:
+    def _is_mine(self, row: UnverifiedRow) -> bool:
         state = self._access.state
         is_voter = row.voters is not None and self._me in row.voters.nodes
         is_active = state.lists.is_live(row.repository)

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.ports.errors import NodeError
-from node.common.ports.journal import Held
+from node.common.ports.journal import UnverifiedRow
 from node.common.tasks import Tasks
 from node.protocol.model.ids import Oid, Position, RepoId
 from node.protocol.model.metadata_refs import PULLS_PREFIX
@@ -151,7 +151,7 @@ class OpenPulls:
         """Whether this node has read the repository's open pull requests from a copy of its own."""
         return repository in self._kept
 
-    async def _rows(self, query: PullQuery) -> Sequence[Held]:
+    async def _rows(self, query: PullQuery) -> Sequence[UnverifiedRow]:
         if query.repositories:
             return await self._journal.held_among(query.repositories)
         rows = await self._journal.with_open_pulls(REPOSITORIES_MAX + 1)
@@ -159,12 +159,12 @@ class OpenPulls:
             self._forget(repository)
         return rows
 
-    def _counts(self, row: Held) -> bool:
+    def _counts(self, row: UnverifiedRow) -> bool:
         """A read replica adds nothing to the voters. A damaged row counts as unread."""
         is_voter = row.voters is None or self._me in row.voters.nodes
         return row.exists and is_voter and not self._fence.unrestored(row.repository)
 
-    def _current(self, row: Held, names: frozenset[str]) -> _Read | None:
+    def _current(self, row: UnverifiedRow, names: frozenset[str]) -> _Read | None:
         read = self._kept.get(row.repository)
         if not (read and row.voters and read.position == row.position):
             return None
@@ -248,7 +248,7 @@ class OpenPulls:
 
     # ------------------------------------------------------------ reading repositories
 
-    async def _read_all(self, rows: Sequence[Held], ends_at: float) -> dict[RepoId, _Read]:
+    async def _read_all(self, rows: Sequence[UnverifiedRow], ends_at: float) -> dict[RepoId, _Read]:
         """Queries share the read of a repository. One that was already running may give too old a
         version, so there is a second attempt."""
         found: dict[RepoId, _Read] = {}
@@ -262,12 +262,12 @@ class OpenPulls:
                     found[row.repository] = read
         return found
 
-    def _start(self, row: Held) -> asyncio.Task[_Read | None]:
+    def _start(self, row: UnverifiedRow) -> asyncio.Task[_Read | None]:
         if row.repository not in self._reading:
             self._reading[row.repository] = self._tasks.spawn(self._read(row))
         return self._reading[row.repository]
 
-    async def _read(self, row: Held) -> _Read | None:
+    async def _read(self, row: UnverifiedRow) -> _Read | None:
         repository = row.repository
         try:
             async with self._slots:

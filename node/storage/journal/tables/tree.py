@@ -13,7 +13,7 @@ import sqlite3
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from node.common.ports.errors import StorageError
-from node.common.ports.journal import Held
+from node.common.ports.journal import UnverifiedRow
 from node.protocol.model.ids import Digest, NodeId, Position, RepoId
 from node.protocol.recovery.hash_tree import Difference, HashTree, Subtree, Sum
 from node.storage.journal import reads
@@ -107,7 +107,7 @@ def _grow(db: sqlite3.Connection, limit: int, *, anew: bool, per_peer: bool) -> 
     return HashTree(cells=_Cells(db, "")).hash() if len(page) < limit else None
 
 
-def leaves(held: Held, me: NodeId, peers: Iterable[str]) -> dict[str, Position | None]:
+def leaves(held: UnverifiedRow, me: NodeId, peers: Iterable[str]) -> dict[str, Position | None]:
     """Returns the repository's leaf in each peer's hash tree.
     ``None`` means that the leaf must be removed after a handover."""
     if held.voters is None:

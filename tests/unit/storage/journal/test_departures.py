@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.common.ports.journal import Held
+from node.common.ports.journal import UnverifiedRow
 from node.protocol.consensus.acceptor import SnapshotOp, WriteVerdict
 from node.protocol.messages import Moved
 from node.protocol.model.change import Change, ChangeKind, Label
@@ -121,7 +121,10 @@ async def test_only_a_promise_and_the_new_voter_set_remain_after_a_departure(jou
     assert await journal.find("push") is None
     assert await journal.inline_pack(ref) is None
     assert not await journal.integrity.file_prefixes()
-    assert await journal.changed(0, 9) == (5, [Held(REPO, ORIGIN, WITHOUT_ME, exists=False)])
+    assert await journal.changed(0, 9) == (
+        5,
+        [UnverifiedRow(REPO, ORIGIN, WITHOUT_ME, exists=False)],
+    )
     assert await journal.integrity.verify(REPO, 0) == ([], None)
 
     await write(journal, create())

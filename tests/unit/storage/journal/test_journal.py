@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from node.common.ports.errors import StorageError
-from node.common.ports.journal import Held, Loaded, TransactionRecord
+from node.common.ports.journal import Loaded, TransactionRecord, UnverifiedRow
 from node.protocol.consensus.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.consensus.outcome import OutcomeKind, VoterReport
 from node.protocol.consensus.set_aside import Cause, SetAside, harder
@@ -392,7 +392,7 @@ async def test_peers_read_the_newest_position_of_each_repository(bench: Bench) -
     later = update(first["o/a"], "t-later", point())
     await bench.commit_all(later)
     expected = [
-        Held(c.repository, c.position, OTHERS, exists=True)
+        UnverifiedRow(c.repository, c.position, OTHERS, exists=True)
         for c in (first["o/b"], first["o/c"], later)
     ]
     assert await bench.journal.changed(0, 10) == (4, expected)
