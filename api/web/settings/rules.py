@@ -99,9 +99,10 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
     if req.found and "reporters" in rule:
         _check_reporters(req, pattern, rule["reporters"])
     scope = "" if req.found else f" in all repositories of {forms.record_of(req)}"
-    title = f"Set the rule for {typed}{scope}"
+    short = typed.removeprefix("refs/heads/")
+    title = f"Set the rule for {short}{scope}"
     is_unmatched = await unmatched_among(req, [pattern])
-    warning = f"{typed} matches no branch or tag yet." if is_unmatched else ""
+    warning = f"{short} matches no branch or tag yet." if is_unmatched else ""
     opens = bool(rule) or ends_review
     await removals.edit(req, fields, patch_of, title, message, opens=opens, warning=warning)
 

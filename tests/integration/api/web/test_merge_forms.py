@@ -51,10 +51,11 @@ async def test_an_edit_changes_only_the_fields_that_were_changed(t):
     assert record(t).protect[MAIN] == wanted
 
 
-async def test_an_edit_keeps_the_spaces_in_a_status(t):
+async def test_an_edit_keeps_the_spaces_in_a_status_and_names_the_branch_briefly(t):
     await t.protect(statuses=[" lint", "test (a, b) "])
     page = await editing(t)
-    await save(t, page, statuses=f"{page.fields['statuses']}, docs")
+    question, _ = await save(t, page, statuses=f"{page.fields['statuses']}, docs")
+    assert "Set the rule for main" in question.words
     assert record(t).protect[MAIN].statuses == (" lint", "test (a, b) ", "docs")
 
 
