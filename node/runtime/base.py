@@ -14,7 +14,8 @@ from node.cluster.peers.retry_budget import RetryBudget
 from node.cluster.peers.router import Router
 from node.cluster.replica.alarms import Alarms
 from node.cluster.replica.damage_signs import DamageSigns
-from node.cluster.replica.dirty_set import DirtySet
+from node.cluster.replica.feed_subscribers import FeedSubscribers
+from node.cluster.replica.inspections import Inspections
 from node.cluster.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.cluster.replica.transactions.recorder import Transactions
 from node.cluster.replica.transactions.report import Report
@@ -44,8 +45,9 @@ class Base:
         clock = cluster.peers.clock
         faults = Faults(config.fault_points)
         env = Environment(config, clock, adapters.entropy, adapters.signer, faults)
+        changes = FeedSubscribers(journal.feed)
         storage = Storage(
-            journal, store, Fence(), DamageSigns(), DirtySet(config.join_packs), asyncio.Event()
+            journal, store, Fence(), DamageSigns(), changes, Inspections(), asyncio.Event()
         )
         self.disk = Disk(config, journal, store)
 

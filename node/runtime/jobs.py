@@ -78,9 +78,11 @@ def _of_copies(node: Runtime) -> Iterator[Job]:
     yield node.placement.rebalancer.job
     yield Loop("moves", node.placement.rebalancer.keep_moving)
     yield node.housekeeping.old_history.job
-    yield Loop("packing", node.housekeeping.packing.run)
-    yield Loop("outposts", node.admin.outposts.run)
-    yield Loop("merge_queue", node.service.pulls.queue.run)
+    yield node.storage.changes.job
+    yield from node.housekeeping.packing.jobs
+    yield from node.admin.outposts.jobs
+    yield from node.service.pulls.queue.jobs
+    yield node.service.pulls.owners.job
     yield node.service.pulls.abandoned.job
 
 

@@ -157,10 +157,14 @@ class Runtime:
         placement.hooks.mail.subscribe_to_pulls(announced, news)
         keeper = self.service.pulls.keeper
         self.git.pushes.subscribe(keeper.before_push)
-        queue = self.service.pulls.queue
-        self.activity.commit_subscribers.append(lambda effect: queue.on_commit(effect.register))
-        self.activity.commit_subscribers.append(self.service.pulls.owners.on_commit)
-        self.housekeeping.packing.collector.subscribe(keeper.before_collection)
+        packing = self.housekeeping.packing
+        changes = self.storage.changes
+        changes.subscribe(packing.on_change)
+        changes.subscribe(pulls.queue.on_change, pulls.queue.on_reset)
+        changes.subscribe(pulls.owners.on_change)
+        changes.subscribe(admin.outposts.on_change, admin.outposts.on_reset)
+        self.storage.inspections.subscribe(packing.on_inspection)
+        packing.collector.subscribe(keeper.before_collection)
         admin.edits.subscribe_to_removals(admin.cleanup.on_removal)
         placement.hooks.mirrors.read_files_with(self.git.lfs.download)
         self.membership.subscribe_to_losses(admin.mirror_rollbacks.on_loss_accepted)

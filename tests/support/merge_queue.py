@@ -1,6 +1,7 @@
 """Asks for a team's automatic merges through the service, and plays their CI."""
 
 import asyncio
+from types import SimpleNamespace
 
 from node.protocol.model.candidate_refs import CANDIDATE_PREFIX
 from node.protocol.model.names import RepositoryName
@@ -86,5 +87,6 @@ class Queue:
     async def idle(self):
         """Waits until this node's job has found nothing more to do."""
         runner = self.service.pulls.queue
-        runner.on_commit(await self.register())
-        await until(lambda: not runner._due and not runner._running)
+        register = await self.register()
+        runner.on_change(register.repository, SimpleNamespace(register=register))
+        await until(lambda: not runner._queue._due and not runner._queue._running)

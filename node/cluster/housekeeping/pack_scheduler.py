@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from math import inf
 from typing import Protocol
 
 import structlog
@@ -21,20 +22,24 @@ from node.cluster.housekeeping.fork_cleanup import ForkCleanup, parent_of
 from node.cluster.housekeeping.fork_search import REPOSITORIES_PAGE, ForkSearch
 from node.cluster.housekeeping.garbage_collection import GarbageCollector
 from node.cluster.housekeeping.obsolete_packs import ObsoletePackRemoval, RemovalDeferred
+from node.cluster.housekeeping.pack_news import PackNews
 from node.cluster.housekeeping.pack_replacement import Interrupted, PackReplacement
 from node.cluster.housekeeping.repack import RepackJob
-from node.cluster.replica.dirty_set import DirtyEntry
+from node.cluster.peers.choice import as_preferred_writer, is_chosen
+from node.cluster.replica.inspections import Inspection
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.transactions.report import Report
 from node.common.backoff import Backoff
 from node.common.counts import Load
+from node.common.jobs import Periodic, WorkQueue
 from node.common.ports.errors import NodeError, RepositoryAbsent, TransportError
 from node.common.tasks import Tasks
+from node.protocol.effects import Apply
 from node.protocol.messages import Stage
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId, RepoId
-from node.protocol.model.register import Register, preferred
+from node.protocol.model.register import Register
 from node.protocol.repack import Thresholds, chosen, size_of
 
 TICK_S = 0.25
@@ -53,6 +58,8 @@ ROUNDS_MAX = 16
 """The maximum number of repositories that undergo obsolete pack removal at once.
 The removal mostly waits for git."""
 PLANS_MAX = 16_384
+NEWS_MAX = 4096
+"""If more repositories await planning, a further one waits for its next change or scrub."""
 RESUMED_MAX = 256
 
 log = structlog.get_logger()
@@ -121,40 +128,41 @@ class PackScheduler:
         """The forks that are yet to be checked."""
         self._collected: set[RepoId] = set()
         """Collected repositories whose small packs may still be in the journal's files."""
-        self._obsolete_at = FIFOCache[RepoId, float](PLANS_MAX)
-        self._rounds: set[RepoId] = set()
         self._receiving: list[Stage] = []
-        self._working = False
+        self._news: dict[RepoId, PackNews] = {}
+        self._planning = Periodic(
+            "pack_planning", self._plan_all, first_s=0.0, prepare=self._resume, gather_s=TICK_S
+        )
+        self._packing = Periodic("packing", self._pack_next)
+        self._removals = WorkQueue(
+            "pack_removal", self._round, keys_max=PLANS_MAX, at_once=ROUNDS_MAX, retry=RETRY
+        )
+        self.jobs = (self._planning, self._packing, self._removals) if self._removal else ()
+        """A node whose git is too old does nothing."""
 
-    async def run(self) -> None:
-        """Runs until it is cancelled. A node whose git is too old does nothing."""
-        moves = self._storage.dirty
-        moves.wanted = self._removal is not None
-        if self._removal is not None:
-            await self._resume(self._removal)
-            await self._fork_search.begin()
-        while self._removal is not None:
-            planned = self._plans or self._collections or self._suggested or self._obsolete_at
-            cleans_forks = self._forks or self._fork_search.is_running
-            if not (planned or cleans_forks or self._rounds or self._working):
-                await moves.wait()
-            await asyncio.sleep(TICK_S)
-            taken = moves.drain()
-            if any(move.marked is not None or move.collected for move in taken):
-                self._tasks.spawn(self._renew_copies())
-            for move in taken:
-                self._replacing.moved(move.register)
-                self._plan(move)
-                self._plan_collection(move)
-                await self._plan_cleanup(move)
-                await self._plan_removal(move, self._removal)
-            if self._replicas.open:
-                await self._search_forks()
-                self._begin(self._removal)
+    def on_change(self, repository: RepoId, effect: Apply | None) -> None:
+        """A copy that changes without a replica has left, or is inspected by its rejoin."""
+        if effect:
+            config = self._env.config
+            kind = None if effect.snapshot else effect.change.kind
+            mine = effect.certificate is not None and effect.certificate.ballot.node == config.me
+            news = self._news_of(effect.register)
+            news.add_change(effect.register, kind, config.join_packs, mine=mine)
 
-    async def _resume(self, removal: ObsoletePackRemoval) -> None:
+    def on_inspection(self, register: Register, inspection: Inspection) -> None:
+        self._news_of(register).add_inspection(register, inspection, self._env.config.join_packs)
+
+    def _news_of(self, register: Register) -> PackNews:
+        news = self._news.get(register.repository) or PackNews(register)
+        if self._removal and len(self._news) < NEWS_MAX:
+            self._news[register.repository] = news
+            self._planning.wake()
+        return news
+
+    async def _resume(self) -> None:
         """After a restart, resumes interrupted garbage collections and the deletion of their
         obsolete packs, even in idle repositories (K3)."""
+        assert self._removal
         marked: Sequence[RepoId] = ()
         with suppress(NodeError):  # the scrub reports damage, and also visits these repositories
             marked = await self._storage.journal.integrity.marked(RESUMED_MAX)
@@ -164,11 +172,11 @@ class PackScheduler:
                 register = loaded.register
                 if register.marked_packs and await self._began_collection(register):
                     self._collections[repository] = _Plan(self._env.clock.now(), quiet=False)
-                if register.exists and await removal.has_unlisted(register):
-                    # Collected packs must not wait long for a new bitmap.
-                    self._storage.dirty.changed(register, None, mine=False)
-                else:
-                    self._storage.dirty.checked(register)
+                # Collected packs must not wait long for a new bitmap.
+                is_urgent = register.exists and await self._removal.has_unlisted(register)
+                inspection = Inspection.SUSPECT if is_urgent else Inspection.CHECKED
+                self.on_inspection(register, inspection)
+        await self._fork_search.begin()
 
     async def _began_collection(self, register: Register) -> bool:
         """Whether this node started the garbage collection.
@@ -207,13 +215,26 @@ class PackScheduler:
 
     # ------------------------------------------------------------ planning
 
-    def _plan(self, move: DirtyEntry) -> None:
+    async def _plan_all(self) -> None:
+        taken = self._news.values()
+        self._news = {}
+        if any(news.marked is not None or news.collected for news in taken):
+            self._tasks.spawn(self._renew_copies())
+        for news in taken:
+            self._replacing.moved(news.register)
+            self._plan(news)
+            self._plan_collection(news)
+            await self._plan_cleanup(news)
+            await self._plan_removal(news)
+        self._packing.wake()
+
+    def _plan(self, news: PackNews) -> None:
         config = self._env.config
-        register = move.register
-        if move.replaced:
+        register = news.register
+        if news.replaced:
             self._plans.pop(register.repository, None)
         plan = self._plans.get(register.repository)
-        stays_planned = plan is not None and not (plan.quiet and move.changed)
+        stays_planned = plan is not None and not (plan.quiet and news.changed)
         if not config.join_packs or stays_planned:
             return
 
@@ -223,31 +244,31 @@ class PackScheduler:
         if not ever:
             self._plans.pop(register.repository, None)
             return
-        mine = move.mine if move.filled is None else move.filled
+        mine = news.mine if news.filled is None else news.filled
         wait_s = 0 if now else config.join_quiet_s
         if not mine:
             wait_s += self._patience_s(register.repository, sum(map(size_of, ever)))
         self._plans[register.repository] = _Plan(self._env.clock.now() + wait_s, quiet=not now)
 
-    def _plan_collection(self, move: DirtyEntry) -> None:
-        register = move.register
+    def _plan_collection(self, news: PackNews) -> None:
+        register = news.register
         repository = register.repository
         now = self._env.clock.now()
-        if move.collected and register.exists:
+        if news.collected and register.exists:
             self._collected.add(repository)
             # An unfinished collection keeps its plan, or a restart or snapshot would delay it.
             if not register.marked_packs:
                 self._collections.pop(repository, None)
-        worth_a_look = move.replaced or move.checked or move.walked
-        if move.marked is None and (repository in self._collections or not worth_a_look):
+        worth_a_look = news.replaced or news.checked or news.walked
+        if news.marked is None and (repository in self._collections or not worth_a_look):
             return
         if register.marked_packs:
             size = sum(size_of(each.pack) for each in register.packs.values())
-            wait_s = 0 if move.marked else self._patience_s(repository, size)
+            wait_s = 0 if news.marked else self._patience_s(repository, size)
             self._collections[repository] = _Plan(now + wait_s, quiet=False)
-        elif move.walked and self.collector.may_free_enough(register):
-            alive = set(register.voters.nodes) - self._cluster.peers.suspected
-            if preferred(repository, register.voters, alive) == self._env.config.me:
+        elif news.walked and self.collector.may_free_enough(register):
+            order = as_preferred_writer(repository)
+            if is_chosen(self._cluster.peers, order, register.voters.nodes):
                 self._suggested[repository] = _Plan(now, quiet=False)
 
     async def _search_forks(self) -> None:
@@ -258,9 +279,9 @@ class PackScheduler:
         if search.is_running and search.is_exhausted and not self._forks:
             await search.finish()
 
-    async def _plan_cleanup(self, move: DirtyEntry) -> None:
-        if move.walked and await parent_of(self._storage.journal, move.register):
-            self._forks[move.register.repository] = _Plan(self._env.clock.now(), quiet=False)
+    async def _plan_cleanup(self, news: PackNews) -> None:
+        if news.walked and await parent_of(self._storage.journal, news.register):
+            self._forks[news.register.repository] = _Plan(self._env.clock.now(), quiet=False)
 
     async def _renew_copies(self) -> None:
         # On failure, the broker's message copies are renewed at the next connection.
@@ -276,40 +297,33 @@ class PackScheduler:
         rank = 1 + sum(node < config.me for node in voters)
         return job_s * rank
 
-    async def _plan_removal(self, move: DirtyEntry, removal: ObsoletePackRemoval) -> None:
-        register = move.register
+    async def _plan_removal(self, news: PackNews) -> None:
+        removal = self._removal
+        assert removal
+        register = news.register
         if not register.exists:
             return
-        if move.collected:
+        if news.collected:
             removal.indexes.interrupt(register.repository)
         with suppress(NodeError):  # damage is reported by the component that checked the folder
             if (
-                move.replaced
+                news.replaced
                 or await removal.indexes.may_be_due(register)
-                or (move.checked and await removal.has_unlisted(register))
+                or (news.checked and await removal.has_unlisted(register))
             ):
-                self._obsolete_in(register.repository, 0.0)
-
-    def _obsolete_in(self, repository: RepoId, wait_s: float) -> None:
-        at = self._env.clock.now() + wait_s
-        self._obsolete_at[repository] = min(at, self._obsolete_at.get(repository, at))
+                self._removals.add(register.repository)
 
     # ------------------------------------------------------------ working
 
-    def _begin(self, removal: ObsoletePackRemoval) -> None:
-        now = self._env.clock.now()
-        ready = [
-            key for key, at in self._obsolete_at.items() if at <= now and key not in self._rounds
-        ]
-        for repository in ready:
-            if len(self._rounds) < ROUNDS_MAX:
-                del self._obsolete_at[repository]
-                self._rounds.add(repository)
-                self._tasks.spawn(self._round(repository, removal))
+    async def _pack_next(self) -> float:
+        planned = self._plans or self._collections or self._suggested or self._forks
+        if not (planned or self._fork_search.is_running):
+            return inf
+        if not self._replicas.open:
+            return TICK_S
+        await self._search_forks()
 
-        due_at = now - (GIVE_WAY_S_MAX if self._pushes.load.waiting else 0)
-        if self._working:
-            return
+        due_at = self._env.clock.now() - (GIVE_WAY_S_MAX if self._pushes.load.waiting else 0)
         for message in self._receiving:
             self._postpone(message)
         due = (
@@ -318,8 +332,8 @@ class PackScheduler:
             or _first(due_at, self._suggested)
         )
         if due:
-            self._working = True
-            self._tasks.spawn(self._work(*due))
+            await self._work(*due)
+        return TICK_S
 
     async def _work(self, plans: FIFOCache[RepoId, _Plan], repository: RepoId, plan: _Plan) -> None:
         done = False
@@ -352,18 +366,21 @@ class PackScheduler:
             else:
                 log.warning("packs not swept", repository=repository, reason=str(error))
         finally:
-            self._working = False
             plan.at = max(plan.at, self._env.clock.now() + plan.pause_s)
             plan.pause_s = RETRY.after(plan.pause_s)
             if done and plans.get(repository) is plan:
                 del plans[repository]
 
-    async def _round(self, repository: RepoId, removal: ObsoletePackRemoval) -> None:
+    async def _round(self, repository: RepoId) -> float | None:
+        """Removes obsolete packs, and returns the pause before the next round, if one is needed."""
+        assert self._removal
+        while not self._replicas.open:  # noqa: ASYNC110
+            await asyncio.sleep(TICK_S)
         wait_s: float | None = min(ROUND_AGAIN_S, self._env.config.replaced_packs_keep_s)
         collected = repository in self._collected
         self._collected.discard(repository)
         try:
-            left_s = await removal.round(
+            left_s = await self._removal.round(
                 repository, urgent=lambda: collected or repository in self._collected
             )
             if collected and not await self._storage.journal.integrity.erase_deleted():
@@ -376,11 +393,9 @@ class PackScheduler:
         except NodeError as error:
             log.info("replaced packs stay", repository=repository, reason=str(error))
         finally:
-            self._rounds.discard(repository)
             if collected:
                 self._collected.add(repository)
-            if wait_s is not None:
-                self._obsolete_in(repository, wait_s)
+        return None if wait_s is None else max(wait_s, TICK_S)
 
 
 def _first(

@@ -13,6 +13,7 @@ from contextlib import aclosing
 import structlog
 
 from node.cluster.replica.catch_up import CatchUpFailed, SnapshotNeeded, staged_history
+from node.cluster.replica.inspections import Inspection
 from node.cluster.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.cluster.replica.replay import replay_one, set_aside
 from node.cluster.replica.snapshots import staged_snapshot
@@ -185,10 +186,8 @@ class Restoring:
     def _notify_maintenance(self) -> None:
         """Notifies maintenance, because obsolete packs may remain from an old disk or from replayed
         history (K3, K4)."""
-        if self._register.marked:
-            self._storage.dirty.changed(self._register, None, mine=False)
-        else:
-            self._storage.dirty.checked(self._register)
+        inspection = Inspection.SUSPECT if self._register.marked else Inspection.CHECKED
+        self._storage.inspections.report(self._register, inspection)
 
     async def _unsorted(self, synced: int) -> bool:
         """Whether the folder may mix packs from before and after a deletion.

@@ -18,6 +18,7 @@ from node.cluster.repair.sources import (
     matches,
     sources,
 )
+from node.cluster.replica.inspections import Inspection
 from node.cluster.replica.parts import Storage
 from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.rewrite import ObjectsMissing, write_register
@@ -85,12 +86,12 @@ class FileRepair:
                 name = register.name
             await self._storage.store.repairer.repair_index(name)
             # The repository's bitmap is gone and must be rebuilt (K5).
-            self._storage.dirty.checked(register)
+            self._storage.inspections.report(register, Inspection.CHECKED)
             actions.append("multi-pack index rebuilt")
         if PART_GRAPH in parts:
             register = await self._checker.register(repository)
             await self._storage.store.repairer.drop_graph(register.name)
-            self._storage.dirty.checked(register)
+            self._storage.inspections.report(register, Inspection.CHECKED)
             actions.append("commit-graph removed, to be rebuilt")
 
     async def rewrite_all(self, register: Register) -> None:

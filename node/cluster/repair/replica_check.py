@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
 
+from node.cluster.replica.inspections import Inspection
 from node.cluster.replica.parts import Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.ports.errors import JournalDamaged, PermissionDenied, StorageError
@@ -112,7 +113,7 @@ class ReplicaChecker:
             if wrong is not None:
                 broken.append(wrong)
             if fsck and not broken:
-                self._storage.dirty.walked(register)
+                self._storage.inspections.report(register, Inspection.WALKED)
         return [*found, *broken]
 
     async def _untruthful_graph(self, register: Register) -> Finding | None:
@@ -195,7 +196,7 @@ class ReplicaChecker:
         Packs outside ``named`` get only a size check, or none if ``lengths`` is false."""
         store = self._storage.store
         broken = list[Finding]()
-        self._storage.dirty.checked(register)
+        self._storage.inspections.report(register, Inspection.CHECKED)
         listed = [
             pack
             for pack in register.needs(0).packs

@@ -64,14 +64,10 @@ class Commits:
         self._activity.transactions.committed(change.requests)
         if change.kind in REPLACING and not effect.snapshot:
             self._activity.report.replaced(change, self._applier.register)
-        mine = certificate is not None and certificate.ballot.node == me
-        self._storage.dirty.changed(
-            effect.register, None if effect.snapshot else change.kind, mine=mine
-        )
 
         if certificate is not None:
             self.certified = certificate.position
-            if mine:
+            if certificate.ballot.node == me:
                 self._env.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
                 voters = effect.register.voters
                 if change.repository == ACCESS_REPOSITORY.key:
@@ -94,8 +90,7 @@ class Commits:
         else:
             self.stamps.add(change)
             self._applier.add(change, effect.register)
-        for subscriber in self._activity.commit_subscribers:
-            subscriber(effect)
+        self._storage.changes.announce(effect)
 
         for request in change.requests:
             if request.node == me and request.txn not in self._answers:

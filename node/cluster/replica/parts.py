@@ -5,7 +5,6 @@ the part that it needs.
 """
 
 import asyncio
-from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from node.cluster.peers.catalog import Catalog
@@ -18,7 +17,8 @@ from node.cluster.peers.outpost_view import OutpostView
 from node.cluster.peers.peers import Peers
 from node.cluster.replica.alarms import Alarms
 from node.cluster.replica.damage_signs import DamageSigns
-from node.cluster.replica.dirty_set import DirtySet
+from node.cluster.replica.feed_subscribers import FeedSubscribers
+from node.cluster.replica.inspections import Inspections
 from node.cluster.replica.transactions.recorder import Transactions
 from node.cluster.replica.transactions.report import Report
 from node.cluster.replica.transfer.file_copies import FileCopies
@@ -28,7 +28,6 @@ from node.common.ports.journal import Journal
 from node.common.ports.objects import ObjectStore
 from node.common.ports.system import Entropy, Signer
 from node.config import Config
-from node.protocol.effects import Apply
 from node.protocol.model.ids import RepoId
 
 
@@ -51,7 +50,8 @@ class Storage:
     store: ObjectStore
     fence: Fence
     damage_signs: DamageSigns
-    dirty: DirtySet
+    changes: FeedSubscribers
+    inspections: Inspections
     skipped: asyncio.Event
     """Set when a snapshot has skipped history, to wake ``maintenance/repair/backfill.py``."""
     deferred_syncs: set[RepoId] = field(default_factory=set)
@@ -79,5 +79,3 @@ class NodeActivity:
     files: FileCopies
     report: Report
     alarms: Alarms
-    commit_subscribers: list[Callable[[Apply], None]] = field(default_factory=list)
-    """Each gets every commit and snapshot, perhaps before reads see it."""

@@ -5,20 +5,21 @@ For a while, two nodes may both act as the first live voter. That is safe (H5), 
 A node schedules nothing if its region has no outpost.
 """
 
-import asyncio
 import sys
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import replace
+from math import inf
 
 import structlog
 from cachetools import FIFOCache
 
+from node.cluster.peers.choice import Alive, as_forwarded, is_chosen
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.common.backoff import Backoff
+from node.common.jobs import Periodic, WorkQueue, ignore
 from node.common.ports.errors import NodeError, ReadUnavailable
-from node.common.tasks import Tasks
-from node.protocol.messages import SUMMARY_PAGE
-from node.protocol.model.ids import RefName, RepoId
+from node.protocol.effects import Apply
+from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.reasons import Reason, code_of, reason_of
 from node.protocol.reports import PROBLEM_LENGTH_MAX, OutpostReport
 from node.protocol.unset import UNSET
@@ -27,6 +28,7 @@ from node.records.catalog.repositories import Outpost, key_of
 from node.service.outposts.reconciler import CutOff, Reconciler, ReconcilerServices
 
 TICK_S = 0.1
+"""Pushes wait for the next tick, so that they are sent in batches."""
 RETRY = Backoff(1.0, 8.0)
 """The maximum pause after a failure. It is reset when a peer goes up or down."""
 AT_ONCE = 4
@@ -52,17 +54,37 @@ class Scheduler:
         self._cluster = cluster
         self._here: set[RepoId] = set()
         """The outposts for which this node may be a voter."""
-        self._relisted = asyncio.Event()
-        self._due: dict[RepoId, None] = {}
-        self._running: set[RepoId] = set()
-        self._pauses: dict[RepoId, tuple[float, float]] = {}
-        """Maps each failed outpost to the time of its next retry and its current backoff limit."""
+        self._is_relisted = False
+        self._changed: set[RepoId] = set()
+        """The repositories that have changed since the last tick."""
+        self._seen: object = None
+        """The absent peers at the last tick, and whether this node was serving."""
+        self._failing: set[RepoId] = set()
         self._reconcilers = FIFOCache[RepoId, Reconciler](KEPT_MAX)
-        self._read = 0, 0
-        """The journal's incarnation, and the sequence number up to which it has been read."""
+        self._timer = Periodic("outpost_timer", self._tick, on_error=ignore, retry_s=TICK_S)
+        self._queue = WorkQueue(
+            "outposts",
+            self._attend,
+            keys_max=sys.maxsize,  # the list of repositories limits the outposts
+            at_once=AT_ONCE,
+            retry=RETRY,
+            jitter=env.entropy.uniform,
+            expected=Exception,
+            on_error=self._failed,
+        )
+        self.jobs = (self._timer, self._queue)
+
+    def on_change(self, repository: RepoId, effect: Apply | None) -> None:
+        if self._here:
+            self._changed.add(repository)
+
+    def on_reset(self) -> None:
+        """Finds this node's outposts again, and reconciles them all."""
+        self._is_relisted = True
+        self._timer.wake()
 
     def on_nodes_changed(self) -> None:
-        self._relisted.set()
+        self.on_reset()
 
     def on_lists_changed(self, tags: Collection[RefName]) -> None:
         catalog = self._cluster.catalog
@@ -82,39 +104,33 @@ class Scheduler:
                 outpost = self._cluster.catalog.lists.outpost(key)
                 if outpost:
                     self.outposts[key] = outpost
-                self._relisted.set()
+                self.on_reset()
 
-    async def run(self) -> None:
-        tasks = Tasks()
+    async def _tick(self) -> float:
+        if self._is_relisted:
+            self._relist()
+        if not self._here:
+            return inf
+        self._cluster.outposts.check_cut_off()
         peers = self._cluster.peers
-        silent_before = None
-        try:
-            while True:
-                if self._relisted.is_set():
-                    self._relist()
-                if not self._here:
-                    await self._relisted.wait()
-                    continue
-                self._cluster.outposts.check_cut_off()
-                silent = (peers.silent, peers.heartbeats.unanswering)
-                has_changed = silent != silent_before
-                silent_before = silent
-                if has_changed:
-                    self._due |= dict.fromkeys(self._here)
-                    self._pauses = dict.fromkeys(self._pauses, (0.0, RETRY.first_s))
-                await self._follow_journal()
-                for _ in range(min(AT_ONCE - len(tasks), len(self._due))):
-                    tasks.spawn(self._work())
-                await asyncio.sleep(TICK_S)
-        finally:
-            await tasks.end()
-            self._running.clear()
-            self._relisted.set()
+        present = peers.silent, peers.heartbeats.unanswering, self._parts.replicas.open
+        if present != self._seen:
+            self._seen = present
+            for outpost in self._here:
+                self._queue.discard(outpost)  # this ends its pause, and resets its backoff
+                self._queue.add(outpost)
+
+        for repository in self._changed:
+            listing = self._cluster.catalog.lists.get(repository)
+            ids = (repository, *(each.id for each in listing.outposts)) if listing else ()
+            for outpost in self._here.intersection(ids):
+                self._queue.add(outpost, RETRY.first_s / 2 if outpost in self._failing else 0.0)
+        self._changed.clear()
+        return TICK_S
 
     def _relist(self) -> None:
         """Recomputes which outposts this node may vote on.
         The home region hosts outposts whose region has no active node."""
-        self._relisted.clear()
         catalog = self._cluster.catalog
         region = self._cluster.nodes.region
         ids = [
@@ -122,80 +138,38 @@ class Scheduler:
             for key in self.outposts
             if region in (self.outposts[key].region, catalog.home_of(key))
         ]
-        self._here = set(ids)
-        self._due = dict.fromkeys(ids)
-        tracked = {*self._cluster.outposts.own, *self._reconcilers, *self._pauses}
-        for key in tracked.difference(ids):
+        for key in {*self._here, *self._cluster.outposts.own}.difference(ids):
+            self._queue.discard(key)
             self._forget(key)
+        self._here = set(ids)
+        self._is_relisted = False
+        for key in ids:
+            self._queue.add(key)
 
     def _forget(self, outpost: RepoId) -> None:
         self._cluster.outposts.own.pop(outpost, None)
         self._reconcilers.pop(outpost, None)
-        self._pauses.pop(outpost, None)
+        self._failing.discard(outpost)
 
-    async def _follow_journal(self) -> None:
-        journal = self._storage.journal
-        lists = self._cluster.catalog.lists
-        incarnation = journal.identity.incarnation
-        if self._read[0] != incarnation:
-            self._read = incarnation, journal.sequence
-            self._due |= dict.fromkeys(self._here)
-        while self._read[1] < journal.sequence or journal.has_queued_commits:
-            try:
-                sequence, rows = await journal.changed(self._read[1], SUMMARY_PAGE)
-            except NodeError:  # the journal's failures are reported where they happen
-                return
-            for row in rows:
-                listing = lists.get(row.repository)
-                ids = (row.repository, *(each.id for each in listing.outposts)) if listing else ()
-                self._due |= {key: None for key in ids if key in self._here}
-            self._read = incarnation, sequence
-            if len(rows) < SUMMARY_PAGE:
-                return
-
-    async def _work(self) -> None:
-        """Reconciles each due outpost once.
-        Later pushes wait for the next tick, so that they are sent in batches."""
-        done: set[RepoId] = set()
-        while self._parts.replicas.open:
-            outpost = self._next_due(done)
-            if outpost is None:
-                return
-            del self._due[outpost]
-            done.add(outpost)
-            self._running.add(outpost)
-            await self._attend(outpost)
-
-    def _next_due(self, done: Collection[RepoId]) -> RepoId | None:
-        now = self._env.clock.now()
-        for outpost in self._due:
-            if outpost in done or outpost in self._running:
-                continue
-            retry_at, _ = self._pauses.get(outpost, (0, 0))
-            if retry_at <= now:
-                return outpost
-        return None
-
-    async def _attend(self, outpost: RepoId) -> None:
+    async def _attend(self, outpost: RepoId) -> float | None:
+        """Reconciles the outpost once, and returns the pause before any remaining work."""
+        if not self._parts.replicas.open:
+            return None
+        if not await self._leads(outpost):
+            self._forget(outpost)
+            return None
+        reconciler = self._reconcilers.pop(outpost, None)
+        if reconciler is None:
+            reconciler = Reconciler(self._env, self._storage, self._cluster, self._parts, outpost)
+        self._reconcilers[outpost] = reconciler
         try:
-            if not await self._leads(outpost):
-                self._forget(outpost)
-                return
-            reconciler = self._reconcilers.pop(outpost, None)
-            if reconciler is None:
-                reconciler = Reconciler(
-                    self._env, self._storage, self._cluster, self._parts, outpost
-                )
-            self._reconcilers[outpost] = reconciler
             unfinished = await reconciler.run()
-            self._pauses.pop(outpost, None)
-            self._report(outpost, reconciler.refusal)
-            if unfinished:
-                self._again(outpost)
-        except Exception as error:
+        except CutOff as error:  # a retry is useless until a peer comes back
             self._failed(outpost, error)
-        finally:
-            self._running.discard(outpost)
+            return None
+        self._failing.discard(outpost)
+        self._report(outpost, reconciler.refusal)
+        return TICK_S / 2 if unfinished else None
 
     async def _leads(self, outpost: RepoId) -> bool:
         """Whether this node is the outpost's first live voter.
@@ -203,43 +177,29 @@ class Scheduler:
         replica = await self._parts.replicas.get(outpost)
         if not replica.votes:
             await self._require_voter(outpost)
-        return (
-            replica.votes
-            and self._cluster.locator.first(outpost, replica.voters.nodes) == self._env.config.me
-        )
+        return replica.votes and self._is_first(outpost, replica.voters.nodes)
+
+    def _is_first(self, outpost: RepoId, among: Iterable[NodeId]) -> bool:
+        return is_chosen(self._cluster.peers, as_forwarded(outpost), among, Alive.ANSWERS_QUERIES)
 
     async def _require_voter(self, outpost: RepoId) -> None:
         """Raises if the outpost's voters do not answer and this node ranks first in placement, as
         happens after lost voters are drained. If no node reported this error, all of the outpost's
         pushes would appear to have reached home."""
-        wanted = self._cluster.catalog.wanted(outpost)
-        reports = wanted and self._cluster.locator.first(outpost, wanted) == self._env.config.me
+        reports = self._is_first(outpost, self._cluster.catalog.wanted(outpost))
         if reports and not await self._cluster.locator.find_all((outpost,)):
             raise ReadUnavailable(Reason.VOTERS_UNREACHABLE.sentence())
 
     def _failed(self, outpost: RepoId, error: Exception) -> None:
-        problem = _problem(error)
-        if outpost not in self._pauses:
+        if outpost not in self._failing:
+            self._failing.add(outpost)
             log.warning(
                 "outpost not reconciled",
                 outpost=outpost,
-                reason=problem,
+                reason=_problem(error),
                 exc_info=not isinstance(error, NodeError),
             )
-        again = not isinstance(error, CutOff)
-        pause_s = RETRY.first_s
-        if again and outpost in self._pauses:
-            _, last_pause_s = self._pauses[outpost]
-            pause_s = RETRY.after(last_pause_s)
-        retry_at = self._env.clock.now() + self._env.entropy.uniform(pause_s)
-        self._pauses[outpost] = retry_at, pause_s
         self._report(outpost, error)
-        if again:
-            self._again(outpost)
-
-    def _again(self, outpost: RepoId) -> None:
-        if outpost in self._here:
-            self._due[outpost] = None
 
     def _report(self, outpost: RepoId, error: Exception | None) -> None:
         """Updates the outpost's report.

@@ -119,7 +119,7 @@ def pull_service(
     candidates = Candidates(store, writer, own_pushes, protector, statuses, access)
     checks = IntentChecks(history, access)
     steps = QueueSteps(env, reader, writer, merges, candidates, checks, access)
-    owners = OwnerRequests(env.config.me, reads, reader, writer, access, tasks, commits_for)
+    owners = OwnerRequests(env.config.me, reads, reader, writer, access, commits_for)
     return PullService(
         reader=reader,
         events=PullEvents(history),

@@ -331,8 +331,8 @@ async def test_voters_that_step_at_once_land_once_and_another_follows_a_dead_one
 
             await q.ask(three)
             candidate = await q.candidate(three)
-            runners = [here.cluster[node].service.pulls.queue for node in voters]
-            await until(lambda: not any(each._due or each._running for each in runners))
+            queues = [here.cluster[node].service.pulls.queue._queue for node in voters]
+            await until(lambda: not any(each._due or each._running for each in queues))
             await switch_off(here, [dead])
             await q.report(candidate.commit)
             assert (await q.landed(three)).commit == candidate.commit

@@ -47,11 +47,14 @@ def stopped_runner():
     """Yields a list that gets the ``QueueSteps`` of the node that starts within the block."""
     found = []
 
-    async def run(runner):
+    async def keep_time(runner):
         found.append(runner._steps)
         await asyncio.Event().wait()
 
-    with replaced(QueueRunner, "run", run).planted():
+    with (
+        replaced(QueueRunner, "_keep_time", keep_time).planted(),
+        replaced(QueueRunner, "_wake", lambda *_: None).planted(),
+    ):
         yield found
 
 

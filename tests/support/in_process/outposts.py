@@ -125,7 +125,7 @@ class OutpostRegions:
 
     def idle(self, region="eu"):
         jobs = self.cluster[self.leader(region)].service.outposts._scheduler
-        return not (jobs._due or jobs._running)
+        return not (jobs._changed or any(each in jobs._queue for each in jobs._here))
 
     async def equal(self, *regions):
         def is_equal(region):

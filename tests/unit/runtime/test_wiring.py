@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from functools import partial
 from types import FunctionType, MethodType
 
+from node.common.jobs import Job
 from tests.support.in_process.runtime import A, InProcessCluster, simulated
 
 
@@ -20,6 +21,8 @@ def kept(thing: object, seen: set[int]) -> Iterator[str]:
     package."""
     module = type(thing).__module__
     if id(thing) in seen or module.startswith("tests.support.fakes"):
+        return
+    if isinstance(thing, Job):  # a job calls the component that has declared it
         return
     seen.add(id(thing))
     if isinstance(thing, dict | list | tuple | set):
@@ -52,6 +55,8 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             "Catalog._subscribers",
             "Combiner._run",  # a generic part that calls its owner
             *["ConcurrencyLimiter._advances"] * 2,  # the same, for reads and for writes
+            "FeedSubscribers._on_changes",
+            "FeedSubscribers._on_resets",
             "GarbageCollector._borrowed",  # the service reads other repositories' pointers
             "GarbageCollector._preparations",  # pull requests keep their commits first
             "Heartbeats._links",
@@ -61,10 +66,12 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             "HookUpkeep._migrate",  # a migration, which services may not import
             # Stays within one layer, shared by webhooks and maintenance.
             "IncomingCopies._copy_cursors",
+            "Inspections._subscribers",
+            "JournalFeed._flush",  # calls its journal, which is a fake here
+            "JournalFeed._query",
             "Locator._answer",  # the same function answers local and remote queries
             "Membership._on_losses",
             "MirrorDelivery._download",  # the service checks a bucket's files while it reads them
-            "NodeActivity.commit_subscribers",
             "NodeService._probe",  # calls an adapter
             "NodeSnapshots._make_provable",  # a migration, which services may not import
             "Nodes._save",  # calls an adapter

@@ -6,14 +6,13 @@ requests, so a write of the cluster follows it. The push's coordinator makes tha
 voters check later, and find nothing to do unless the coordinator has failed.
 """
 
-import asyncio
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from node.common.backoff import Backoff
+from node.common.jobs import WorkQueue
 from node.common.ports.errors import Busy, EditRefused, HistorySkipped, NodeError, RepositoryAbsent
-from node.common.tasks import Tasks
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.effects import Apply
 from node.protocol.model.ids import NodeId, RepoId
@@ -63,7 +62,6 @@ class OwnerRequests:
         reader: PullReader,
         writer: PullWriter,
         access: Access,
-        tasks: Tasks,
         commits_for: CommitsFor,
     ) -> None:
         self._me = me
@@ -72,10 +70,17 @@ class OwnerRequests:
         self._reader = reader
         self._writer = writer
         self._access = access
-        self._tasks = tasks
         self._commits_for = commits_for
         self._pushed: dict[_Batch, _Pushed] = {}
-        self._slots = asyncio.Semaphore(AT_ONCE)
+        self.job: WorkQueue[_Batch] = WorkQueue(
+            "owner_requests",
+            self._follow,
+            keys_max=REPOSITORIES_MAX,
+            at_once=AT_ONCE,
+            retry=RETRIES,
+            attempts_max=ATTEMPTS_MAX,
+            on_error=self._failed,
+        )
 
     async def added_to(self, register: Register, pull: Pull, commits: Commits) -> Pull:
         """Returns the record with the owners that have not been asked yet. Raises ``NodeError``."""
@@ -97,8 +102,11 @@ class OwnerRequests:
     def _is_on(self) -> bool:
         return not self._access.open
 
-    def on_commit(self, effect: Apply) -> None:
-        """Notes the branches that a change has moved. It is called for every change."""
+    def on_change(self, repository: RepoId, effect: Apply | None) -> None:
+        """Notes the branches that a commit has moved.
+        If this node has not applied it, the voters that have do the work."""
+        if effect is None:
+            return
         register = effect.register
         has_pulls = any(ref in register.refs for ref in OPEN_REFS)
         if not (has_pulls and self._me in register.voters.nodes and self._is_on):
@@ -111,31 +119,27 @@ class OwnerRequests:
             if update.ref.startswith(_HEADS) and not update.deletes and update.old != update.new
         ]
         is_coordinator = effect.certificate and effect.certificate.ballot.node == self._me
-        batch = _Batch(register.repository, FIRST_DELAY_S if is_coordinator else LATER_DELAY_S)
-        if branches and batch not in self._pushed and len(self._pushed) < REPOSITORIES_MAX:
-            self._pushed[batch] = _Pushed()
-            self._tasks.spawn(self._follow(batch))
-        pushed = self._pushed.get(batch)
-        if pushed and len(pushed.branches) < BRANCHES_MAX:
-            pushed.branches.update(branches)
-            pushed.version = register.position.version
+        batch = _Batch(repository, FIRST_DELAY_S if is_coordinator else LATER_DELAY_S)
+        if branches and self.job.add(batch, batch.delay_s):
+            pushed = self._pushed.setdefault(batch, _Pushed())
+            if len(pushed.branches) < BRANCHES_MAX:
+                pushed.branches.update(branches)
+                pushed.version = register.position.version
 
     async def _follow(self, batch: _Batch) -> None:
-        """Branches that are pushed while this waits join the batch."""
+        """Branches that are pushed meanwhile wait for the next call."""
         pushed = self._pushed[batch]
-        failures = 0
-        try:
-            while failures < ATTEMPTS_MAX:
-                await asyncio.sleep(RETRIES.after_failures(failures) if failures else batch.delay_s)
-                async with self._slots:
-                    branches = pushed.branches
-                    pushed.branches = set()
-                    failed = await self._ask_all(batch.repository, pushed.version, branches)
-                pushed.branches |= failed
-                failures = failures + 1 if failed else 0
-                if not pushed.branches:
-                    break
-        finally:
+        branches = pushed.branches
+        pushed.branches = set()
+        failed = await self._ask_all(batch.repository, pushed.version, branches)
+        pushed.branches |= failed
+        if failed:
+            raise Busy("some code owners have not been asked yet")
+        if not pushed.branches:
+            del self._pushed[batch]
+
+    def _failed(self, batch: _Batch, error: Exception) -> None:
+        if self.job.failures_of(batch) >= ATTEMPTS_MAX:
             del self._pushed[batch]
 
     async def _ask_all(self, repository: RepoId, version: int, branches: set[str]) -> set[str]:

@@ -4,24 +4,25 @@ A voter watches the repositories that have intents. A commit wakes it, and a sta
 The preferred voter (C7) then takes steps until none is left. A change of the access records or of
 the live nodes wakes it as well.
 
-A slow timer backs this up. Each voter then looks at all that its journal lists, preferred or not.
-That applies the time limits, and replaces a voter that is alive but cannot write. Without intents,
-the job costs one query of an index in each period.
+On a slow timer, each voter looks at all of them, preferred or not. That applies the time limits,
+and replaces a voter that is alive but cannot write. The journal's index of open pull requests lists
+these repositories, so the job reads no others, also at startup or after a reset of the feed.
 """
 
-import asyncio
-from contextlib import suppress
 from math import inf
 
 import structlog
 
+from node.cluster.peers.choice import Alive, acting_order, as_preferred_writer, is_chosen
 from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.common.backoff import Backoff
+from node.common.jobs import Periodic, WorkQueue, ignore
 from node.common.ports.errors import NodeError, RepositoryIncomplete
-from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.effects import Apply
+from node.protocol.model.ids import RepoId
 from node.protocol.model.metadata_refs import INTENTS_REF
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
-from node.protocol.model.register import Register, preferred
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.pulls import queue
 from node.service.access.authorizer import Access
@@ -57,10 +58,23 @@ class QueueRunner:
         self._access = access
         self._watched: dict[RepoId, VoterSet] = {}
         self._looks: dict[RepoId, Look] = {}
-        self._due: dict[RepoId, None] = {}
-        self._running: set[RepoId] = set()
-        self._is_due = asyncio.Event()
-        self._is_watching = asyncio.Event()
+        self._timer_at = -inf
+        self._changes_at = -inf
+        self._seen: object = None
+        """The live nodes and the rights with which the repositories were last looked at."""
+        self._is_stale = False
+        """Whether a repository may have changed without a commit that this job has seen."""
+        self._timer = Periodic(
+            "merge_queue_timer", self._keep_time, first_s=0.0, on_error=ignore, retry_s=TICK_S
+        )
+        self._queue = WorkQueue(
+            "merge_queue",
+            self._look_at,
+            keys_max=REPOSITORIES_MAX,
+            at_once=AT_ONCE,
+            retry=Backoff(TICK_S, TIMER_S),
+        )
+        self.jobs = (self._timer, self._queue)
 
     def unreported(self) -> list[Unreported]:
         """Lists the queues whose first candidate is overdue for a required status, among the
@@ -74,89 +88,69 @@ class QueueRunner:
             if queue.overdue(each.candidate, each.build, each.first_since_ms, now_ms)
         ]
 
-    def on_commit(self, register: Register) -> None:
-        repository = register.repository
-        if repository == ACCESS_REPOSITORY.key:
+    def on_change(self, repository: RepoId, effect: Apply | None) -> None:
+        if effect is None:
+            self.on_reset()
             return
-        if INTENTS_REF not in register.refs or self._me not in register.voters.nodes:
+        register = effect.register
+        is_voter = self._me in register.voters.nodes
+        if INTENTS_REF not in register.refs or not is_voter or repository == ACCESS_REPOSITORY.key:
             self._forget(repository)
             return
-        self._watch(repository, register.voters)
-        if self._is_mine(repository, self._alive()):
+        if not self._watched:
+            self._timer.wake()
+        self._watched[repository] = register.voters
+        if self._is_mine(repository):
             self._wake(repository)
 
-    async def run(self) -> None:
-        """Runs until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            for _ in range(AT_ONCE):
-                group.create_task(self._work())
-            await self._keep_time()
+    def on_reset(self) -> None:
+        self._is_stale = True
+        self._timer.wake()
 
-    async def _keep_time(self) -> None:
-        timer_at = -inf
-        changes_at = -inf
-        seen = None
-        while True:
-            now = self._clock.now()
-            pause_s = LOOK_S * len(self._watched)
-            alive = self._alive()
-            present = alive, self._access.revision
-            if now >= timer_at and await self._read_journal():
-                timer_at = now + max(TIMER_S, pause_s)
-                self._wake(*self._watched)
-            elif now >= changes_at and present != seen:
-                changes_at = now + pause_s
-                seen = present
-                self._wake(*(each for each in self._watched if self._is_mine(each, alive)))
-            self._wake(*(each for each, look in self._looks.items() if _must_be_repeated(look)))
-
-            await asyncio.sleep(TICK_S)
-            if not self._watched:
-                self._is_watching.clear()
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(max(0.0, timer_at - self._clock.now())):
-                        await self._is_watching.wait()
-
-    async def _read_journal(self) -> bool:
-        """Returns whether it has succeeded. The journal's failures are reported elsewhere."""
+    async def _keep_time(self) -> float:
         if self._storage.fence.refusal:
-            return False
+            return TICK_S
+        now = self._clock.now()
+        if self._is_stale or now >= self._timer_at:
+            await self._read_journal()
+
+        pause_s = LOOK_S * len(self._watched)
+        alive = acting_order(self._cluster.peers, alive=Alive.ANSWERS_HEARTBEATS)
+        present = alive, self._access.revision
+        if now >= self._timer_at:
+            self._timer_at = now + max(TIMER_S, pause_s)
+            self._seen = present
+            self._wake(*self._watched)
+        elif now >= self._changes_at and present != self._seen:
+            self._changes_at = now + pause_s
+            self._seen = present
+            self._wake(*filter(self._is_mine, self._watched))
+        return TICK_S if self._watched else self._timer_at - now
+
+    async def _read_journal(self) -> None:
+        """If it fails, the slow timer tries again."""
+        if self._is_stale:
+            self._is_stale = False
+            self._seen = None
         before = set(self._watched)
-        try:
-            rows = await self._storage.journal.with_intents(REPOSITORIES_MAX)
-        except NodeError:
-            return False
+        rows = await self._storage.journal.with_intents(REPOSITORIES_MAX)
         mine = {
             row.repository: row.voters
             for row in rows
             if row.exists and row.voters and self._me in row.voters.nodes
         }
         # A commit may have come after the query.
-        for repository in before - {*mine, *self._due, *self._running}:
-            self._forget(repository)
-        for repository, voters in mine.items():
-            self._watch(repository, voters)
-        return True
+        for repository in before.difference(mine):
+            if repository not in self._queue:
+                self._forget(repository)
+        self._watched |= mine
 
-    async def _work(self) -> None:
-        while True:
-            repository = next((each for each in self._due if each not in self._running), None)
-            if repository is None:
-                self._is_due.clear()
-                await self._is_due.wait()
-                continue
-            del self._due[repository]
-            self._running.add(repository)
-            try:
-                await self._look_at(repository)
-            finally:
-                self._running.discard(repository)
-
-    async def _look_at(self, repository: RepoId) -> None:
+    async def _look_at(self, repository: RepoId) -> float | None:
+        """Returns the pause before the next look, if one is needed."""
         earlier = self._looks.pop(repository, Look())
         listing = self._cluster.catalog.get(repository)
         if listing and listing.state != "live":
-            return
+            return None
         self._looks[repository] = Look(unreported=earlier.unreported)
         try:
             look = await self._steps.take(RepositoryName.parse(repository), earlier)
@@ -168,32 +162,22 @@ class QueueRunner:
             log.warning("automatic merge delayed", repository=repository, exc_info=error)
             look = Look()
         if repository not in self._watched:
-            return
+            return None
         self._looks[repository] = look
         if look.has_written:
-            self._wake(repository)
-
-    def _watch(self, repository: RepoId, voters: VoterSet) -> None:
-        self._watched[repository] = voters
-        self._is_watching.set()
+            return 0.0
+        return TICK_S if look.is_undecided or look.failures else None
 
     def _forget(self, repository: RepoId) -> None:
         self._watched.pop(repository, None)
         self._looks.pop(repository, None)
-        self._due.pop(repository, None)
+        self._queue.discard(repository)
 
     def _wake(self, *repositories: RepoId) -> None:
         for repository in repositories:
-            self._due[repository] = None
-            self._is_due.set()
+            self._queue.add(repository)
 
-    def _alive(self) -> frozenset[NodeId]:
-        peers = self._cluster.peers
-        return frozenset(peers.others - peers.heartbeats.unanswering)
-
-    def _is_mine(self, repository: RepoId, alive: frozenset[NodeId]) -> bool:
-        return preferred(repository, self._watched[repository], (self._me, *alive)) == self._me
-
-
-def _must_be_repeated(look: Look) -> bool:
-    return look.is_undecided or bool(look.failures)
+    def _is_mine(self, repository: RepoId) -> bool:
+        order = as_preferred_writer(repository)
+        voters = self._watched[repository].nodes
+        return is_chosen(self._cluster.peers, order, voters, Alive.ANSWERS_HEARTBEATS)

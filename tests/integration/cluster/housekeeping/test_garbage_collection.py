@@ -21,6 +21,7 @@ from structlog.testing import capture_logs
 
 from node.cluster.housekeeping import garbage_collection, obsolete_packs, pack_scheduler
 from node.cluster.replica import catch_up
+from node.cluster.replica.inspections import Inspection
 from node.common.ports.errors import PackRefused
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import ChangeKind, PackRef
@@ -420,8 +421,12 @@ async def test_the_scrub_starts_a_sweep_if_it_would_free_enough_space(
             30,
         )
         await asyncio.sleep(2 * pack_scheduler.TICK_S)
-        await until(lambda: not insides.packing(cluster[A].runtime)._working)
+        await until(lambda: not is_working(insides.packing(cluster[A].runtime)))
         assert await swept(cluster) == names(*main, *([] if goes else gone))
+
+
+def is_working(scheduler: pack_scheduler.PackScheduler) -> bool:
+    return scheduler._packing._one_round.locked()
 
 
 async def test_a_requested_sweep_has_priority_over_automatic_sweeps(
@@ -436,8 +441,8 @@ async def test_a_requested_sweep_has_priority_over_automatic_sweeps(
         main, _ = await with_garbage(cluster)
         register = await cluster.read(A)
         for number in range(1000):
-            cluster[A].runtime.storage.dirty.walked(
-                replace(register, repository=RepoId(f"other/r{number}"))
+            cluster[A].runtime.storage.inspections.report(
+                replace(register, repository=RepoId(f"other/r{number}")), Inspection.WALKED
             )
         await asyncio.sleep(2 * pack_scheduler.TICK_S)
         await mark(cluster)
@@ -697,7 +702,7 @@ async def quiet(cluster: InProcessCluster) -> None:
     packings = [insides.packing(cluster[node].runtime) for node in cluster.nodes]
     await asyncio.sleep(0.1)
     await until(
-        lambda: not any(each._working or each._collections or each._plans for each in packings),
+        lambda: not any(is_working(each) or each._collections or each._plans for each in packings),
         120,
         every_s=0.02,
     )

@@ -280,12 +280,12 @@ async def test_hidden_packs_and_stray_packs_are_deleted_only_when_they_are_old(
             lambda: sum(file.endswith(".replaced") for file in files(cluster, A)) == 4, every_s=0.02
         )
         # A restart also forgets the obsolete packs.
-        insides.packing(cluster[A].runtime)._obsolete_in = lambda *_: None
-        insides.packing(cluster[A].runtime)._obsolete_at.clear()
+        removals = insides.packing(cluster[A].runtime)._removals
+        removals.add = lambda *_: True
+        removals.discard(NAME.key)
         await asyncio.sleep(0.5)
         assert len(files(cluster, A)) == 10
-        del insides.packing(cluster[A].runtime)._obsolete_in
-        insides.packing(cluster[A].runtime)._obsolete_at.clear()
+        del removals.add
         cluster[A].runtime.integrity.begin(None)
         await tidy(cluster, 1)
 

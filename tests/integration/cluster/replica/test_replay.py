@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from node.cluster.membership.restore import Restoring
-from node.cluster.replica.dirty_set import DirtySet
+from node.cluster.replica.inspections import Inspections
 from node.cluster.replica.replay import replay
 from node.cluster.replica.rewrite import write_register
 from node.common.ports.errors import DamagedPart
@@ -274,7 +274,7 @@ async def test_a_lossy_restore_rescues_packs_that_the_journal_lacks(
 ) -> None:
     """Otherwise the packs would count as obsolete and be deleted ten minutes later."""
     value = await pushed(journal, store, NAME)
-    storage = SimpleNamespace(journal=journal, store=store, dirty=DirtySet(128))
+    storage = SimpleNamespace(journal=journal, store=store, inspections=Inspections())
     parts = (
         SimpleNamespace(config=CONFIG, clock=LoopClock()),
         storage,

@@ -204,7 +204,7 @@ WEIGHTS = {
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
-async def test_a_reader_with_a_stored_cursor_misses_no_change(tmp_path, seed, record_property):
+async def test_a_reader_with_a_stored_cursor_misses_no_change(tmp_path, seed):
     dice = random.Random(seed)
     steps = [*WEIGHTS, *dice.choices(list(WEIGHTS), list(WEIGHTS.values()), k=STEPS)]
     dice.shuffle(steps)
@@ -219,7 +219,6 @@ async def test_a_reader_with_a_stored_cursor_misses_no_change(tmp_path, seed, re
                 await reader.read_page(machine.feed)
             else:
                 await machine.check(reader)
-    record_property("counts", dict(machine.counts))
     assert machine.counts["reset"]
     assert machine.counts["continued after a start"]
 
