@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
-from fastapi import Depends, FastAPI, Request, Response
+from fastapi import FastAPI, Request, Response
 from fastapi.exceptions import RequestValidationError
 from starlette.exceptions import HTTPException
 from starlette.routing import Match
@@ -30,7 +30,6 @@ from api.lfs.app import Lfs
 from api.list_gate import gated
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
-from api.readmission import admit_before_answer
 from api.replicate import PATH as REPLICATE_PATH
 from api.replicate import Replicate, require_mutual_tls
 from api.request_log import RequestLog
@@ -147,59 +146,55 @@ def create_app(
     is_page = web.handles if web else lambda scope: False
     app.github = GitHubApi(backend, rate_limiter, request_log, is_page, routed)
 
-    routers = [
-        HealthRoutes(service, sampler).router,
-        NodeRoutes(service, config).router,
-        SshRoutes(service, config).router,
-        AuthorityRoutes(config).router,
-        NameRoutes(service, config).router,
-        OwnerRoutes(service, config).router,
-        RepositoryWriteRoutes(service, config).router,
-        RepositoryRoutes(service, config).router,
-        CommitRoutes(backend).router,
-        UndoRoutes(service, config).router,
-        ProtectionRoutes(service).router,
-        ReviewRoutes(service).router,
-        RecoveryRoutes(service, config).router,
-        VoterRoutes(service).router,
-        OutpostRoutes(service, config).router,
-        TransactionRoutes(service).router,
-        AccessRoutes(service, config).router,
-        OffboardingRoutes(service, config).router,
-        LastUseRoutes(service).router,
-        ExpiryRoutes(service).router,
-        LostArchiveRoutes(service).router,
-        QuotaRoutes(service).router,
-        MissingFileRoutes(service).router,
-        PreviewRoutes(service).router,
-        SearchRoutes(service, web.workers if web else None).router,
-        HookRoutes(service, config).router,
-        MailRoutes(service, config).router,
-        MirrorRoutes(service, config).router,
-        SnapshotRoutes(service).router,
-        BackupRoutes(service, config).router,
-        BucketRoutes(service).router,
-        RestorationRoutes(service, config).router,
-        LinkRoutes(service).router,
-        UpgradeRoutes(service, config).router,
+    resources = [
+        HealthRoutes(service, sampler),
+        NodeRoutes(service, config),
+        SshRoutes(service, config),
+        AuthorityRoutes(service, config),
+        NameRoutes(service, config),
+        OwnerRoutes(service, config),
+        RepositoryWriteRoutes(service, config),
+        RepositoryRoutes(service, config),
+        CommitRoutes(backend),
+        UndoRoutes(service, config),
+        ProtectionRoutes(service, config),
+        ReviewRoutes(service, config),
+        RecoveryRoutes(service, config),
+        VoterRoutes(service, config),
+        OutpostRoutes(service, config),
+        TransactionRoutes(service, config),
+        AccessRoutes(service, config),
+        OffboardingRoutes(service, config),
+        LastUseRoutes(service, config),
+        ExpiryRoutes(service, config),
+        LostArchiveRoutes(service, config),
+        QuotaRoutes(service, config),
+        MissingFileRoutes(service, config),
+        PreviewRoutes(service, config),
+        SearchRoutes(service, config, web.workers if web else None),
+        HookRoutes(service, config),
+        MailRoutes(service, config),
+        MirrorRoutes(service, config),
+        SnapshotRoutes(service, config),
+        BackupRoutes(service, config),
+        BucketRoutes(service, config),
+        RestorationRoutes(service, config),
+        LinkRoutes(service, config),
+        UpgradeRoutes(service, config),
     ]
     if integrity is not None:
-        routers.append(RepairRoutes(integrity).router)
+        resources.append(RepairRoutes(integrity))
     if rejoins is not None:
-        routers.append(RejoinRoutes(rejoins, config).router)
+        resources.append(RejoinRoutes(rejoins, config))
     if exchange_keys is not None:
-        routers.append(SharedKeyRoutes(exchange_keys, config).router)
+        resources.append(SharedKeyRoutes(exchange_keys, config))
     if isolation is not None:
-        routers.append(DrillRoutes(isolation, config).router)
+        resources.append(DrillRoutes(isolation, config))
 
     authorizer = Authorizer(lambda: service.access, rate_limiter)
-    guards = [
-        Depends(_check_method),
-        Depends(authorizer),
-        Depends(admit_before_answer, scope="function"),
-    ]
+    routers = [each.router(authorizer) for each in resources]
     for router in routers:
-        app.include_router(router, dependencies=guards)
+        app.include_router(router)
     app.state.config = config
     app.sub_path = SubPath.of(config, service) if config else None
     # A 405 response must list the allowed methods, but FastAPI hides them.
@@ -312,12 +307,6 @@ async def _explain_status(request: Request, error: Exception) -> Response:
             return explained(problem("method-not-allowed", headers=headers), request.scope)
         case _:
             return explained(problem("bad-framing", str(error.detail)), request.scope)
-
-
-async def _check_method(request: Request) -> None:
-    """Refuses HEAD, which FastAPI would pass to a route for GET."""
-    if request.method not in request.scope["route"].methods:
-        raise HTTPException(405)
 
 
 def _methods_of(request: Request) -> list[str]:

@@ -1,15 +1,14 @@
-"""Defines the right that each route and git path requires, and checks the client's credential
-against it.
+"""Checks a client's credential against the right that a route or git path requires.
 
 ``node/records/access/rules.py`` makes the decision; this file only translates HTTP. The decision
-comes before a body is read or a repository is looked up. A route that is not in ``ROUTES`` is
-refused. Messages between nodes bypass this check: they are signed, and ``broker/codec.py`` refuses
-every other sender.
+comes before a body is read or a repository is looked up. No route can be declared without its
+``Needs``. Messages between nodes bypass this check: they are signed, and ``broker/codec.py``
+refuses every other sender.
 """
 
 from base64 import b64decode
-from collections.abc import Callable, Iterable, Mapping
-from enum import Enum
+from collections.abc import Callable, Iterable
+from enum import Enum, auto
 from functools import partial
 from typing import NamedTuple
 
@@ -17,7 +16,7 @@ import structlog
 from fastapi import Request
 from starlette.types import Scope
 
-from api.outpost_routing import has_outpost_route, nearest
+from api.outpost_routing import nearest
 from api.problems import Problem, code_field, problem
 from api.rate_limiter import RateLimiter
 from api.readmission import remember_admission
@@ -65,6 +64,9 @@ class Needs(NamedTuple):
     on: On
     is_report: bool = False
     """Whether an account's token may have any scope (``rules.Report``)."""
+    takes_name_or_id: bool = False
+    """Whether the path of a route for the cluster may hold a repository's name, as well as its ID.
+    The query parameter ``id`` then says that it holds the ID."""
 
     def target(self, on: Name | RepositoryName) -> Target:
         return Report(on) if self.is_report else on
@@ -80,137 +82,28 @@ CLUSTER_ADMIN = Needs(Right.ADMIN, On.CLUSTER)
 OPERATOR = Needs(Right.OPERATOR, On.CLUSTER)
 REPORT = Needs(Right.ADMIN, On.REPOSITORY, is_report=True)
 
-_ONE = "/repos/{owner}/{repo}"
 
-ROUTES: Mapping[tuple[str, str], Needs] = {
-    ("GET", "/livez"): EVERYBODY,
-    ("GET", "/readyz"): EVERYBODY,
-    ("GET", "/health"): EVERYBODY,  # admins get a more detailed report
-    ("GET", "/problems/{slug}"): EVERYBODY,
-    ("GET", "/-/ssh"): EVERYBODY,
-    ("GET", "/-/ca"): EVERYBODY,
-    ("GET", "/whoami"): EVERYBODY,
-    ("GET", "/repos"): EVERYBODY,  # filtered to the repositories that the caller may read
-    # Rights depend on the owner and any fork parent, which are in the request body.
-    ("POST", "/repos"): ANYBODY,
-    ("GET", _ONE): Needs(Right.FETCH, On.REPOSITORY),
-    ("GET", f"{_ONE}/refs"): Needs(Right.FETCH, On.REPOSITORY),
-    ("GET", f"{_ONE}/missing-files"): Needs(Right.FETCH, On.REPOSITORY),
-    ("GET", f"{_ONE}/history"): Needs(Right.READ, On.REPOSITORY),
-    ("GET", f"{_ONE}/reflog"): Needs(Right.READ, On.REPOSITORY),
-    ("POST", f"{_ONE}/restore-ref"): Needs(Right.WRITE, On.REPOSITORY),
-    ("GET", f"{_ONE}/voters"): Needs(Right.READ, On.REPOSITORY),
-    ("POST", f"{_ONE}/commits"): Needs(Right.WRITE, On.REPOSITORY),
-    ("GET", f"{_ONE}/replicas"): Needs(Right.READ, On.REPOSITORY),
-    ("GET", f"{_ONE}/search"): Needs(Right.READ, On.REPOSITORY),
-    ("GET", f"{_ONE}/quota"): Needs(Right.READ, On.REPOSITORY),
-    ("GET", f"{_ONE}/access"): REPORT,
-    ("GET", f"{_ONE}/protection"): REPORT,
-    ("GET", f"{_ONE}/reviews"): REPORT,
-    ("GET", f"{_ONE}/sweep"): Needs(Right.READ, On.REPOSITORY),
-    ("POST", f"{_ONE}/sweep"): Needs(Right.ADMIN, On.REPOSITORY),
-    ("GET", f"{_ONE}/sweep-preview"): Needs(Right.ADMIN, On.REPOSITORY),
-    ("GET", f"{_ONE}/deletion-preview"): Needs(Right.ADMIN, On.REPOSITORY),
-    ("GET", f"{_ONE}/conflicts"): Needs(Right.FETCH, On.REPOSITORY),
-    ("GET", f"{_ONE}/outposts"): Needs(Right.READ, On.REPOSITORY),
-    ("PUT", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),
-    # Only operators may set accept_loss.
-    ("DELETE", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),
-    ("GET", "/-/outposts"): CLUSTER_ADMIN,
-    ("PATCH", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
-    ("DELETE", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
-    # The caller must also administer the old and new owners.
-    ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),
-    ("GET", "/-/trash"): ANYBODY,  # filtered to the repositories that the caller may undelete
-    ("PATCH", "/-/trash"): CLUSTER_ADMIN,
-    ("POST", "/-/trash/revocations"): CLUSTER_ADMIN,
-    # Rights depend on the last owner, found in the repository list.
-    ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,
-    ("DELETE", "/-/trash/{owner}/{repo}"): ANYBODY,
-    # Rights depend on the transaction's repository.
-    ("GET", "/transactions/{transaction_id}"): ANYBODY,
-    ("GET", "/access"): ANYBODY,  # lists only the records that the caller may edit
-    ("GET", "/access/log"): ANYBODY,  # covers only the records that the caller may edit
-    ("PATCH", "/access"): ANYBODY,  # rights depend on the records in the request body
-    # Rights depend on the token's holder, which is in the request body.
-    ("POST", "/tokens"): ANYBODY,
-    ("GET", "/-/departures"): CLUSTER_ADMIN,
-    ("GET", "/-/departures/{owner}"): CLUSTER_ADMIN,
-    ("POST", "/-/departures/{owner}"): CLUSTER_ADMIN,
-    ("GET", "/-/last-use"): ANYBODY,  # rights depend on the holder, which is in the query
-    ("POST", "/-/owners/{owner}/rename"): CLUSTER_ADMIN,
-    ("GET", "/-/renames"): CLUSTER_ADMIN,
-    ("GET", "/-/quotas/{owner}"): ANYBODY,  # shows only data that the caller may read
-    ("GET", "/hooks"): ANYBODY,  # filtered to what the caller administers
-    ("POST", "/hooks"): ANYBODY,  # rights depend on the repositories in the request body
-    ("DELETE", "/hooks/{hook}"): ANYBODY,  # rights depend on the hook's repositories
-    ("POST", "/hooks/{hook}/adopt"): ANYBODY,
-    ("POST", "/hooks/{hook}/test"): ANYBODY,
-    ("POST", "/-/mail/test"): CLUSTER_ADMIN,
-    # The rights on a push mirror are those on a hook.
-    ("GET", "/-/push-mirrors"): ANYBODY,
-    ("POST", "/-/push-mirrors"): ANYBODY,
-    ("GET", "/-/push-mirrors/{mirror}"): ANYBODY,
-    ("DELETE", "/-/push-mirrors/{mirror}"): ANYBODY,
-    ("PUT", "/-/push-mirrors/{mirror}/token"): ANYBODY,
-    ("POST", "/-/push-mirrors/{mirror}/overwrite"): ANYBODY,
-    ("POST", "/-/push-mirrors/{mirror}/retry"): ANYBODY,
-    ("POST", "/-/push-mirrors/{mirror}/resume"): ANYBODY,
-    ("GET", "/-/copies"): CLUSTER_ADMIN,
-    ("GET", "/-/copies/{owner}/{repo}"): CLUSTER_ADMIN,
-    ("GET", "/snapshots"): CLUSTER_ADMIN,
-    ("GET", "/snapshots/{member}"): CLUSTER_ADMIN,
-    ("GET", "/snapshots/{owner}/{repo}"): CLUSTER_ADMIN,
-    ("GET", "/snapshots/{owner}/{repo}/changes"): CLUSTER_ADMIN,
-    ("GET", "/snapshots/{owner}/{repo}/packs/{pack}"): CLUSTER_ADMIN,
-    ("GET", "/snapshots/{owner}/{repo}/files/{sha256}"): CLUSTER_ADMIN,
-    ("GET", "/-/backup-schedules"): CLUSTER_ADMIN,
-    ("PUT", "/-/backup-schedules"): OPERATOR,
-    ("DELETE", "/-/backup-schedules"): OPERATOR,
-    ("POST", "/-/backup-schedules/runs"): OPERATOR,
-    ("GET", "/-/bucket/unneeded/{prefix}"): CLUSTER_ADMIN,
-    ("DELETE", "/-/bucket/unneeded/{prefix}"): CLUSTER_ADMIN,
-    ("GET", "/-/restoration"): CLUSTER_ADMIN,
-    ("PUT", "/-/restoration"): CLUSTER_ADMIN,
-    ("PUT", "/-/restoration/takeover"): CLUSTER_ADMIN,
-    ("GET", "/-/expiring"): CLUSTER_ADMIN,
-    ("GET", "/-/lost-archives"): CLUSTER_ADMIN,
-    ("DELETE", "/-/lost-archives/{sha256}"): OPERATOR,
-    ("GET", "/-/links"): CLUSTER_ADMIN,
-    ("GET", "/-/links/{node}/rates"): CLUSTER_ADMIN,
-    ("GET", "/-/upgrade"): CLUSTER_ADMIN,
-    ("POST", "/-/upgrade/finalize"): CLUSTER_ADMIN,
-    ("GET", "/scrub"): CLUSTER_ADMIN,
-    ("POST", "/scrub"): CLUSTER_ADMIN,
-    ("POST", "/scrub/{owner}/{repo}"): CLUSTER_ADMIN,
-    ("GET", "/repair/{owner}/{repo}"): CLUSTER_ADMIN,
-    ("POST", "/repair/{owner}/{repo}"): CLUSTER_ADMIN,
-    ("GET", "/drill/isolation"): CLUSTER_ADMIN,
-    ("PUT", "/drill/isolation"): CLUSTER_ADMIN,
-    ("DELETE", "/drill/isolation"): CLUSTER_ADMIN,
-    ("GET", "/-/stranded"): CLUSTER_ADMIN,
-    ("GET", "/-/stored/{owner}/{repo}"): CLUSTER_ADMIN,
-    ("POST", "/-/recover"): OPERATOR,
-    ("POST", "/rejoin"): OPERATOR,
-    ("GET", "/-/nodes"): CLUSTER_ADMIN,
-    ("POST", "/-/nodes"): OPERATOR,
-    ("PATCH", "/-/nodes"): OPERATOR,
-    ("PATCH", "/-/nodes/{node}"): OPERATOR,
-    ("DELETE", "/-/nodes/{node}"): OPERATOR,
-    ("POST", "/-/nodes/{node}/replacement"): OPERATOR,
-    ("POST", "/-/invitations"): OPERATOR,
-    ("POST", "/-/keys"): EVERYBODY,  # the body is signed with a member's key
-    ("POST", "/-/join"): EVERYBODY,  # the body's signature proves that the sender was invited
-}
+class Served(Enum):
+    """Which node may answer a route."""
+
+    AS_USUAL = auto()
+    """A read of a repository runs on a node with a copy, and a write on a voter. A route for the
+    cluster or for everybody is about the node that was asked."""
+    BY_VOTER = auto()
+    """A read that a read replica cannot answer."""
+    BY_NEAREST_COPY = auto()
+    """An outpost may answer in place of the home repository."""
+    WITHOUT_COPY = auto()
+    """The node that was asked needs no copy of the repository."""
+    BY_THIS_NODE = auto()
+    """The answer is about the node that was asked, so no other may stand in for it."""
+    BY_ANY_NODE = auto()
+    """A route for the cluster that is not about the node that was asked."""
+
 
 GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
 """The right that each git service requires, both for the advertisement and for the requests that
 follow it."""
-
-NOT_FORWARDED = frozenset({f"{_ONE}/voters", f"{_ONE}/outposts", f"{_ONE}/outposts/{{region}}"})
-"""Routes that are never forwarded, because a node can serve them without storing the repository."""
-ON_VOTERS = frozenset({f"{_ONE}/replicas", f"{_ONE}/sweep", f"{_ONE}/sweep-preview"})
-"""Read routes that must run on a voter rather than on a read replica."""
 
 PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
 """Routes that are not tied to a repository and are requested very often, for example by every CLI
@@ -221,40 +114,22 @@ LOGGED_PATH_LENGTH_MAX = 1000
 log = structlog.get_logger(__name__)
 
 
-USES_HOOK_KEY = frozenset({("GET", "/hooks"), ("POST", "/hooks/{hook}/test")})
-"""These routes show whether this node's ``hook.key`` works, so no other node may answer them."""
-
-
 class Authorizer:
-    """Authorizes a request and stores ``by`` and ``who`` in its state.
-    Every REST route depends on it."""
+    """Authorizes a request to REST or to GitHub's API, and stores ``by`` and ``who`` in its
+    state."""
 
-    def __init__(
-        self,
-        access: Callable[[], Access],
-        rate_limiter: RateLimiter,
-        routes: Mapping[tuple[str, str], Needs] = ROUTES,
-    ) -> None:
-        self._routes = routes
+    def __init__(self, access: Callable[[], Access], rate_limiter: RateLimiter) -> None:
         self._access = access
         self._rate_limiter = rate_limiter
 
-    async def __call__(self, request: Request) -> None:
+    async def __call__(self, request: Request, needs: Needs, served: Served) -> None:
         access = self._access()
-        path = request.scope["route"].path
-        needs = self._routes.get((request.method, path))
-        if needs is None:
-            raise problem(
-                "forbidden",
-                "The request is refused because no access rule is defined for this path.",
-            )
-
         about_this_node = (
-            needs is EVERYBODY or needs.on is On.CLUSTER or (request.method, path) in USES_HOOK_KEY
+            needs is EVERYBODY or needs.on is On.CLUSTER or served is Served.BY_THIS_NODE
         )
         if not about_this_node:
             allow_stand_in(for_repository=needs.on is On.REPOSITORY)
-        elif path.startswith("/snapshots/"):  # a backup reads the cluster, through any node
+        elif served is Served.BY_ANY_NODE:
             allow_stand_in(for_repository="repo" in request.path_params)
 
         from_browser = "origin" in request.headers or "sec-fetch-site" in request.headers
@@ -262,14 +137,19 @@ class Authorizer:
         request.state.by = by
 
         scope = request.scope
+        path = scope["route"].path
         what = f"{request.method} {path}"
+        reads = request.method == "GET"
         if needs is not EVERYBODY:
-            target = needs.target(await _resolve_target(access, request, by, needs.on))
-            who = await admitted(access, by, needs.right, target, scope, self._rate_limiter)
+            target = needs.target(await _resolve_target(access, request, by, needs, served))
+            who = await _require(access, by, needs.right, target, scope, self._rate_limiter)
+            if needs.on is On.REPOSITORY and served is not Served.WITHOUT_COPY:
+                needs_voter = not reads or needs.right > Right.READ or served is Served.BY_VOTER
+                await require_local(named(request).key, read=not needs_voter)
             request.state.who = who
             self._rate_limiter.count(client_of(access, who, scope))
             repository = named(request).key if "repo" in request.path_params else ""
-            note(access, who, what, repository, scope, reads=request.method == "GET")
+            note(access, who, what, repository, scope, reads=reads)
         elif path not in PROBES:
             self._rate_limiter.count(client_of(access, ANONYMOUS, scope))
             if by.operator:
@@ -288,25 +168,25 @@ def _token_warning(access: Access, by: Credential) -> str:
 
 
 async def _resolve_target(
-    access: Access, request: Request, by: Credential, on: On
+    access: Access, request: Request, by: Credential, needs: Needs, served: Served
 ) -> Name | RepositoryName:
     """Returns the target on which the route requires its right.
     If it resolves a repository's name, it stores the result in the request's state."""
-    path = request.scope["route"].path
-    if on is On.REPOSITORY:
-        found = await access.resolve(named(request), by)
-        name = nearest(access, found, request.scope) if has_outpost_route(request.scope) else found
+    if needs.on is On.REPOSITORY:
+        name = await access.resolve(named(request), by)
+        if served is Served.BY_NEAREST_COPY:
+            name = nearest(access, name, request.scope)
         request.state.name = name
         return name
 
-    if path.startswith(("/scrub/", "/repair/")):
+    if needs.takes_name_or_id:
         lists = access.state.lists
         typed = named(request)
         # Alarms print ids; a name wins over an id.
         is_id = lists.get(typed.key) and not lists.holder(typed.key)
         by_name = lists.resolve(typed, access.state.detour(typed.key))
         request.state.name = typed if is_id or "id" in request.query_params else by_name
-    return CLUSTER if on is On.CLUSTER else SELF
+    return CLUSTER if needs.on is On.CLUSTER else SELF
 
 
 async def admitted(
@@ -319,14 +199,29 @@ async def admitted(
     *,
     read: bool = False,
 ) -> Who:
-    """Authorizes and identifies the caller. Refused requests are rate-limited by address, as the
-    caller may be unknown. Set ``read`` for a request that changes nothing but requires more than
-    read access.
+    """Authorizes and identifies a git or LFS client. Set ``read`` for a request that changes
+    nothing but requires more than read access.
 
     Raises:
         AccessRefused, Problem.
         Elsewhere: the caller is authorized, but another node stores the repository.
     """
+    who = await _require(access, by, right, on, scope, rate_limiter)
+    repository = log_entry_of(scope).repository
+    if repository:
+        await require_local(RepoId(repository), read=read or right <= Right.READ)
+    return who
+
+
+async def _require(
+    access: Access,
+    by: Credential,
+    right: Right,
+    on: Target,
+    scope: Scope,
+    rate_limiter: RateLimiter,
+) -> Who:
+    """Refused requests are rate-limited by address, as the caller may be unknown."""
     log_entry = log_entry_of(scope)
     key = on if isinstance(on, str) else on.key
     log_entry.repository = key if "/" in key else ""
@@ -338,12 +233,6 @@ async def admitted(
         raise
     log_entry.account = who.name
     remember_admission(scope, partial(access.require, by, right, on))
-
-    path = getattr(scope.get("route"), "path", "")
-    if log_entry.repository and path not in NOT_FORWARDED:
-        posts = bool(path) and scope["method"] not in ("GET", "HEAD")
-        suits_read_replica = right <= Right.READ and not posts and path not in ON_VOTERS
-        await require_local(RepoId(log_entry.repository), read=read or suits_read_replica)
     return who
 
 

@@ -8,9 +8,6 @@ from node.protocol.model.names import RepositoryName
 from node.records.catalog.repositories import Resolved
 from node.service.access.authorizer import Access
 
-_NATIVE = frozenset(
-    f"/repos/{{owner}}/{{repo}}/{part}" for part in ("refs", "commits", "search", "conflicts")
-)
 _GITHUB = "/api/v3/repos/{owner}/{repo}/"
 _SETTINGS = (
     "keys",
@@ -27,15 +24,15 @@ _CONSISTENCY = CONSISTENCY_HEADER.lower().encode()
 _MIN_VERSION = MIN_VERSION_HEADER.lower().encode()
 
 
-def has_outpost_route(scope: Scope) -> bool:
-    """Whether an outpost may serve this REST request. Outposts serve only refs and contents."""
-    path: str = scope["route"].path
+def suits_outpost(pattern: str, path: str) -> bool:
+    """Whether an outpost may serve this request to GitHub's API, which matches the route
+    ``pattern``. Outposts serve only refs and contents."""
     # The list of a commit's pull requests has no route of its own.
-    if path == f"{_GITHUB}commits/{{rev}}" and scope["path"].endswith("/pulls"):
+    if pattern == f"{_GITHUB}commits/{{rev}}" and path.endswith("/pulls"):
         return False
-    if path.removeprefix(_GITHUB).startswith(_SETTINGS + _METADATA):
+    if pattern.removeprefix(_GITHUB).startswith(_SETTINGS + _METADATA):
         return False
-    return path in _NATIVE or (path.startswith(_GITHUB) and path != f"{_GITHUB}forks")
+    return pattern.startswith(_GITHUB) and pattern != f"{_GITHUB}forks"
 
 
 def nearest(access: Access, name: RepositoryName, scope: Scope) -> RepositoryName:

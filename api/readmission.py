@@ -5,9 +5,8 @@ finds changes that were made after a revocation. The second check uses the node'
 asks no peer unless they have become too old.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 
-from fastapi import Request
 from starlette.types import Scope
 
 _KEY = "admit"
@@ -21,10 +20,3 @@ async def admit_again(scope: Scope) -> None:
     """Repeats the check that has admitted the request, if any. Raises ``AccessRefused``."""
     if admit := scope.get("state", {}).get(_KEY):
         await admit()
-
-
-async def admit_before_answer(request: Request) -> AsyncIterator[None]:
-    """A dependency of every REST route. Writes are checked when they are submitted instead."""
-    yield
-    if request.method == "GET":
-        await admit_again(request.scope)

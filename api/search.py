@@ -7,19 +7,19 @@ from typing import Annotated
 import msgspec
 from fastapi import Query, Request, Response
 
-from api.authorization import by, client_of
+from api.authorization import READ, Served, by
 from api.disconnects import while_connected
-from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER
 from api.incomplete import require_complete
 from api.problems import problem
-from api.rest.answers import TaggedRoute, answer, read_headers
-from api.rest.openapi import FRESHNESS_PROBLEMS, documented
+from api.rest.answers import answer, read_headers
+from api.rest.openapi import FRESHNESS_PROBLEMS, READ_HEADERS, documented
 from api.rest.parameters import Fresh, Limit, Name
-from api.rest.router import RestRouter
+from api.rest.router import ServiceRoutes, route
 from api.shared.jobs import QUERY_LENGTH_MAX
 from api.shared.revisions import rev_of
 from node.common.answers.repositories import SearchResult
 from node.common.ports.errors import FetchFailed
+from node.config import Config
 from node.records.access.protection.shown_refs import ShownRefs
 from node.records.access.rules import ANONYMOUS
 from node.service.facade import Service
@@ -50,30 +50,20 @@ Regex = Annotated[bool, Query(description="q is a POSIX extended regular express
 IgnoreCase = Annotated[bool, Query(description="Match upper and lower case alike.")]
 
 
-class SearchRoutes:
-    def __init__(self, service: Service, workers: Workers | None) -> None:
-        self._service = service
-        self._workers = workers
-        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
-        self.router.add(
-            "GET",
-            "/repos/{owner}/{repo}/search",
-            self.search,
-            "searchText",
-            documented(
-                {200: SearchResult},
-                (
-                    "bad-name",
-                    "repository-absent",
-                    "repository-incomplete",
-                    "no-such-path",
-                    *FRESHNESS_PROBLEMS,
-                ),
-                headers={200: (VERSION_HEADER, DIGEST_HEADER, CONSISTENCY_HEADER)},
-            ),
-            query=["q", "rev", "path", "regex", "ignore_case", "limit"],
-        )
+class SearchRoutes(ServiceRoutes):
+    tag = "repositories"
 
+    def __init__(self, service: Service, config: Config, workers: Workers | None) -> None:
+        super().__init__(service, config)
+        self._workers = workers
+
+    @route("GET", "/repos/{owner}/{repo}/search", READ, Served.BY_NEAREST_COPY)
+    @documented(
+        "searchText",
+        {200: SearchResult},
+        ("repository-incomplete", "no-such-path", *FRESHNESS_PROBLEMS),
+        headers=READ_HEADERS,
+    )
     async def search(
         self,
         request: Request,
@@ -90,17 +80,14 @@ class SearchRoutes:
         if self._workers is None:
             raise problem("no-such-path", "This node does not serve the contents of repositories.")
         contents = self._service.contents
-        client = client_of(self._service.access, request.state.who, request.scope)
-        register = await self._service.reads.read(
-            name, fresh.consistency, fresh.at_least, client=client
-        )
+        register = await self._read(request, name, fresh)
         require_complete(register)
         folder = await contents.folder(register)
         at = rev_of(ShownRefs(self._service.access.state, register), rev)
         target = str(folder.path), folder.copy, at.word, at.oid, path.strip("/")
         job = Search(*target, query=q, regex=regex, ignore_case=ignore_case, matches_max=limit)
         signed_in = request.state.who is not ANONYMOUS
-        run = partial(self._workers.run, client=client if signed_in else None)
+        run = partial(self._workers.run, client=self._client(request) if signed_in else None)
         async with while_connected(request.receive):
             result = await run_restricted(self._service.published, register, by(request), job, run)
         await contents.check(register)

@@ -10,7 +10,17 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import compile_path
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from api.authorization import ADMIN, ANYBODY, EVERYBODY, FETCH, READ, WRITE, Authorizer, Needs
+from api.authorization import (
+    ADMIN,
+    ANYBODY,
+    EVERYBODY,
+    FETCH,
+    READ,
+    WRITE,
+    Authorizer,
+    Needs,
+    Served,
+)
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, freshness_of
 from api.github import contents, graphql, refs, releases, repositories, root, statuses
 from api.github.pulls import routes as pulls
@@ -19,6 +29,7 @@ from api.github.pushes import UNKNOWN
 from api.github.request import PREFIX, ApiRequest, Backend, from_terraform
 from api.github.settings import routes as settings
 from api.hosts import check_host
+from api.outpost_routing import suits_outpost
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.request_log import RequestLog, log_entry_of
@@ -156,8 +167,7 @@ class GitHubApi:
         self._backend = backend
         self._rate_limiter = rate_limiter
         self._is_page = is_page
-        needs = {(route.method, route.path): route.needs for route in ROUTES}
-        self._authorizer = Authorizer(lambda: backend.service.access, rate_limiter, needs)
+        self._authorizer = Authorizer(lambda: backend.service.access, rate_limiter)
         self._app = RequestMiddleware(routed(self._serve), request_log, explain=_explain)
 
     def handles(self, scope: Scope) -> bool:
@@ -193,7 +203,9 @@ class GitHubApi:
         request = Request(
             {**scope, "method": method, "route": route, "path_params": found.groupdict()}, receive
         )
-        await self._authorizer(request)
+        is_nearest = suits_outpost(route.path, scope["path"])
+        served = Served.BY_NEAREST_COPY if is_nearest else Served.AS_USUAL
+        await self._authorizer(request, route.needs, served)
         # Require JSON: other types can bypass the CORS preflight.
         if method == "POST" and "origin" in request.headers:
             check_media_type(request)

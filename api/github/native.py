@@ -6,22 +6,22 @@ either finds the earlier push, or is rejected by the coordinator (D6) and retrie
 """
 
 from hashlib import sha256
-from typing import Any
 
 import msgspec
 from fastapi import Request, Response
 
-from api.freshness import DIGEST_HEADER, VERSION_HEADER, position_headers
+from api.authorization import WRITE, Served
+from api.freshness import position_headers
 from api.github.pushes import branch_ref, update_ref
 from api.github.request import NO_REV, ApiRequest, Backend
 from api.outpost_routing import region_of
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import check_media_type
-from api.rest.openapi import BODY_PROBLEMS, WRITE_PROBLEMS, documented
+from api.rest.openapi import POSITION_HEADERS, documented
 from api.rest.outcomes import committed, note, unconfirmed
 from api.rest.parameters import KeyHeader, Name, key_of
-from api.rest.router import RestRouter
+from api.rest.router import Routes, route
 from api.shared.revisions import Rev
 from node.common.answers.outcomes import PARENT, FilesCommitted, Unsettled
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -30,8 +30,7 @@ from node.protocol.model.ids import RefName
 from node.service.workers.objects.calls import CallResult, CommitFiles, CommitTarget
 
 _PROBLEMS = (
-    "bad-name",
-    "repository-absent",
+    "no-such-path",
     "content-absent",
     "conflict",
     "push-refused",
@@ -47,23 +46,21 @@ FILES_EXAMPLE = {
 }
 
 
-class CommitRoutes:
+class CommitRoutes(Routes):
+    tag = "repositories"
+
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self.router = RestRouter(tags=["repositories"])
-        self.router.add(
-            "POST",
-            "/repos/{owner}/{repo}/commits",
-            self.commit,
-            "commitFiles",
-            documented(
-                {201: FilesCommitted, 202: Unsettled},
-                ("no-such-path", *_PROBLEMS, *BODY_PROBLEMS, *WRITE_PROBLEMS),
-                headers={201: (VERSION_HEADER, DIGEST_HEADER)},
-            ),
-            body=_schema() | {"example": FILES_EXAMPLE},
-        )
 
+    @route("POST", "/repos/{owner}/{repo}/commits", WRITE, Served.BY_NEAREST_COPY)
+    @documented(
+        "commitFiles",
+        {201: FilesCommitted, 202: Unsettled},
+        _PROBLEMS,
+        headers=POSITION_HEADERS,
+        body=CommitFiles,
+        example=FILES_EXAMPLE,
+    )
     async def commit(
         self, request: Request, name: Name, idempotency_key: KeyHeader = None
     ) -> Response:
@@ -149,22 +146,3 @@ def _update(outcome: Outcome) -> RefUpdate:
     return next(
         request.updates[0] for request in outcome.change.requests if request.txn == outcome.txn
     )
-
-
-def _schema() -> Any:
-    """Returns the body's JSON Schema, with references inlined and the end-of-string anchor written
-    as ``$``."""
-    (root,), named = msgspec.json.schema_components([CommitFiles], ref_template="{name}")
-
-    def inlined(part: Any) -> Any:
-        if isinstance(part, dict):
-            return (
-                inlined(named[part["$ref"]])
-                if "$ref" in part
-                else {key: inlined(value) for key, value in part.items()}
-            )
-        if isinstance(part, list):
-            return [inlined(each) for each in part]
-        return part.replace(r"\Z", "$") if isinstance(part, str) else part
-
-    return inlined(root)

@@ -11,21 +11,16 @@ from fastapi import Header, Query, Request, Response
 from pydantic import BeforeValidator
 
 from api.access_log import visible_changes
-from api.authorization import by, is_admin, visitor
+from api.authorization import ANYBODY, EVERYBODY, REPORT, by, is_admin, visitor
 from api.freshness import refresh_records
 from api.problems import problem
 from api.rest.access_pages import ENTRIES_MAX, records_page
-from api.rest.answers import TaggedRoute, answer, at, link_next, time_text
+from api.rest.answers import answer, at, link_next, link_to_cursor, time_text
 from api.rest.bodies import read_json
-from api.rest.openapi import (
-    BODY_PROBLEMS,
-    FRESHNESS_PROBLEMS,
-    READ_PROBLEMS,
-    WRITE_PROBLEMS,
-    documented,
-)
+from api.rest.openapi import FRESHNESS_PROBLEMS, READ_PROBLEMS, described, documented
 from api.rest.outcomes import note, noted, unconfirmed
 from api.rest.parameters import (
+    NAME_PATTERN,
     PAGE_MAX,
     Cursor,
     Fresh,
@@ -37,7 +32,7 @@ from api.rest.parameters import (
     read_cursor,
     write_cursor,
 )
-from api.rest.router import RestRouter
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.access import (
     AccessChange,
     AccessChanged,
@@ -148,137 +143,66 @@ DAYS = 365
 Repository tokens do not expire by default, as expiry would break pipelines."""
 
 
-class _TokenBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    holder: str = msgspec.field(name="for")
-    name: str
-    may: Literal["read", "write", "all"] | msgspec.UnsetType = msgspec.UNSET
-    days: Annotated[int, msgspec.Meta(ge=1, le=36_500)] | msgspec.UnsetType | None = msgspec.UNSET
-    rotate: bool = False
-    minutes: Annotated[int, msgspec.Meta(ge=1, le=MINUTES_MAX)] | msgspec.UnsetType = msgspec.UNSET
-    refs: (
-        Annotated[tuple[str, ...], msgspec.Meta(min_length=1, max_length=LIMIT_PATTERNS_MAX)]
-        | msgspec.UnsetType
-    ) = msgspec.UNSET
+_Days = Annotated[int, msgspec.Meta(ge=1, le=36_500)]
+_Minutes = Annotated[int, msgspec.Meta(ge=1, le=MINUTES_MAX)]
+_Refs = Annotated[tuple[str, ...], msgspec.Meta(min_length=1, max_length=LIMIT_PATTERNS_MAX)]
 
 
-TOKEN_BODY = {
-    "title": "CreateToken",
-    "type": "object",
-    "additionalProperties": False,
-    "required": ["for", "name"],
-    "properties": {
-        "for": {"type": "string", "description": "An account, or a repository: owner/name."},
-        "name": {"type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"},
-        "may": {
-            "enum": ["read", "write", "all"],
-            "description": (
-                "all adds settings and other tokens, for accounts only. Default: write, "
-                "or unchanged with rotate."
-            ),
-        },
-        "days": {
-            "anyOf": [{"type": "integer", "minimum": 1, "maximum": 36_500}, {"type": "null"}],
-            "description": (
-                "The lifetime in days, or null for no expiry. "
-                "An account's token lasts a year by default. With rotate, the default is the end "
-                "of the old token."
-            ),
-        },
-        "minutes": {
-            "type": "integer",
-            "minimum": 1,
-            "maximum": MINUTES_MAX,
-            "description": "The lifetime in minutes. Cannot be combined with days.",
-        },
-        "refs": {
-            "type": "array",
-            "items": {"type": "string"},
-            "minItems": 1,
-            "maxItems": LIMIT_PATTERNS_MAX,
-            "description": (
-                "The only refs that it may write, such as refs/heads/bot/*. Default: any, "
-                "or unchanged with rotate."
-            ),
-        },
-        "rotate": {
-            "type": "boolean",
-            "description": "Replace the token of that name. The old one works for another day.",
-        },
-    },
-    "example": {"for": "alice/project", "name": "ci", "may": "read", "days": 90},
-}
+class CreateToken(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    holder: Annotated[str, described("An account, or a repository: owner/name.")] = msgspec.field(
+        name="for"
+    )
+    name: Annotated[str, described(pattern=NAME_PATTERN)]
+    may: Annotated[
+        Literal["read", "write", "all"] | msgspec.UnsetType,
+        described(
+            "all adds settings and other tokens, for accounts only. Default: write, "
+            "or unchanged with rotate."
+        ),
+    ] = msgspec.UNSET
+    days: Annotated[
+        _Days | msgspec.UnsetType | None,
+        described(
+            "The lifetime in days, or null for no expiry. "
+            "An account's token lasts a year by default. With rotate, the default is the end "
+            "of the old token."
+        ),
+    ] = msgspec.UNSET
+    rotate: Annotated[
+        bool, described("Replace the token of that name. The old one works for another day.")
+    ] = False
+    minutes: Annotated[
+        _Minutes | msgspec.UnsetType,
+        described("The lifetime in minutes. Cannot be combined with days."),
+    ] = msgspec.UNSET
+    refs: Annotated[
+        _Refs | msgspec.UnsetType,
+        described(
+            "The only refs that it may write, such as refs/heads/bot/*. Default: any, "
+            "or unchanged with rotate."
+        ),
+    ] = msgspec.UNSET
 
-PATCH_BODY = {
-    "title": "AccessPatch",
-    "type": "object",
-    "description": (
+
+AccessPatch = Annotated[
+    dict[str, Any],
+    described(
         "A merge patch (RFC 7396) of accounts, groups and repositories, keyed by name. "
-        "It is applied atomically."
+        "It is applied atomically.",
+        title="AccessPatch",
     ),
-    "example": {"alice/project": {"public": True, "grants": {"bob": "write", "dave": None}}},
-}
+]
 
 
-class AccessRoutes:
+class AccessRoutes(ServiceRoutes):
+    tag = "access"
+
     def __init__(self, service: Service, config: Config) -> None:
-        self._service = service
-        self._config = config
+        super().__init__(service, config)
         self._listing = ConcurrencyLimiter.for_node("lists", at_once=LISTS_MAX, wait_s=LIST_WAIT_S)
-        self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
-        add = self.router.add
-        link = {200: ("Link",)}
-        refusals = ("bad-name", "bad-record", "repository-absent")
-        writing = (*BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
-        page = documented({200: AccessPage}, ("bad-name", *READ_PROBLEMS), headers=link)
-        log_page = documented({200: AccessLog}, ("bad-name", *FRESHNESS_PROBLEMS), headers=link)
-        changed = documented(
-            {200: AccessChanged, 202: Unsettled},
-            (*refusals, "name-used", "precondition-failed", *writing),
-        )
-        token = documented(
-            {201: TokenMade, 202: Unsettled},
-            (*refusals, "token-exists", "precondition-failed", *writing),
-        )
-        rights = documented(
-            {200: RepositoryAccess}, ("bad-name", "repository-absent", *READ_PROBLEMS), headers=link
-        )
 
-        add("GET", "/whoami", self.whoami, "whoAmI", documented({200: WhoAmI}, READ_PROBLEMS))
-        add(
-            "GET",
-            "/access",
-            self.show,
-            "listAccess",
-            page,
-            query=["cursor", "limit", "name", "entries"],
-        )
-        add(
-            "GET",
-            "/access/log",
-            self.log,
-            "readAccessLog",
-            log_page,
-            query=["account", "since", "limit", "from", "before"],
-        )
-        add(
-            "PATCH",
-            "/access",
-            self.change,
-            "changeAccess",
-            changed,
-            query=["dry_run", "wikis", "settle_later", "reuse_name", "revoke", "hand_over"],
-            body=PATCH_BODY,
-        )
-        add("POST", "/tokens", self.create_token, "createToken", token, body=TOKEN_BODY)
-        add(
-            "GET",
-            "/repos/{owner}/{repo}/access",
-            self.of_repository,
-            "showRepositoryAccess",
-            rights,
-            query=["cursor", "limit", "account"],
-        )
-
+    @route("GET", "/whoami", EVERYBODY)
+    @documented("whoAmI", {200: WhoAmI}, READ_PROBLEMS)
     async def whoami(self, request: Request) -> Response:
         """Show the caller's identity, and the highest permission that the caller's token allows."""
         access = self._service.access
@@ -295,6 +219,8 @@ class AccessRoutes:
         )
         return answer(shown)
 
+    @route("GET", "/access", ANYBODY)  # lists only the records that the caller may edit
+    @documented("listAccess", {200: AccessPage}, ("bad-name", *READ_PROBLEMS), headers=("Link",))
     async def show(
         self,
         request: Request,
@@ -335,9 +261,13 @@ class AccessRoutes:
 
         async with self._listing.turn(ANY, client_of(who.name)):
             shown = await asyncio.to_thread(page)
-        link = link_next(request, cursor=shown["next"], limit=limit, name=name, entries=entries)
-        return answer(shown, headers=link if shown["next"] else None)
+        headers = link_to_cursor(request, shown["next"], limit=limit, name=name, entries=entries)
+        return answer(shown, headers=headers)
 
+    @route("GET", "/access/log", ANYBODY)  # covers only the records that the caller may edit
+    @documented(
+        "readAccessLog", {200: AccessLog}, ("bad-name", *FRESHNESS_PROBLEMS), headers=("Link",)
+    )
     async def log(
         self,
         request: Request,
@@ -378,6 +308,8 @@ class AccessRoutes:
         headers = link_next(request, since=page.next, limit=limit, account=about or None, **times)
         return answer(shown, headers=headers)
 
+    @route("GET", "/repos/{owner}/{repo}/access", REPORT)
+    @documented("showRepositoryAccess", {200: RepositoryAccess}, READ_PROBLEMS, headers=("Link",))
     async def of_repository(
         self,
         request: Request,
@@ -410,9 +342,24 @@ class AccessRoutes:
         shown = RepositoryAccess(
             repo_id=state.lists.shown(register), access=roles, account=account, next=following
         )
-        headers = link_next(request, cursor=following, limit=limit) if following else None
+        headers = link_to_cursor(request, following, limit=limit)
         return answer(shown, headers=headers)
 
+    @route("PATCH", "/access", ANYBODY)  # rights depend on the records in the body
+    @documented(
+        "changeAccess",
+        {200: AccessChanged, 202: Unsettled},
+        (
+            "bad-name",
+            "bad-record",
+            "repository-absent",
+            "name-used",
+            "precondition-failed",
+            "read-unavailable",
+        ),
+        body=AccessPatch,
+        example={"alice/project": {"public": True, "grants": {"bob": "write", "dave": None}}},
+    )
     async def change(
         self,
         request: Request,
@@ -443,9 +390,24 @@ class AccessRoutes:
         settled = [shown_effect(each, "" if dry_run else remedy) for each, remedy in done.effects]
         return changed_answer(done.outcome, done.changes, done.basis, settled)
 
+    @route("POST", "/tokens", ANYBODY)  # rights depend on the token's holder in the body
+    @documented(
+        "createToken",
+        {201: TokenMade, 202: Unsettled},
+        (
+            "bad-name",
+            "bad-record",
+            "repository-absent",
+            "token-exists",
+            "precondition-failed",
+            "read-unavailable",
+        ),
+        body=CreateToken,
+        example={"for": "alice/project", "name": "ci", "may": "read", "days": 90},
+    )
     async def create_token(self, request: Request, if_match: IfMatch = "") -> Response:
         """Create a token. Its secret is shown only in this response."""
-        wish = await read_json(request, _TokenBody, self._config)
+        wish = await read_json(request, CreateToken, self._config)
         if isinstance(wish.days, msgspec.UnsetType):
             days = None if "/" in wish.holder else DAYS
         else:

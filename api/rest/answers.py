@@ -2,18 +2,17 @@
 consistency, and links to the next page."""
 
 import json
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Mapping
 from datetime import UTC, date, datetime
-from typing import Any, overload
+from typing import overload
 from urllib.parse import urlencode
 
+import msgspec
 from fastapi import Request, Response
-from fastapi.routing import APIRoute
 from pydantic_core import to_json
 
 from api.etags import REVALIDATE, etag_of, is_cached
 from api.freshness import consistency_headers, position_headers
-from api.rest.openapi import IF_NONE_MATCH, with_etag
 from node.common.answers.common import Time
 from node.protocol.model.register import Register
 from node.service.read.reads import ReadConsistency
@@ -36,6 +35,13 @@ def plain_answer(body: Mapping[str, object], status: int = 200) -> Response:
     """Like ``answer``, in ASCII. A report of damage may quote names that are not valid Unicode."""
     return Response(
         json.dumps(body).encode(), status, {"Cache-Control": "no-store"}, "application/json"
+    )
+
+
+def struct_answer(value: object) -> Response:
+    """Like ``answer``, for what msgspec encodes."""
+    return Response(
+        msgspec.json.encode(value), 200, {"Cache-Control": "no-store"}, "application/json"
     )
 
 
@@ -62,6 +68,13 @@ def read_headers(register: Register | None, consistency: ReadConsistency) -> dic
     return headers
 
 
+def link_to_cursor(
+    request: Request, cursor: str | None, **query: str | int | None
+) -> dict[str, str]:
+    """Links to the page at ``cursor``. The last page has no cursor, and gets no header."""
+    return link_next(request, cursor=cursor, **query) if cursor else {}
+
+
 def link_next(request: Request, **query: str | int | None) -> dict[str, str]:
     """Builds a relative Link header (RFC 8288), which is valid behind any proxy.
     Parameters set to ``None`` are omitted."""
@@ -69,31 +82,8 @@ def link_next(request: Request, **query: str | int | None) -> dict[str, str]:
     return {"Link": f'<{request.url.path}?{urlencode(given)}>; rel="next"'}
 
 
-class TaggedRoute(APIRoute):
-    """A ``route_class`` that adds ETags to GET routes, and leaves other methods unchanged."""
-
-    def __init__(self, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
-        if "GET" in options["methods"]:
-            options["responses"] = with_etag(options["responses"])
-            options["openapi_extra"] = {
-                **(options.get("openapi_extra") or {}),
-                "parameters": [IF_NONE_MATCH],
-            }
-        super().__init__(path, endpoint, **options)
-
-    def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
-        handler = super().get_route_handler()
-
-        async def tagged(request: Request) -> Response:
-            answer = await handler(request)
-            if request.method == "GET" and answer.status_code == 200:
-                return _tagged(request, answer)
-            return answer
-
-        return tagged
-
-
-def _tagged(request: Request, answer: Response) -> Response:
+def with_etag(request: Request, answer: Response) -> Response:
+    """Makes an answer cacheable. Returns a 304 instead if the client has it already."""
     etag = etag_of(answer.body)
     answer.headers.update({"etag": etag, "cache-control": REVALIDATE})
     if not is_cached(request, etag):

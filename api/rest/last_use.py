@@ -4,12 +4,12 @@ from typing import Annotated
 
 from fastapi import Query, Request, Response
 
-from api.authorization import by
+from api.authorization import ANYBODY, by
 from api.problems import problem
-from api.rest.answers import TaggedRoute, answer, link_next, time_text
+from api.rest.answers import answer, link_to_cursor, time_text
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
-from api.rest.router import RestRouter
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.access import CredentialUse, LastUsePage
 from node.protocol.model.names import FULL_NAME_LENGTH_MAX, RepositoryName, check_owner
 from node.records.access import parts
@@ -17,7 +17,6 @@ from node.records.access.credentials.ssh_keys import Key
 from node.records.access.credentials.tokens import Token
 from node.records.access.records import keys_of, tokens_of
 from node.records.access.rules import Credential, Right, client_of
-from node.service.facade import Service
 
 Holder = Annotated[
     str,
@@ -30,21 +29,16 @@ Holder = Annotated[
 ]
 
 
-class LastUseRoutes:
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
-        problems = ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS)
-        responses = documented({200: LastUsePage}, problems, headers={200: ("Link",)})
-        self.router.add(
-            "GET",
-            "/-/last-use",
-            self.show,
-            "listLastUses",
-            responses,
-            query=["for", "cursor", "limit"],
-        )
+class LastUseRoutes(ServiceRoutes):
+    tag = "access"
 
+    @route("GET", "/-/last-use", ANYBODY)  # rights depend on the holder in the query
+    @documented(
+        "listLastUses",
+        {200: LastUsePage},
+        ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS),
+        headers=("Link",),
+    )
     async def show(
         self, request: Request, holder: Holder, cursor: Cursor = None, limit: Limit = 100
     ) -> Response:
@@ -71,11 +65,7 @@ class LastUseRoutes:
             for label, use in uses.items()
         ]
         following = write_cursor(shown[-1]["name"]) if len(labels) > limit else None
-        headers = (
-            link_next(request, cursor=following, limit=limit, **{"for": holder})
-            if following
-            else None
-        )
+        headers = link_to_cursor(request, following, limit=limit, **{"for": holder})
         return answer(LastUsePage(credentials=shown, next=following), headers=headers)
 
     async def _administered(self, caller: Credential, holder: str) -> str:

@@ -1,43 +1,36 @@
 """``/-/mail/test``: tries this node's settings for mail."""
 
+from typing import Annotated
+
 import msgspec
 from fastapi import Request, Response
 
-from api.authorization import by
-from api.rest.answers import TaggedRoute, answer
+from api.authorization import CLUSTER_ADMIN, by
+from api.rest.answers import answer
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, documented
-from api.rest.router import RestRouter
+from api.rest.openapi import READ_PROBLEMS, described, documented
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.mail import MailTested
-from node.config import Config
-from node.service.facade import Service
 
 
-class _TestBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    to: str
+class TestMail(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    to: Annotated[str, described("One address.")]
 
 
-TEST_BODY = {
-    "title": "TestMail",
-    "type": "object",
-    "additionalProperties": False,
-    "required": ["to"],
-    "properties": {"to": {"type": "string", "description": "One address."}},
-    "example": {"to": "ada@example.org"},
-}
+class MailRoutes(ServiceRoutes):
+    tag = "hooks"
 
-
-class MailRoutes:
-    def __init__(self, service: Service, config: Config) -> None:
-        self._service = service
-        self._config = config
-        self.router = RestRouter(tags=["hooks"], route_class=TaggedRoute)
-        tested = documented({200: MailTested}, ("bad-record", *BODY_PROBLEMS, *READ_PROBLEMS))
-        self.router.add("POST", "/-/mail/test", self.test, "testMail", tested, body=TEST_BODY)
-
+    @route("POST", "/-/mail/test", CLUSTER_ADMIN)
+    @documented(
+        "testMail",
+        {200: MailTested},
+        ("bad-record", *READ_PROBLEMS),
+        body=TestMail,
+        example={"to": "ada@example.org"},
+    )
     async def test(self, request: Request) -> Response:
         """Send a test mail from this node, and wait up to 30 s for the mail server."""
-        wish = await read_json(request, _TestBody, self._config)
+        wish = await read_json(request, TestMail, self._config)
         reception = await self._service.hooks.test_mail(by(request), wish.to)
         detail = reception.summary
         if reception.reply:

@@ -6,13 +6,12 @@ from bisect import bisect_right
 
 from fastapi import Request, Response
 
-from api.authorization import client_of
-from api.rest.answers import TaggedRoute, answer, link_next
+from api.authorization import FETCH
+from api.rest.answers import answer, link_to_cursor
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Cursor, Fresh, Limit, Name, read_cursor, write_cursor
-from api.rest.router import RestRouter
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.repositories import MissingFilePage
-from node.service.facade import Service
 from node.service.read.reads import Consistency
 
 SEARCH_WAIT_S = 1.5
@@ -20,23 +19,11 @@ SEARCH_WAIT_S = 1.5
 The search continues after the timeout, so a later request can use the result."""
 
 
-class MissingFileRoutes:
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
-        self.router.add(
-            "GET",
-            "/repos/{owner}/{repo}/missing-files",
-            self.list_missing_files,
-            "listMissingFiles",
-            documented(
-                {200: MissingFilePage},
-                ("bad-name", "repository-absent", *FRESHNESS_PROBLEMS),
-                headers={200: ("Link",)},
-            ),
-            query=["cursor", "limit"],
-        )
+class MissingFileRoutes(ServiceRoutes):
+    tag = "repositories"
 
+    @route("GET", "/repos/{owner}/{repo}/missing-files", FETCH)
+    @documented("listMissingFiles", {200: MissingFilePage}, FRESHNESS_PROBLEMS, headers=("Link",))
     async def list_missing_files(
         self, request: Request, name: Name, fresh: Fresh, cursor: Cursor = None, limit: Limit = 100
     ) -> Response:
@@ -44,8 +31,7 @@ class MissingFileRoutes:
         uploaded, and the uploaded files that the cluster has lost."""
         service = self._service
         after = read_cursor(cursor)
-        client = client_of(service.access, request.state.who, request.scope)
-        register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
+        register = await self._read(request, name, fresh)
         began_at = time.monotonic()
         checked = await service.files.losses.of(register, SEARCH_WAIT_S)
         lost = checked or set()
@@ -75,6 +61,4 @@ class MissingFileRoutes:
             lost_files=list(missing.acceptance),
             obstacle=service.missing_files.obstacle,
         )
-        return answer(
-            page, headers=link_next(request, cursor=following, limit=limit) if following else {}
-        )
+        return answer(page, headers=link_to_cursor(request, following, limit=limit))

@@ -7,14 +7,14 @@ from typing import Annotated, Literal
 import msgspec
 from fastapi import Path, Query, Request, Response
 
-from api.authorization import by
+from api.authorization import CLUSTER_ADMIN, by
 from api.freshness import refresh_records
 from api.rest.access import shown_changes, shown_effect
-from api.rest.answers import TaggedRoute, answer, link_next
+from api.rest.answers import answer, link_to_cursor
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
+from api.rest.openapi import READ_PROBLEMS, WRITE_PROBLEMS, described, documented
 from api.rest.parameters import CURSOR_LENGTH_MAX, Cursor, Limit, read_cursor, write_cursor
-from api.rest.router import RestRouter
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.offboarding import (
     LEFTOVERS_SHOWN,
     DeparturePage,
@@ -22,11 +22,11 @@ from node.common.answers.offboarding import (
     LeftoverPage,
     TrashRevocations,
 )
-from node.config import Config
 from node.protocol.model.names import check_owner
 from node.records.access.rules import has_left
-from node.service.facade import Service
 from node.service.offboarding.offboarding import EffectPage, OffboardingRequest, remedy_of
+
+_DEPARTURE_PROBLEMS = ("bad-name", "bad-record", "owner-absent", "no-such-path", *READ_PROBLEMS)
 
 Owner = Annotated[
     str,
@@ -38,101 +38,40 @@ Owner = Annotated[
 Action = Literal["disable", "remove"]
 
 
-class _Settle(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    action: Action = "remove"
-    revoke: bool = False
-    hand_over: str = ""
-    cursor: Annotated[str, msgspec.Meta(max_length=CURSOR_LENGTH_MAX)] | None = None
+_NextPage = Annotated[
+    Annotated[str, msgspec.Meta(max_length=CURSOR_LENGTH_MAX)] | None,
+    described("From the previous response.", type=["string", "null"]),
+]
 
 
-SETTLE_BODY = {
-    "title": "SettleDeparture",
-    "type": "object",
-    "additionalProperties": False,
-    "properties": {
-        "action": {
-            "enum": ["disable", "remove"],
-            "description": "The change whose effects are meant. Default: remove.",
-        },
-        "revoke": {
-            "type": "boolean",
-            "description": "Revoke what is revocable. Only the rest is then handed over.",
-        },
-        "hand_over": {
-            "type": "string",
-            "description": "The account that gets what is transferable, despite its exposure.",
-        },
-        "cursor": {
-            "type": ["string", "null"],
-            "maxLength": CURSOR_LENGTH_MAX,
-            "description": "From the previous response.",
-        },
-    },
-    "example": {"action": "disable", "revoke": True, "hand_over": "alice"},
-}
+class SettleDeparture(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    action: Annotated[Action, described("The change whose effects are meant. Default: remove.")] = (
+        "remove"
+    )
+    revoke: Annotated[
+        bool, described("Revoke what is revocable. Only the rest is then handed over.")
+    ] = False
+    hand_over: Annotated[
+        str, described("The account that gets what is transferable, despite its exposure.")
+    ] = ""
+    cursor: _NextPage = None
 
 
-class _Revoke(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    created_by: str | None
-    cursor: Annotated[str, msgspec.Meta(max_length=CURSOR_LENGTH_MAX)] | None = None
+class RevokeInTrash(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    created_by: Annotated[
+        str | None,
+        described(
+            "The account whose credentials are meant, or null for all.", type=["string", "null"]
+        ),
+    ]
+    cursor: _NextPage = None
 
 
-REVOKE_BODY = {
-    "title": "RevokeInTrash",
-    "type": "object",
-    "additionalProperties": False,
-    "required": ["created_by"],
-    "properties": {
-        "created_by": {
-            "type": ["string", "null"],
-            "description": "The account whose credentials are meant, or null for all.",
-        },
-        "cursor": {
-            "type": ["string", "null"],
-            "maxLength": CURSOR_LENGTH_MAX,
-            "description": "From the previous response.",
-        },
-    },
-    "example": {"created_by": "bob"},
-}
+class OffboardingRoutes(ServiceRoutes):
+    tag = "access"
 
-
-class OffboardingRoutes:
-    def __init__(self, service: Service, config: Config) -> None:
-        self._service = service
-        self._config = config
-        self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
-        add = self.router.add
-        link = {200: ("Link",)}
-        refusals = ("bad-name", "bad-record", "owner-absent", "no-such-path")
-        left = documented({200: LeftoverPage}, READ_PROBLEMS, headers=link)
-        shown = documented({200: DeparturePage}, (*refusals, *READ_PROBLEMS), headers=link)
-        settled = documented(
-            {200: DeparturePage}, (*refusals, *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
-        )
-        add("GET", "/-/departures", self.leftovers, "listLeftovers", left, query=["cursor"])
-        choices = ["action", "revoke", "hand_over", "cursor", "limit"]
-        add("GET", "/-/departures/{owner}", self.show, "showDeparture", shown, query=choices)
-        add(
-            "POST",
-            "/-/departures/{owner}",
-            self.settle,
-            "settleDeparture",
-            settled,
-            body=SETTLE_BODY,
-        )
-        revoked = documented(
-            {200: TrashRevocations}, ("bad-name", *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
-        )
-        add(
-            "POST",
-            "/-/trash/revocations",
-            self.revoke_in_trash,
-            "revokeInTrash",
-            revoked,
-            body=REVOKE_BODY,
-        )
-
+    @route("GET", "/-/departures/{owner}", CLUSTER_ADMIN)
+    @documented("showDeparture", {200: DeparturePage}, _DEPARTURE_PROBLEMS, headers=("Link",))
     async def show(
         self,
         request: Request,
@@ -167,17 +106,20 @@ class OffboardingRoutes:
             "revoke": "true" if revoke else None,
             "hand_over": hand_over or None,
         }
-        return answer(
-            shown,
-            headers=link_next(request, **choices, cursor=shown["next"], limit=limit)
-            if shown["next"]
-            else None,
-        )
+        return answer(shown, headers=link_to_cursor(request, shown["next"], **choices, limit=limit))
 
+    @route("POST", "/-/departures/{owner}", CLUSTER_ADMIN)
+    @documented(
+        "settleDeparture",
+        {200: DeparturePage},
+        (*WRITE_PROBLEMS, *_DEPARTURE_PROBLEMS),
+        body=SettleDeparture,
+        example={"action": "disable", "revoke": True, "hand_over": "alice"},
+    )
     async def settle(self, request: Request, owner: Owner) -> Response:
         """Revoke or hand over one page of effects, and list those. Repeat with the cursor until
         there is none. This neither disables nor removes: PATCH /access does."""
-        wish = await read_json(request, _Settle, self._config)
+        wish = await read_json(request, SettleDeparture, self._config)
         successor = wish.hand_over and check_owner(wish.hand_over)
         departure = OffboardingRequest(
             check_owner(owner), wish.action == "remove", wish.revoke, successor
@@ -192,10 +134,18 @@ class OffboardingRoutes:
             )
         )
 
+    @route("POST", "/-/trash/revocations", CLUSTER_ADMIN)
+    @documented(
+        "revokeInTrash",
+        {200: TrashRevocations},
+        ("bad-name", *READ_PROBLEMS, *WRITE_PROBLEMS),
+        body=RevokeInTrash,
+        example={"created_by": "bob"},
+    )
     async def revoke_in_trash(self, request: Request) -> Response:
         """Revoke the tokens, keys and CI jobs of a page of repositories in the trash, which an
         undelete would bring back. Repeat with the cursor until there is none."""
-        wish = await read_json(request, _Revoke, self._config)
+        wish = await read_json(request, RevokeInTrash, self._config)
         maker = "" if wish.created_by is None else check_owner(wish.created_by)
         changes, after = await self._service.offboarding.revoke_in_trash(
             by(request), maker, read_cursor(wish.cursor)
@@ -203,6 +153,8 @@ class OffboardingRoutes:
         following = after and write_cursor(after)
         return answer(TrashRevocations(changes=shown_changes(changes), next=following))
 
+    @route("GET", "/-/departures", CLUSTER_ADMIN)
+    @documented("listLeftovers", {200: LeftoverPage}, READ_PROBLEMS, headers=("Link",))
     async def leftovers(self, request: Request, cursor: Cursor = None) -> Response:
         """List the removed names, disabled accounts and former cluster admins that have left
         something to revoke or hand over."""
@@ -232,7 +184,7 @@ class OffboardingRoutes:
         following = after and write_cursor(after)
         return answer(
             LeftoverPage(removed=removed, disabled=disabled, demoted=demoted, next=following),
-            headers=link_next(request, cursor=following) if following else None,
+            headers=link_to_cursor(request, following),
         )
 
 

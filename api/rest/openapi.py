@@ -5,19 +5,23 @@ example of every response.
 """
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from functools import cache, reduce
 from itertools import product
 from operator import or_
 from types import UnionType
 from typing import Annotated, Any, NotRequired, Union, get_args, get_origin, is_typeddict
 
+import msgspec
 from fastapi import FastAPI
 from fastapi.openapi.utils import get_openapi
 from fastapi.routing import iter_route_contexts
 from pydantic import BaseModel, ConfigDict, Field, create_model
 
+from api.authorization import Needs, On
 from api.etags import REVALIDATE
+from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER
 from api.problems import CONTENT_TYPE, KINDS
 from node.common.answers.common import DIGEST, EXAMPLES, TXN, Default
 from node.common.answers.outcomes import Unsettled
@@ -39,11 +43,16 @@ COMMON_PROBLEMS: tuple[str, ...] = (
     "access-unknown",
     "too-many-requests",
 )
-READ_PROBLEMS = ("read-unavailable", "no-answer", "storage-failed", *COMMON_PROBLEMS)
+"""Every route may report these."""
+REPOSITORY_PROBLEMS = ("bad-name", "repository-absent")
+READ_PROBLEMS = ("read-unavailable", "no-answer", "storage-failed")
 FRESHNESS_PROBLEMS = ("version-not-reached", *READ_PROBLEMS)
 """The problem types of read routes that accept the two ``freshness`` headers."""
-WRITE_PROBLEMS = ("quorum-not-reached", "no-answer", "storage-failed", *COMMON_PROBLEMS)
+WRITE_PROBLEMS = ("quorum-not-reached", "no-answer", "storage-failed")
 BODY_PROBLEMS = ("malformed-json", "body-too-large", "unsupported-media-type", "key-reused")
+
+POSITION_HEADERS = (VERSION_HEADER, DIGEST_HEADER)
+READ_HEADERS = (*POSITION_HEADERS, CONSISTENCY_HEADER)
 
 HEADERS: Mapping[str, tuple[str, str]] = {
     "X-Request-Id": (
@@ -94,34 +103,131 @@ DESCRIPTION = (
 Responses = dict[int | str, dict[str, Any]]
 
 
-def documented(
-    models: Mapping[int, type],
-    slugs: Iterable[str],
+def documented[Handler: Callable[..., Any]](
+    name: str,
+    answers: Mapping[int, type],
+    problems: tuple[str, ...] = (),
     *,
-    headers: Mapping[int, tuple[str, ...]] | None = None,
-) -> Responses:
-    """Builds FastAPI's ``responses``: the models and problems by status, with one example for each
-    problem type. An ``Unsettled`` response always has a ``Location``."""
-    found: Responses = {}
-    for status, model in models.items():
-        named = ["X-Request-Id", *(headers or {}).get(status, ())]
-        if model is Unsettled:
-            named.append("Location")
-        found[status] = {
-            "model": model_of(model),
-            "description": (model.__doc__ or "").strip(),
-            "content": {"application/json": {"example": EXAMPLES[model.__name__]}},
-            "headers": {name: _header(name) for name in named},
+    headers: tuple[str, ...] = (),
+    body: object = None,
+    example: object = None,
+    has_text: bool = False,
+) -> Callable[[Handler], Handler]:
+    """Lists a route in the document, with its handler's docstring as the description.
+
+    Args:
+        answers: The type of the answer for each status. The lowest status means success.
+        problems: The problem types, apart from the common ones and those that follow from a
+            repository in the path, a ``body`` or an ``Unsettled`` answer.
+        headers: The headers of a successful answer.
+        body: The type into which the handler decodes the request, of which ``example`` is one.
+        has_text: Whether a successful answer may be plain text too.
+    """
+
+    def describe(handler: Handler) -> Handler:
+        operation = Operation(name, answers, problems, headers, body, example, has_text)
+        vars(handler)["operation"] = operation
+        return handler
+
+    return describe
+
+
+def described(description: str | None = None, /, **schema: object) -> msgspec.Meta:
+    """Describes a field of a request body. ``schema`` states rules that are checked after decoding,
+    where the refusal can explain more."""
+    return msgspec.Meta(description=description, extra_json_schema=schema)
+
+
+def operation_of(handler: object) -> Operation | None:
+    return getattr(handler, "operation", None)
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """The arguments of ``documented``."""
+
+    name: str
+    answers: Mapping[int, type]
+    problems: tuple[str, ...]
+    headers: tuple[str, ...]
+    body: object
+    example: object
+    has_text: bool
+
+    def options(self, needs: Needs, tag: str, *, has_etag: bool) -> dict[str, Any]:
+        """Returns the arguments from which FastAPI describes the route."""
+        responses = self._responses() | _problem_responses(self._all_problems(needs))
+        extra: dict[str, Any] = {}
+        if self.body:
+            schema = _schema_of(self.body) | {"example": self.example}
+            content = {"application/json": {"schema": schema}}
+            extra["requestBody"] = {"required": True, "content": content}
+        if has_etag:
+            headers = responses[200]["headers"]
+            headers |= {name: _header(name) for name in ("ETag", "Cache-Control")}
+            responses[304] = {"description": "The body matches If-None-Match.", "headers": headers}
+            extra["parameters"] = [IF_NONE_MATCH]
+        return {
+            "operation_id": self.name,
+            "tags": [tag],
+            "status_code": min(self.answers),
+            "responses": responses,
+            "openapi_extra": extra,
         }
-    return found | _problem_responses(tuple(slugs))
+
+    def _all_problems(self, needs: Needs) -> frozenset[str]:
+        slugs = {*self.problems, *COMMON_PROBLEMS}
+        if needs.on is On.REPOSITORY:
+            slugs.update(REPOSITORY_PROBLEMS)
+        if self.body:
+            slugs.update(BODY_PROBLEMS)
+        if Unsettled in self.answers.values():
+            slugs.update(WRITE_PROBLEMS)
+        return frozenset(slugs)
+
+    def _responses(self) -> Responses:
+        success = min(self.answers)
+        found: Responses = {}
+        for status, model in self.answers.items():
+            named = ["X-Request-Id"]
+            if status == success:
+                named += self.headers
+            if model is Unsettled:
+                named.append("Location")
+            found[status] = {
+                "model": model_of(model),
+                "description": (model.__doc__ or "").strip(),
+                "content": {"application/json": {"example": EXAMPLES[model.__name__]}},
+                "headers": {name: _header(name) for name in named},
+            }
+        if self.has_text:
+            found[success]["content"]["text/plain"] = {"schema": {"type": "string"}}
+        return found
 
 
 @cache
-def _problem_responses(slugs: tuple[str, ...]) -> Responses:
+def _schema_of(body: object) -> dict[str, Any]:
+    """Returns a body's JSON Schema, with references inlined and with JavaScript's anchors."""
+    (root,), named = msgspec.json.schema_components([body], ref_template="{name}")
+
+    def inlined(part: Any) -> Any:
+        if isinstance(part, dict):
+            if "$ref" in part:
+                return inlined(named[part["$ref"]])
+            return {key: inlined(value) for key, value in part.items()}
+        if isinstance(part, list):
+            return [inlined(each) for each in part]
+        return part.replace(r"\A", "^").replace(r"\Z", "$") if isinstance(part, str) else part
+
+    return dict(inlined(root))
+
+
+@cache
+def _problem_responses(slugs: frozenset[str]) -> Responses:
     """Groups the descriptions of these problem types by status.
     The result is shared between routes, so do not modify it."""
     found: Responses = {}
-    for slug in slugs:
+    for slug in sorted(slugs, key=list(KINDS).index):
         kind = KINDS[slug]
         entry = found.setdefault(
             kind.status,
@@ -143,14 +249,6 @@ def _problem_responses(slugs: tuple[str, ...]) -> Responses:
         titles = [example["summary"] for example in examples.values()]
         entry["description"] = "; ".join(titles) + "."
     return found
-
-
-def with_etag(responses: Responses) -> Responses:
-    """Adds the caching headers and the 304 response to the ``responses`` of a cacheable read."""
-    caching = {name: _header(name) for name in ("ETag", "Cache-Control")}
-    headers = responses[200]["headers"] | caching
-    unchanged = {"description": "The body matches If-None-Match.", "headers": headers}
-    return {**responses, 200: {**responses[200], "headers": headers}, 304: unchanged}
 
 
 @cache

@@ -3,31 +3,29 @@
 import asyncio
 import heapq
 from collections.abc import Sequence
-from typing import Annotated, get_args
+from typing import Annotated
 
 import msgspec
 from fastapi import Path, Query, Request, Response
 
-from api.authorization import by, client_of
+from api.authorization import ADMIN, CLUSTER_ADMIN, FETCH, READ, Served, by
 from api.freshness import position_headers
 from api.problems import shown_code
-from api.rest.answers import TaggedRoute, answer, link_next
+from api.rest.answers import answer, link_to_cursor
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
+from api.rest.openapi import READ_PROBLEMS, WRITE_PROBLEMS, described, documented
 from api.rest.parameters import Cursor, Fresh, Limit, Name, read_cursor, write_cursor
-from api.rest.router import RestRouter
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
 from node.common.ports.errors import RepositoryAbsent
-from node.config import Config
 from node.protocol.model.names import CONFLICTS_PREFIX, RepositoryName
 from node.protocol.model.outpost_refs import Policy, conflict_of
 from node.protocol.reports import OutpostReport
 from node.records.catalog.node_edits import REGION_PATTERN
 from node.records.catalog.repositories import Writes, requested_name
-from node.service.facade import Service
 from node.service.outposts.service import OutpostState
 
-_ONE = "/repos/{owner}/{repo}"
+_EDIT_PROBLEMS = ("bad-record", "upgrade-blocked", "no-such-path", *READ_PROBLEMS, *WRITE_PROBLEMS)
 
 Region = Annotated[
     str, Path(description="The outpost's region.", pattern=REGION_PATTERN, examples=["eu"])
@@ -37,76 +35,45 @@ AcceptLoss = Annotated[
 ]
 
 
-class _Settings(msgspec.Struct, forbid_unknown_fields=True):
-    writes: Writes | msgspec.UnsetType = msgspec.UNSET
-    policy: Policy | msgspec.UnsetType = msgspec.UNSET
+class EditOutpost(msgspec.Struct, forbid_unknown_fields=True):
+    writes: Annotated[
+        Writes | msgspec.UnsetType, described("When it accepts pushes. Initially cut-off.")
+    ] = msgspec.UNSET
+    policy: Annotated[
+        Policy | msgspec.UnsetType, described("How conflicts are decided. Initially keep-both.")
+    ] = msgspec.UNSET
 
 
-SETTINGS_BODY = {
-    "title": "EditOutpost",
-    "type": "object",
-    "additionalProperties": False,
-    "properties": {
-        "writes": {
-            "enum": list(get_args(Writes)),
-            "description": "When it accepts pushes. Initially cut-off.",
-        },
-        "policy": {
-            "enum": list(get_args(Policy)),
-            "description": "How conflicts are decided. Initially keep-both.",
-        },
-    },
-    "example": {"writes": "always", "policy": "keep-both"},
-}
+class OutpostRoutes(ServiceRoutes):
+    tag = "repositories"
 
-
-class OutpostRoutes:
-    def __init__(self, service: Service, config: Config) -> None:
-        self._service = service
-        self._config = config
-        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
-        reading = ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS)
-        writing = ("bad-record", "upgrade-blocked", *reading, *WRITE_PROBLEMS)
-        one = f"{_ONE}/outposts/{{region}}"
-        paged = ("cursor", "limit")
-        link = {200: ("Link",)}
-        edited = documented({200: OutpostPage}, (*writing, *BODY_PROBLEMS))
-        conflicts = documented({200: ConflictPage}, reading, headers=link)
-        everywhere = documented({200: OutpostPage}, READ_PROBLEMS, headers=link)
-        add = self.router.add
-        add(
-            "GET",
-            f"{_ONE}/outposts",
-            self.index,
-            "listOutposts",
-            documented({200: OutpostPage}, reading),
-        )
-        add("PUT", one, self.configure, "editOutpost", edited, body=SETTINGS_BODY)
-        add(
-            "DELETE",
-            one,
-            self.remove,
-            "removeOutpost",
-            documented({200: OutpostPage}, writing),
-            query=["accept_loss"],
-        )
-        add("GET", f"{_ONE}/conflicts", self.conflicts, "listConflicts", conflicts, query=paged)
-        add("GET", "/-/outposts", self.everywhere, "listAllOutposts", everywhere, query=paged)
-
+    @route("GET", "/repos/{owner}/{repo}/outposts", READ, Served.WITHOUT_COPY)
+    @documented("listOutposts", {200: OutpostPage}, ("no-such-path", *READ_PROBLEMS))
     async def index(self, name: Name) -> Response:
         """List a repository's outposts, as known to this node.
         This works even while the node is cut off."""
         return self._of(name)
 
+    @route("PUT", "/repos/{owner}/{repo}/outposts/{region}", ADMIN, Served.WITHOUT_COPY)
+    @documented(
+        "editOutpost",
+        {200: OutpostPage},
+        _EDIT_PROBLEMS,
+        body=EditOutpost,
+        example={"writes": "always", "policy": "keep-both"},
+    )
     async def configure(self, request: Request, name: Name, region: Region) -> Response:
         """Add an outpost, or change its settings.
         Clients use a new outpost as soon as its state is active."""
-        asked = await read_json(request, _Settings, self._config)
+        asked = await read_json(request, EditOutpost, self._config)
         await self._service.outposts.configure(
             name, region, by=by(request), writes=asked.writes or None, policy=asked.policy or None
         )
         return self._of(name)
 
+    # Only operators may set accept_loss.
+    @route("DELETE", "/repos/{owner}/{repo}/outposts/{region}", ADMIN, Served.WITHOUT_COPY)
+    @documented("removeOutpost", {200: OutpostPage}, _EDIT_PROBLEMS)
     async def remove(
         self, request: Request, name: Name, region: Region, accept_loss: AcceptLoss = False
     ) -> Response:
@@ -122,25 +89,30 @@ class OutpostRoutes:
             )
         return self._of(name)
 
+    @route("GET", "/-/outposts", CLUSTER_ADMIN)
+    @documented("listAllOutposts", {200: OutpostPage}, READ_PROBLEMS, headers=("Link",))
     async def everywhere(
         self, request: Request, cursor: Cursor = None, limit: Limit = 100
     ) -> Response:
         """List the outposts of all repositories."""
         found = self._service.outposts.page(read_cursor(cursor), limit + 1)
         following = write_cursor(found[limit - 1].outpost.id) if len(found) > limit else None
-        headers = link_next(request, cursor=following, limit=limit) if following else None
+        headers = link_to_cursor(request, following, limit=limit)
         return answer(
             OutpostPage(outposts=shown_outposts(found[:limit]), next=following), headers=headers
         )
 
+    @route("GET", "/repos/{owner}/{repo}/conflicts", FETCH, Served.BY_NEAREST_COPY)
+    @documented(
+        "listConflicts", {200: ConflictPage}, ("no-such-path", *READ_PROBLEMS), headers=("Link",)
+    )
     async def conflicts(
         self, request: Request, name: Name, fresh: Fresh, cursor: Cursor = None, limit: Limit = 100
     ) -> Response:
         """List the ref values that lost a conflict between the home region and an outpost."""
         service = self._service
         after = read_cursor(cursor)
-        client = client_of(service.access, request.state.who, request.scope)
-        register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
+        register = await self._read(request, name, fresh)
         wanted = (ref for ref in register.refs if ref.startswith(CONFLICTS_PREFIX) and ref > after)
         names = await asyncio.to_thread(heapq.nsmallest, limit + 1, wanted)
         states = service.outposts.of(service.access.state.lists.home_id(name.key))
@@ -158,9 +130,8 @@ class OutpostRoutes:
             for kept, (region, ref) in zip(names[:limit], map(conflict_of, names), strict=False)
         ]
         following = write_cursor(names[limit - 1]) if len(names) > limit else None
-        headers = position_headers(register.position) | (
-            link_next(request, cursor=following, limit=limit) if following else {}
-        )
+        headers = position_headers(register.position)
+        headers |= link_to_cursor(request, following, limit=limit)
         return answer(ConflictPage(conflicts=shown, next=following), headers=headers)
 
     def _of(self, name: RepositoryName) -> Response:

@@ -5,77 +5,40 @@ from typing import Annotated
 import msgspec
 from fastapi import Path, Request, Response
 
-from api.authorization import by
-from api.rest.answers import TaggedRoute, answer, link_next
+from api.authorization import CLUSTER_ADMIN, by
+from api.rest.answers import answer, link_to_cursor
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
+from api.rest.openapi import READ_PROBLEMS, WRITE_PROBLEMS, described, documented
 from api.rest.parameters import Cursor, Limit, ReuseName, read_cursor, write_cursor
-from api.rest.router import RestRouter
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.names import OwnerRenamed, RenamePage, UnfinishedRename
-from node.config import Config
 from node.protocol.model.names import check_owner
-from node.service.facade import Service
 
 Owner = Annotated[str, Path(description="An account or a group.", examples=["alice"])]
 
-RENAME_BODY = {
-    "title": "RenameOwner",
-    "type": "object",
-    "additionalProperties": False,
-    "required": ["to"],
-    "properties": {
-        "to": {"type": "string", "maxLength": 64, "description": "The new name, in lower case."}
-    },
-    "example": {"to": "alicia"},
-}
+
+class RenameOwner(msgspec.Struct, forbid_unknown_fields=True):
+    to: Annotated[str, described("The new name, in lower case.", maxLength=64)]
 
 
-class _Rename(msgspec.Struct, forbid_unknown_fields=True):
-    to: str
+class OwnerRoutes(ServiceRoutes):
+    tag = "access"
 
-
-class OwnerRoutes:
-    def __init__(self, service: Service, config: Config) -> None:
-        self._service = service
-        self._config = config
-        self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
-        renamed = documented(
-            {200: OwnerRenamed},
-            (
-                "bad-name",
-                "bad-record",
-                "name-used",
-                *BODY_PROBLEMS,
-                *READ_PROBLEMS,
-                *WRITE_PROBLEMS,
-            ),
-        )
-        page = documented({200: RenamePage}, READ_PROBLEMS, headers={200: ("Link",)})
-        self.router.add(
-            "POST",
-            "/-/owners/{owner}/rename",
-            self.rename,
-            "renameOwner",
-            renamed,
-            query=["reuse_name"],
-            body=RENAME_BODY,
-        )
-        self.router.add(
-            "GET",
-            "/-/renames",
-            self.unfinished,
-            "listUnfinishedRenames",
-            page,
-            query=["cursor", "limit"],
-        )
-
+    @route("POST", "/-/owners/{owner}/rename", CLUSTER_ADMIN)
+    @documented(
+        "renameOwner",
+        {200: OwnerRenamed},
+        ("bad-name", "bad-record", "name-used", *READ_PROBLEMS, *WRITE_PROBLEMS),
+        body=RenameOwner,
+        example={"to": "alicia"},
+    )
     async def rename(
         self, request: Request, owner: Owner, reuse_name: ReuseName = False
     ) -> Response:
         """Rename an account or a group.
         A request works for a few seconds, so repeat it until `finished` is true."""
         old = check_owner(owner)
-        new = check_owner((await read_json(request, _Rename, self._config)).to)
+        new = check_owner((await read_json(request, RenameOwner, self._config)).to)
         done = await self._service.owners.rename(old, new, by=by(request), reuse_name=reuse_name)
         shown = OwnerRenamed(
             name=new,
@@ -86,6 +49,8 @@ class OwnerRoutes:
         )
         return answer(shown)
 
+    @route("GET", "/-/renames", CLUSTER_ADMIN)
+    @documented("listUnfinishedRenames", {200: RenamePage}, READ_PROBLEMS, headers=("Link",))
     async def unfinished(
         self, request: Request, cursor: Cursor = None, limit: Limit = 100
     ) -> Response:
@@ -97,5 +62,5 @@ class OwnerRoutes:
             UnfinishedRename(kind="user" if access.user(new) else "group", former=old, name=new)
             for old, new in found
         ]
-        headers = link_next(request, cursor=following, limit=limit) if following else None
+        headers = link_to_cursor(request, following, limit=limit)
         return answer(RenamePage(renames=renames, next=following), headers=headers)

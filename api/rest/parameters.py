@@ -8,7 +8,7 @@ error.
 import re
 from base64 import urlsafe_b64encode
 from binascii import URLSAFE_BASE64_ALPHABET, a2b_base64
-from collections.abc import Awaitable, Callable
+from collections.abc import Sequence
 from typing import Annotated, Any
 
 from fastapi import Depends, Header, Path, Query, Request
@@ -21,15 +21,21 @@ from api.freshness import (
     Freshness,
     freshness_of,
 )
-from api.problems import problem
+from api.problems import Problem, problem
 from node.config.replication import CONSISTENCY_SCHEMAS
-from node.protocol.model.names import OWNER_LENGTH_MAX, REPOSITORY_LENGTH_MAX, RepositoryName
+from node.protocol.model.names import (
+    FULL_NAME_LENGTH_MAX,
+    OWNER_LENGTH_MAX,
+    REPOSITORY_LENGTH_MAX,
+    RepositoryName,
+)
 
 NAME_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"
 REPO_PATTERN = r"^[A-Za-z0-9._][A-Za-z0-9._-]{0,99}$"
 NAME_NOT = {"pattern": r"\.\.|\.([gG][iI][tT]|[lL][oO][cC][kK])?$"}
 REPO_ID_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}/[A-Za-z0-9._][A-Za-z0-9._-]{0,99}$"
 REPO_ID_NOT = {"pattern": r"\.\.|\.([gG][iI][tT]|[lL][oO][cC][kK])?(/|$)"}
+REPO_ID_SCHEMA = {"pattern": REPO_ID_PATTERN, "not": REPO_ID_NOT, "maxLength": FULL_NAME_LENGTH_MAX}
 TXN_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$"
 KEY_PATTERN = r"^[!-~]{1,128}$"
 CURSOR_LENGTH_MAX = 2048
@@ -155,24 +161,19 @@ def key_of(request: Request) -> str | None:
     return given[0]
 
 
-def only(*names: str) -> Callable[[Request], Awaitable[None]]:
-    """Returns a dependency that refuses repeated query parameters, and any parameter that is not in
-    ``names``."""
-
-    async def check(request: Request) -> None:
-        seen: set[str] = set()
-        for name, _ in request.query_params.multi_items():
-            if name not in names:
-                known = ", ".join(names) or "none"
-                raise problem(
-                    "invalid-request",
-                    f"The query has an unknown parameter. Allowed parameters: {known}.",
-                )
-            if name in seen:
-                raise problem("invalid-request", f"The query parameter {name} was given twice.")
-            seen.add(name)
-
-    return check
+def check_query(request: Request, names: Sequence[str]) -> None:
+    """Refuses repeated query parameters, and any parameter that is not in ``names``."""
+    seen: set[str] = set()
+    for name, _ in request.query_params.multi_items():
+        if name not in names:
+            known = ", ".join(names) or "none"
+            raise problem(
+                "invalid-request",
+                f"The query has an unknown parameter. Allowed parameters: {known}.",
+            )
+        if name in seen:
+            raise problem("invalid-request", f"The query parameter {name} was given twice.")
+        seen.add(name)
 
 
 def write_cursor(text: str) -> str:
@@ -189,7 +190,11 @@ def read_cursor(cursor: str | None) -> str:
     except ValueError:  # includes binascii.Error and UnicodeError
         text = ""
     if not text or write_cursor(text) != cursor:
-        raise problem(
-            "invalid-request", "The cursor is not valid. Use a cursor from an earlier response."
-        )
+        raise invalid_cursor()
     return text
+
+
+def invalid_cursor() -> Problem:
+    return problem(
+        "invalid-request", "The cursor is not valid. Use a cursor from an earlier response."
+    )

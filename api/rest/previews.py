@@ -6,12 +6,13 @@ from typing import Annotated, Literal
 
 from fastapi import Query, Request, Response
 
+from api.authorization import ADMIN, Served
 from api.problems import problem
-from api.rest.answers import TaggedRoute, answer
+from api.rest.answers import answer
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Name
 from api.rest.repository_writes import COMMIT_ID, COMMITS_MAX, Permanent
-from api.rest.router import RestRouter
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.previews import (
     FILES_LISTED_MAX,
     DeletionPreview,
@@ -22,7 +23,6 @@ from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.records.access.records import SYSTEM
 from node.records.catalog import wiki_edits
-from node.service.facade import Service
 from node.service.read.reads import Consistency
 
 Now = Annotated[Literal["true", "false"], Query(description="Keep only what refs reach now.")]
@@ -35,31 +35,11 @@ Commits = Annotated[
 ]
 
 
-class PreviewRoutes:
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
-        one = "/repos/{owner}/{repo}"
-        problems = ("bad-name", "repository-absent", *FRESHNESS_PROBLEMS)
-        sweep = documented({200: SweepPreview}, problems)
-        deletion = documented({200: DeletionPreview}, problems)
-        self.router.add(
-            "GET",
-            f"{one}/sweep-preview",
-            self.sweep,
-            "previewSweep",
-            sweep,
-            query=["now", "commits"],
-        )
-        self.router.add(
-            "GET",
-            f"{one}/deletion-preview",
-            self.deletion,
-            "previewDeletion",
-            deletion,
-            query=["permanent"],
-        )
+class PreviewRoutes(ServiceRoutes):
+    tag = "repositories"
 
+    @route("GET", "/repos/{owner}/{repo}/sweep-preview", ADMIN, Served.BY_VOTER)
+    @documented("previewSweep", {200: SweepPreview}, FRESHNESS_PROBLEMS)
     async def sweep(self, name: Name, now: Now = "false", commits: Commits = "") -> Response:
         """Show what a sweep would delete.
         The node walks the whole history, which takes long in a large repository."""
@@ -80,6 +60,8 @@ class PreviewRoutes:
         )
         return answer(shown)
 
+    @route("GET", "/repos/{owner}/{repo}/deletion-preview", ADMIN)
+    @documented("previewDeletion", {200: DeletionPreview}, FRESHNESS_PROBLEMS)
     async def deletion(
         self, request: Request, name: Name, permanent: Permanent = "false"
     ) -> Response:

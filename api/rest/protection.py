@@ -4,28 +4,22 @@ from typing import cast
 
 from fastapi import Response
 
-from api.rest.answers import TaggedRoute, answer
+from api.authorization import REPORT
+from api.rest.answers import answer
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name
-from api.rest.router import RestRouter
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.access import ProtectionRule, ProtectionRules
 from node.records.access.protection.fields import SETTINGS
 from node.records.access.protection.protect import Rule, rules_of
-from node.service.facade import Service
 from node.service.read.reads import Consistency
 
 
-class ProtectionRoutes:
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
-        responses = documented(
-            {200: ProtectionRules}, ("bad-name", "repository-absent", *READ_PROBLEMS)
-        )
-        self.router.add(
-            "GET", "/repos/{owner}/{repo}/protection", self.show, "showProtection", responses
-        )
+class ProtectionRoutes(ServiceRoutes):
+    tag = "access"
 
+    @route("GET", "/repos/{owner}/{repo}/protection", REPORT)
+    @documented("showProtection", {200: ProtectionRules}, READ_PROBLEMS)
     async def show(self, name: Name) -> Response:
         """List the protection rules that apply to a repository, including those that it inherits
         from its owner."""

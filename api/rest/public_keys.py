@@ -13,30 +13,26 @@ from urllib.parse import urlsplit
 from cryptography.hazmat.primitives.serialization import Encoding
 from fastapi import Request, Response
 
+from api.authorization import EVERYBODY
 from api.rest.answers import answer
-from api.rest.openapi import COMMON_PROBLEMS, documented
-from api.rest.router import RestRouter
+from api.rest.openapi import documented
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.nodes import Authorities, Ssh
 from node.common.crypto.authority import CA, read_certificates
 from node.common.crypto.certificates import issued_by_cluster
 from node.common.crypto.keys import KeyRefused
 from node.common.text.hosts import canonical_host
-from node.config import Config
 from node.records.access.credentials.ssh_keys import fingerprint_of_line
-from node.service.facade import Service
 
 SSH_PATH = "/-/ssh"
 
 
-class SshRoutes:
-    def __init__(self, service: Service, config: Config) -> None:
-        self._service = service
-        self._config = config
-        self.router = RestRouter(tags=["health"])
-        responses = documented({200: Ssh}, COMMON_PROBLEMS)
-        responses[200]["content"]["text/plain"] = {"schema": {"type": "string"}}
-        self.router.add("GET", SSH_PATH, self.host_keys, "hostKeys", responses)
+class SshRoutes(ServiceRoutes):
+    tag = "health"
+    has_etags = False
 
+    @route("GET", SSH_PATH, EVERYBODY)
+    @documented("hostKeys", {200: Ssh}, has_text=True)
     async def host_keys(self, request: Request) -> Response:
         """List the host keys as `known_hosts` lines.
         The response is text with fingerprints, unless `Accept` asks for JSON."""
@@ -57,18 +53,12 @@ class SshRoutes:
         )
 
 
-class AuthorityRoutes:
-    def __init__(self, config: Config) -> None:
-        self._config = config
-        self.router = RestRouter(tags=["health"])
-        self.router.add(
-            "GET",
-            "/-/ca",
-            self.authorities,
-            "authorities",
-            documented({200: Authorities}, COMMON_PROBLEMS),
-        )
+class AuthorityRoutes(ServiceRoutes):
+    tag = "health"
+    has_etags = False
 
+    @route("GET", "/-/ca", EVERYBODY)
+    @documented("authorities", {200: Authorities})
     async def authorities(self) -> Response:
         """List the certificates of the cluster's own CA, as `gitquorum login --ca-fingerprint`
         does."""

@@ -4,37 +4,24 @@ from typing import Annotated
 
 from fastapi import Path, Request, Response
 
-from api.authorization import by
-from api.rest.answers import TaggedRoute, answer
+from api.authorization import ANYBODY, READ, by
+from api.rest.answers import answer
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name
-from api.rest.router import RestRouter
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.access import Quota
 from node.protocol.model.names import check_owner
 from node.records.access.rules import Right
-from node.service.facade import Service
 from node.service.read.reads import Consistency
 
 Owner = Annotated[str, Path(description="An account or a group.", examples=["alice"])]
 
 
-class QuotaRoutes:
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
-        responses = documented(
-            {200: Quota}, ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS)
-        )
-        add = self.router.add
-        add(
-            "GET",
-            "/repos/{owner}/{repo}/quota",
-            self.of_repository,
-            "showRepositoryQuota",
-            responses,
-        )
-        add("GET", "/-/quotas/{owner}", self.of_owner, "showOwnerQuota", responses)
+class QuotaRoutes(ServiceRoutes):
+    tag = "access"
 
+    @route("GET", "/repos/{owner}/{repo}/quota", READ)
+    @documented("showRepositoryQuota", {200: Quota}, ("no-such-path", *READ_PROBLEMS))
     async def of_repository(self, name: Name) -> Response:
         """The usage and quota of a repository.
         The repository also counts toward its owner's quota."""
@@ -42,6 +29,12 @@ class QuotaRoutes:
         used, limit = await self._service.quotas.usage(name.key)
         return answer(Quota(name=str(name), used_bytes=used, quota_bytes=limit))
 
+    @route("GET", "/-/quotas/{owner}", ANYBODY)  # rights depend on the owner
+    @documented(
+        "showOwnerQuota",
+        {200: Quota},
+        ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS),
+    )
     async def of_owner(self, request: Request, owner: Owner) -> Response:
         """The usage and quota of an account or a group.
         Visible to the account itself, or to the group's members."""

@@ -9,13 +9,12 @@ from dataclasses import replace
 
 from fastapi import Request, Response
 
-from api.authorization import by, client_of, is_admin, visitor
-from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, Freshness
+from api.authorization import EVERYBODY, FETCH, READ, Served, by, client_of, is_admin, visitor
+from api.freshness import CONSISTENCY_HEADER
 from api.incomplete import Incomplete, require_complete
-from api.problems import problem
-from api.rest.answers import TaggedRoute, answer, link_next, read_headers
+from api.rest.answers import answer, link_next, link_to_cursor, read_headers
 from api.rest.histories import history_page
-from api.rest.openapi import FRESHNESS_PROBLEMS, READ_PROBLEMS, Responses, documented
+from api.rest.openapi import FRESHNESS_PROBLEMS, READ_HEADERS, READ_PROBLEMS, documented
 from api.rest.parameters import (
     Cursor,
     Fresh,
@@ -24,11 +23,12 @@ from api.rest.parameters import (
     Name,
     Owner,
     Since,
+    invalid_cursor,
     read_cursor,
     write_cursor,
 )
 from api.rest.ref_pages import RefPages
-from api.rest.router import RestRouter
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.history import HistoryAnswer
 from node.common.answers.repositories import (
     Listed,
@@ -44,7 +44,7 @@ from node.common.answers.repositories import (
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.config import Config
 from node.protocol.model.ids import RepoId
-from node.protocol.model.names import RepositoryName, check_repo_id
+from node.protocol.model.names import check_repo_id
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.records.access.protection.shown_refs import ShownRefs
@@ -60,50 +60,24 @@ LISTS_MAX = 4
 For a caller with few rights, the node has to scan all repositories."""
 
 
-class RepositoryRoutes:
+class RepositoryRoutes(ServiceRoutes):
+    tag = "repositories"
+
     def __init__(self, service: Service, config: Config) -> None:
-        self._service = service
-        self._config = config
+        super().__init__(service, config)
         self._listing = ConcurrencyLimiter.for_node("lists", at_once=LISTS_MAX, wait_s=LIST_WAIT_S)
         self._ref_pages = RefPages()
-        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
-        self._add_routes()
-
-    def _add_routes(self) -> None:
-        add = self.router.add
-        one = "/repos/{owner}/{repo}"
-        absent = ("bad-name", "repository-absent")
-        position = (VERSION_HEADER, DIGEST_HEADER)
-
-        def read(model: type, *problems: str) -> Responses:
-            headers = {200: (*position, CONSISTENCY_HEADER, "Link")}
-            return documented(
-                {200: model}, (*absent, *problems, *FRESHNESS_PROBLEMS), headers=headers
-            )
-
-        page = documented(
-            {200: RepositoryPage}, READ_PROBLEMS, headers={200: (CONSISTENCY_HEADER, "Link")}
-        )
-        refs = read(RefPage, "repository-incomplete")
-        history = read(HistoryAnswer)
-        paging = ["cursor", "limit"]
-
-        add("GET", "/repos", self.index, "listRepositories", page, query=[*paging, "owner"])
-        add("GET", one, self.show, "showRepository", read(Repository))
-        add("GET", f"{one}/refs", self.refs, "listRefs", refs, query=[*paging, "incomplete"])
-        add("GET", f"{one}/replicas", self.replicas, "listReplicas", read(Replicas))
-        add("GET", f"{one}/sweep", self.show_sweep, "showSweep", read(SweepState))
-        add("GET", f"{one}/history", self.history, "listHistory", history, query=["since", "limit"])
 
     def _shown(self, register: Register) -> str:
         return self._service.access.state.lists.shown(register)
 
-    async def _read(self, request: Request, name: RepositoryName, fresh: Freshness) -> Register:
-        client = client_of(self._service.access, request.state.who, request.scope)
-        return await self._service.reads.read(
-            name, fresh.consistency, fresh.at_least, client=client
-        )
-
+    @route("GET", "/repos", EVERYBODY)  # filtered to the repositories that the caller may read
+    @documented(
+        "listRepositories",
+        {200: RepositoryPage},
+        READ_PROBLEMS,
+        headers=(CONSISTENCY_HEADER, "Link"),
+    )
     async def index(
         self, request: Request, cursor: Cursor = None, limit: Limit = 100, owner: Owner = None
     ) -> Response:
@@ -121,8 +95,7 @@ class RepositoryRoutes:
         shown = [_listed(register) for register in found[:limit]]
         following = write_cursor(found[limit - 1].name.lower()) if len(found) > limit else None
         headers = read_headers(None, Consistency.LOCAL)
-        if following is not None:
-            headers |= link_next(request, cursor=following, limit=limit, owner=owner)
+        headers |= link_to_cursor(request, following, limit=limit, owner=owner)
         return answer(RepositoryPage(repositories=shown, next=following), headers=headers)
 
     async def _readable(self, who: Who, after: str, count: int, prefix: str = "") -> list[Register]:
@@ -149,6 +122,10 @@ class RepositoryRoutes:
             after = page[-1].name.lower()
         return found[:count]
 
+    @route("GET", "/repos/{owner}/{repo}", FETCH)
+    @documented(
+        "showRepository", {200: Repository}, FRESHNESS_PROBLEMS, headers=(*READ_HEADERS, "Link")
+    )
     async def show(self, request: Request, name: Name, fresh: Fresh) -> Response:
         """One repository."""
         register = await self._read(request, name, fresh)
@@ -178,6 +155,13 @@ class RepositoryRoutes:
             shown["withheld"] = {ref: register.refs[ref].oid for ref in withheld}
         return answer(shown, headers=read_headers(register, fresh.consistency))
 
+    @route("GET", "/repos/{owner}/{repo}/refs", FETCH, Served.BY_NEAREST_COPY)
+    @documented(
+        "listRefs",
+        {200: RefPage},
+        ("repository-incomplete", *FRESHNESS_PROBLEMS),
+        headers=(*READ_HEADERS, "Link"),
+    )
     async def refs(
         self,
         request: Request,
@@ -198,10 +182,9 @@ class RepositoryRoutes:
         names = await self._ref_pages.names_after(register, after, limit + 1)
         following = write_cursor(names[limit - 1]) if len(names) > limit else None
         headers = read_headers(register, fresh.consistency)
-        if following is not None:
-            headers |= link_next(
-                request, cursor=following, limit=limit, incomplete="true" if incomplete else None
-            )
+        headers |= link_to_cursor(
+            request, following, limit=limit, incomplete="true" if incomplete else None
+        )
         states = [
             RefState(name=ref, oid=register.refs[ref].oid, peeled=register.refs[ref].peeled)
             for ref in names[:limit]
@@ -215,6 +198,10 @@ class RepositoryRoutes:
         )
         return answer(shown, headers=headers)
 
+    @route("GET", "/repos/{owner}/{repo}/replicas", READ, Served.BY_VOTER)
+    @documented(
+        "listReplicas", {200: Replicas}, FRESHNESS_PROBLEMS, headers=(*READ_HEADERS, "Link")
+    )
     async def replicas(self, request: Request, name: Name, fresh: Fresh) -> Response:
         """Version, digest and state of the repository on every node."""
         register = await self._read(request, name, fresh)
@@ -237,6 +224,8 @@ class RepositoryRoutes:
         )
         return answer(shown, headers=read_headers(register, fresh.consistency))
 
+    @route("GET", "/repos/{owner}/{repo}/sweep", READ, Served.BY_VOTER)
+    @documented("showSweep", {200: SweepState}, FRESHNESS_PROBLEMS, headers=(*READ_HEADERS, "Link"))
     async def show_sweep(self, request: Request, name: Name, fresh: Fresh) -> Response:
         """Show the repository's size, and whether a sweep of unreachable objects is running."""
         register = await self._read(request, name, fresh)
@@ -259,6 +248,10 @@ class RepositoryRoutes:
             shown["large_files_deleted"] = deleted
         return answer(shown, headers=read_headers(register, fresh.consistency))
 
+    @route("GET", "/repos/{owner}/{repo}/history", READ)
+    @documented(
+        "listHistory", {200: HistoryAnswer}, FRESHNESS_PROBLEMS, headers=(*READ_HEADERS, "Link")
+    )
     async def history(
         self,
         request: Request,
@@ -302,6 +295,4 @@ def _check_cursor_key(after: str) -> None:
     try:
         check_repo_id(after)
     except ValueError as error:
-        raise problem(
-            "invalid-request", "The cursor is not valid. Use a cursor from an earlier response."
-        ) from error
+        raise invalid_cursor() from error

@@ -9,27 +9,22 @@ from typing import Annotated, Literal
 import msgspec
 from fastapi import Query, Request, Response
 
-from api.authorization import by, is_admin
-from api.freshness import DIGEST_HEADER, VERSION_HEADER, position_headers
+from api.authorization import ADMIN, ANYBODY, by, is_admin
+from api.freshness import position_headers
 from api.problems import problem
-from api.rest.answers import TaggedRoute, answer, at
+from api.rest.answers import answer, at
 from api.rest.bodies import read_json
 from api.rest.idempotency import Content, KeyMemory, check_outcome
-from api.rest.openapi import BODY_PROBLEMS, WRITE_PROBLEMS, Responses, documented
+from api.rest.openapi import POSITION_HEADERS, described, documented
 from api.rest.outcomes import committed, note, noted, unconfirmed
-from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, KeyHeader, Name, ReuseName, key_of
-from api.rest.router import RestRouter
+from api.rest.parameters import REPO_ID_SCHEMA, KeyHeader, Name, ReuseName, key_of
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
 from node.config import Config
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName
-from node.protocol.model.names import (
-    FULL_NAME_LENGTH_MAX,
-    RESTORE_KEY_PREFIX,
-    RepositoryName,
-    check_writable_ref,
-)
+from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName, check_writable_ref
 from node.protocol.model.object_format import ObjectFormat
 from node.records.access.records import RecordRefused
 from node.records.catalog.repositories import requested_name
@@ -40,16 +35,42 @@ from node.service.repositories.fork import Forked
 Permanent = Annotated[Literal["true", "false"], Query(description="Bypass the trash.")]
 
 
+_RepoId = Annotated[str, described(**REPO_ID_SCHEMA)]
+_Branch = Annotated[str, described(pattern="^refs/heads/.", maxLength=1024)]
+_ObjectFormat = Annotated[str, described(enum=[each.value for each in ObjectFormat])]
+
+
 class CreateRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    repo_id: str
-    head: str | None = None
-    parent: str | None = msgspec.field(default=None, name="from")
-    home: str | None = None
-    object_format: str | None = None
+    repo_id: Annotated[
+        _RepoId,
+        described(
+            "owner/name. Each is a letter or digit and up to 63 letters, digits, '.', "
+            "'_' or '-', without '..', and not ending in .git, .lock or a dot. The name may "
+            "also begin with '.' or '_', and may have 100 characters. "
+            "Names are case-insensitive."
+        ),
+    ]
+    head: Annotated[
+        _Branch | None, described("The default branch. If omitted, it is refs/heads/main.")
+    ] = None
+    parent: Annotated[
+        _RepoId | None,
+        described(
+            "The repository to fork, on which the caller needs write. Cannot be combined with head."
+        ),
+    ] = msgspec.field(default=None, name="from")
+    home: Annotated[
+        str | None,
+        described("The region whose nodes vote on it. Default: the cluster's home region."),
+    ] = None
+    object_format: Annotated[
+        _ObjectFormat | None,
+        described("The hash function that names its objects. If omitted, the first push decides."),
+    ] = None
 
 
 class EditRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    head: str
+    head: Annotated[_Branch, described("The new default branch.")]
 
 
 COMMIT_ID = "[0-9a-fA-F]{7,64}"
@@ -58,160 +79,51 @@ _Commit = Annotated[str, msgspec.Meta(pattern=f"^{COMMIT_ID}$")]
 
 
 class SweepRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    now: bool = False
-    commits: Annotated[tuple[_Commit, ...], msgspec.Meta(max_length=COMMITS_MAX)] = ()
-    delete_orphans: bool | msgspec.UnsetType = msgspec.UNSET
+    now: Annotated[
+        bool, described("Keep only what refs reach now, not what they reached within sweep_days.")
+    ] = False
+    commits: Annotated[
+        tuple[_Commit, ...],
+        msgspec.Meta(max_length=COMMITS_MAX),
+        described(
+            "Commits with a leaked secret. Pull requests give up these commits and their "
+            "descendants. Implies now, and is refused while a ref reaches one of them."
+        ),
+    ] = ()
+    delete_orphans: Annotated[
+        bool,
+        described(
+            "Also delete the large files to which the repository has no pointer, "
+            "although other repositories may use them through lfs.url. "
+            "The default is false."
+        ),
+    ] = False
 
 
-CREATE_BODY = {
-    "title": "CreateRepository",
-    "type": "object",
-    "additionalProperties": False,
-    "required": ["repo_id"],
-    "properties": {
-        "repo_id": {
-            "type": "string",
-            "pattern": REPO_ID_PATTERN,
-            "not": REPO_ID_NOT,
-            "maxLength": FULL_NAME_LENGTH_MAX,
-            "description": (
-                "owner/name. Each is a letter or digit and up to 63 letters, digits, '.', "
-                "'_' or '-', without '..', and not ending in .git, .lock or a dot. The name may "
-                "also begin with '.' or '_', and may have 100 characters. "
-                "Names are case-insensitive."
-            ),
-        },
-        "head": {
-            "anyOf": [
-                {"type": "string", "pattern": "^refs/heads/.", "maxLength": 1024},
-                {"type": "null"},
-            ],
-            "description": "The default branch. If omitted, it is refs/heads/main.",
-        },
-        "object_format": {
-            "anyOf": [
-                {"type": "string", "enum": [each.value for each in ObjectFormat]},
-                {"type": "null"},
-            ],
-            "description": (
-                "The hash function that names its objects. If omitted, the first push decides."
-            ),
-        },
-        "from": {
-            "anyOf": [
-                {
-                    "type": "string",
-                    "pattern": REPO_ID_PATTERN,
-                    "not": REPO_ID_NOT,
-                    "maxLength": FULL_NAME_LENGTH_MAX,
-                },
-                {"type": "null"},
-            ],
-            "description": (
-                "The repository to fork, on which the caller needs write. "
-                "Cannot be combined with head."
-            ),
-        },
-    },
-    "example": {"repo_id": "alice/project"},
-}
+class RepositoryWriteRoutes(ServiceRoutes):
+    tag = "repositories"
 
-EDIT_BODY = {
-    "title": "EditRepository",
-    "type": "object",
-    "additionalProperties": False,
-    "required": ["head"],
-    "properties": {
-        "head": {
-            "type": "string",
-            "pattern": "^refs/heads/.",
-            "maxLength": 1024,
-            "description": "The new default branch.",
-        }
-    },
-    "example": {"head": "refs/heads/develop"},
-}
-
-SWEEP_BODY = {
-    "title": "SweepRepository",
-    "type": "object",
-    "additionalProperties": False,
-    "properties": {
-        "now": {
-            "type": "boolean",
-            "description": (
-                "Keep only what refs reach now, not what they reached within sweep_days."
-            ),
-        },
-        "commits": {
-            "type": "array",
-            "items": {"type": "string", "pattern": f"^{COMMIT_ID}$"},
-            "maxItems": COMMITS_MAX,
-            "description": (
-                "Commits with a leaked secret. Pull requests give up these commits and their "
-                "descendants. Implies now, and is refused while a ref reaches one of them."
-            ),
-        },
-        "delete_orphans": {
-            "type": "boolean",
-            "description": (
-                "Also delete the large files to which the repository has no pointer, "
-                "although other repositories may use them through lfs.url. "
-                "The default is false."
-            ),
-        },
-    },
-    "example": {"now": False},
-}
-
-
-class RepositoryWriteRoutes:
     def __init__(self, service: Service, config: Config) -> None:
-        self._service = service
-        self._config = config
+        super().__init__(service, config)
         self._keys = KeyMemory()
-        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
-        self._add_routes()
 
-    def _add_routes(self) -> None:
-        add = self.router.add
-        one = "/repos/{owner}/{repo}"
-        absent = ("bad-name", "repository-absent")
-        position = (VERSION_HEADER, DIGEST_HEADER)
-
-        def write(model: type, *problems: str, status: int = 200) -> Responses:
-            return documented(
-                {status: model, 202: Unsettled},
-                (*problems, *WRITE_PROBLEMS),
-                headers={status: position},
-            )
-
-        refusals = (
+    @route("POST", "/repos", ANYBODY)  # rights depend on the owner and any fork parent in the body
+    @documented(
+        "createRepository",
+        {201: Created, 202: Unsettled},
+        (
             "bad-name",
             "name-used",
             "repository-exists",
             "repository-absent",
             "repository-incomplete",
             "quota-exceeded",
-        )
-        created = write(Created, *refusals, "read-unavailable", *BODY_PROBLEMS, status=201)
-        deleted = write(Deleted, *absent, "key-reused")
-        edited = write(Edited, *absent, "read-unavailable", *BODY_PROBLEMS)
-        marked = write(Marked, *absent, "read-unavailable", *BODY_PROBLEMS)
-
-        add(
-            "POST",
-            "/repos",
-            self.create,
-            "createRepository",
-            created,
-            query=["reuse_name"],
-            body=CREATE_BODY,
-        )
-        add("DELETE", one, self.delete, "deleteRepository", deleted, query=["permanent"])
-        add("PATCH", one, self.edit, "editRepository", edited, body=EDIT_BODY)
-        add("POST", f"{one}/sweep", self.sweep, "sweepRepository", marked, body=SWEEP_BODY)
-
+            "read-unavailable",
+        ),
+        headers=POSITION_HEADERS,
+        body=CreateRepository,
+        example={"repo_id": "alice/project"},
+    )
     async def create(
         self, request: Request, idempotency_key: KeyHeader = None, reuse_name: ReuseName = False
     ) -> Response:
@@ -277,6 +189,13 @@ class RepositoryWriteRoutes:
                     repo_id=str(name),
                 )
 
+    @route("DELETE", "/repos/{owner}/{repo}", ADMIN)
+    @documented(
+        "deleteRepository",
+        {200: Deleted, 202: Unsettled},
+        ("key-reused",),
+        headers=POSITION_HEADERS,
+    )
     async def delete(
         self,
         request: Request,
@@ -312,6 +231,15 @@ class RepositoryWriteRoutes:
             case OutcomeKind.REJECTED:
                 raise problem("repository-absent", repo_id=str(name))
 
+    @route("PATCH", "/repos/{owner}/{repo}", ADMIN)
+    @documented(
+        "editRepository",
+        {200: Edited, 202: Unsettled},
+        ("read-unavailable",),
+        headers=POSITION_HEADERS,
+        body=EditRepository,
+        example={"head": "refs/heads/develop"},
+    )
     async def edit(self, request: Request, name: Name) -> Response:
         """Change the default branch. Rights and all other settings are at ``/access``."""
         asked = await read_json(request, EditRepository, self._config)
@@ -327,16 +255,24 @@ class RepositoryWriteRoutes:
             case OutcomeKind.REJECTED:
                 raise problem("invalid-request", f"{name} was not changed: {outcome.reason}.")
 
+    @route("POST", "/repos/{owner}/{repo}/sweep", ADMIN)
+    @documented(
+        "sweepRepository",
+        {200: Marked, 202: Unsettled},
+        ("read-unavailable",),
+        headers=POSITION_HEADERS,
+        body=SweepRepository,
+        example={"now": False},
+    )
     async def sweep(self, request: Request, name: Name) -> Response:
         """Start removing unreachable objects. Pushes continue meanwhile.
         ``GET`` on this path shows whether it has finished."""
         asked = await read_json(request, SweepRepository, self._config)
-        orphans = asked.delete_orphans is True
         outcome = await self._service.sweeps.start(
             name,
             by=by(request),
             now=asked.now or bool(asked.commits),
-            orphans=orphans,
+            orphans=asked.delete_orphans,
             commits=asked.commits,
         )
         note(request, outcome)

@@ -6,19 +6,18 @@ from typing import Annotated
 import msgspec
 from fastapi import Query, Request, Response
 
-from api.authorization import client_of
+from api.authorization import REPORT
 from api.problems import problem
 from api.rest.access import BeforeTime, FromTime
-from api.rest.answers import TaggedRoute, answer, at, link_next, time_text
+from api.rest.answers import answer, at, link_next, time_text
 from api.rest.openapi import READ_PROBLEMS, documented
-from api.rest.parameters import Cursor, Name, read_cursor, write_cursor
-from api.rest.router import RestRouter
+from api.rest.parameters import Cursor, Name, invalid_cursor, read_cursor, write_cursor
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.reviews import MergedPaths, MergedStatus, ReviewRow, ReviewRows
 from node.common.period import Period
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.times import END_MS
 from node.records.pulls.records import Pull
-from node.service.facade import Service
 from node.service.pulls import report
 from node.service.pulls.reads import tip_of
 from node.service.read.reads import Consistency
@@ -29,23 +28,11 @@ Branch = Annotated[
 ]
 
 
-class ReviewRoutes:
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
-        self.router.add(
-            "GET",
-            "/repos/{owner}/{repo}/reviews",
-            self.show,
-            "listReviews",
-            documented(
-                {200: ReviewRows},
-                ("bad-name", "repository-absent", *READ_PROBLEMS),
-                headers={200: ("Link",)},
-            ),
-            query=["branch", "from", "before", "cursor"],
-        )
+class ReviewRoutes(ServiceRoutes):
+    tag = "repositories"
 
+    @route("GET", "/repos/{owner}/{repo}/reviews", REPORT)
+    @documented("listReviews", {200: ReviewRows}, READ_PROBLEMS, headers=("Link",))
     async def show(
         self,
         request: Request,
@@ -62,7 +49,7 @@ class ReviewRoutes:
             raise problem("invalid-request", "from must be earlier than before.")
         position = _position(cursor)
         access = self._service.access
-        client = client_of(access, request.state.who, request.scope)
+        client = self._client(request)
         register = await self._service.reads.read(name, Consistency.LINEARIZABLE, client=client)
         branch = (branch or register.head).removeprefix("refs/heads/")
         asked = report.Question(register, branch, period, client, access.now)
@@ -88,8 +75,7 @@ def _position(cursor: str | None) -> report.Cursor | None:
     try:
         return msgspec.json.decode(read_cursor(cursor), type=report.Cursor)
     except msgspec.DecodeError as error:
-        detail = "The cursor is not valid. Use a cursor from an earlier response."
-        raise problem("invalid-request", detail) from error
+        raise invalid_cursor() from error
 
 
 def shown_row(row: report.Row) -> ReviewRow:

@@ -5,19 +5,13 @@ from typing import Annotated
 
 from fastapi import Path, Query, Request, Response
 
-from api.authorization import by, is_admin
-from api.freshness import (
-    CONSISTENCY_HEADER,
-    DIGEST_HEADER,
-    VERSION_HEADER,
-    VERSION_MAX,
-    position_headers,
-)
+from api.authorization import ANYBODY, by, is_admin
+from api.freshness import CONSISTENCY_HEADER, VERSION_MAX, position_headers
 from api.problems import problem, shown_code
-from api.rest.answers import TaggedRoute, answer, at
-from api.rest.openapi import FRESHNESS_PROBLEMS, documented
+from api.rest.answers import answer, at
+from api.rest.openapi import FRESHNESS_PROBLEMS, READ_HEADERS, documented
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, TXN_PATTERN
-from api.rest.router import RestRouter
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.history import Rejection, TransactionState
 from node.common.answers.outcomes import TimedVote
 from node.common.ports.errors import AccessRefused
@@ -51,23 +45,16 @@ BaseQuery = Annotated[
 ]
 
 
-class TransactionRoutes:
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self.router = RestRouter(tags=["transactions"], route_class=TaggedRoute)
-        self.router.add(
-            "GET",
-            "/transactions/{transaction_id}",
-            self.show,
-            "showTransaction",
-            documented(
-                {200: TransactionState},
-                ("bad-name", "invalid-request", "transaction-absent", *FRESHNESS_PROBLEMS),
-                headers={200: (CONSISTENCY_HEADER, VERSION_HEADER, DIGEST_HEADER)},
-            ),
-            query=["repo", "base"],
-        )
+class TransactionRoutes(ServiceRoutes):
+    tag = "transactions"
 
+    @route("GET", "/transactions/{transaction_id}", ANYBODY)  # rights depend on its repository
+    @documented(
+        "showTransaction",
+        {200: TransactionState},
+        ("bad-name", "transaction-absent", *FRESHNESS_PROBLEMS),
+        headers=READ_HEADERS,
+    )
     async def show(
         self,
         request: Request,

@@ -3,26 +3,19 @@ Any node can answer without forwarding."""
 
 from fastapi import Response
 
-from api.rest.answers import TaggedRoute, answer
+from api.authorization import READ, Served
+from api.rest.answers import answer
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name
-from api.rest.router import RestRouter
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.repositories import Voters
-from node.service.facade import Service
 
 
-class VoterRoutes:
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
-        self.router.add(
-            "GET",
-            "/repos/{owner}/{repo}/voters",
-            self.show,
-            "showVoters",
-            documented({200: Voters}, ("bad-name", "repository-absent", *READ_PROBLEMS)),
-        )
+class VoterRoutes(ServiceRoutes):
+    tag = "repositories"
 
+    @route("GET", "/repos/{owner}/{repo}/voters", READ, Served.WITHOUT_COPY)
+    @documented("showVoters", {200: Voters}, READ_PROBLEMS)
     async def show(self, name: Name) -> Response:
         """List the repository's voters, and the target nodes of any move in progress."""
         location, target, read_replicas = await self._service.directory.where(name)

@@ -6,6 +6,7 @@ from typing import Any
 from fastapi import FastAPI
 
 from api.app import create_app
+from api.authorization import Needs
 from api.git.smart_http import SmartHttp
 from node.cluster.peers.partition import Isolation
 from node.protocol.model.names import RepositoryName
@@ -231,3 +232,11 @@ def app_of(service: FakeService, folder: Path) -> FastAPI:
         exchange_keys=anything,  # type: ignore[arg-type]
         isolation=Isolation(),
     )
+
+
+def declared_needs() -> dict[tuple[str, str], Needs]:
+    """Returns the right that each native route declares, including the optional routes."""
+    part: Any = object()
+    app = create_app(None, None, integrity=part, rejoins=part, exchange_keys=part, isolation=part)
+    declarations = [route.declaration for router in app.state.routers for route in router.routes]
+    return {(each.method, each.path): each.needs for each in declarations}

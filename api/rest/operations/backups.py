@@ -8,22 +8,20 @@ No answer contains a schedule's secrets.
 from collections.abc import Awaitable
 
 import msgspec
-from fastapi import APIRouter, Depends, Request, Response
+from fastapi import Request, Response
 
+from api.authorization import CLUSTER_ADMIN, OPERATOR
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import read_json
-from api.rest.parameters import only
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.backups import ScheduledBackups
 from node.common.crypto.keys import KeyRefused
-from node.config import Config
 from node.protocol.model.names import check_node_id
 from node.records.access.basis import BasisChanged
 from node.records.access.records import RecordRefused
 from node.records.catalog.backup_schedules import BUCKET_KEY, Plan, folder_key
-from node.service.facade import Service
 
-PATH = "/-/backup-schedules"
 BODY_BYTES_MAX = 128 * 1024
 """A restored schedule comes with up to five sets of secrets, and each may have a private CA."""
 
@@ -45,26 +43,14 @@ class _NewSchedule(msgspec.Struct, forbid_unknown_fields=True):
     """If the change would delete more backups than this, the status is 409."""
 
 
-class BackupRoutes:
+class BackupRoutes(ServiceRoutes):
     """The parameter ``node`` selects that node's folder instead of the bucket."""
 
-    def __init__(self, service: Service, config: Config) -> None:
-        self._service = service
-        self._config = config
-        self.router = APIRouter(include_in_schema=False)
-        for method, path, endpoint, parameters in (
-            ("GET", PATH, self.show, ()),
-            ("PUT", PATH, self.set, ()),
-            ("DELETE", PATH, self.remove, ("node",)),
-            ("POST", f"{PATH}/runs", self.request_run, ("node",)),
-        ):
-            self.router.add_api_route(
-                path, endpoint, methods=[method], dependencies=[Depends(only(*parameters))]
-            )
-
+    @route("GET", "/-/backup-schedules", CLUSTER_ADMIN)
     async def show(self) -> Response:
         return await self._after(self._service.backups.refresh())
 
+    @route("PUT", "/-/backup-schedules", OPERATOR)
     async def set(self, request: Request) -> Response:
         new = await read_json(request, _NewSchedule, self._config, BODY_BYTES_MAX)
         backups = self._service.backups
@@ -86,9 +72,11 @@ class BackupRoutes:
             raise problem("conflict", f"Nothing was changed: {failure}.")
         await backups.set(actor, new.plan, new.secrets, is_empty=new.is_empty, basis=new.basis)
 
+    @route("DELETE", "/-/backup-schedules", OPERATOR)
     async def remove(self, request: Request, node: str = "") -> Response:
         return await self._after(self._service.backups.remove(request.state.who.name, _key(node)))
 
+    @route("POST", "/-/backup-schedules/runs", OPERATOR)
     async def request_run(self, request: Request, node: str = "") -> Response:
         return await self._after(
             self._service.backups.request_run(request.state.who.name, _key(node))

@@ -3,28 +3,19 @@ It is not public, so the OpenAPI document omits it."""
 
 import re
 
-from fastapi import APIRouter, Depends, Request, Response
+from fastapi import Request, Response
 
+from api.authorization import CLUSTER_ADMIN
 from api.problems import problem
 from api.rest.answers import answer
-from api.rest.parameters import only
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.recovery import UnneededFile, UnneededFiles
 from node.common.ports.errors import BucketFailed, FileRefused
-from node.service.facade import Service
 
 
-class BucketRoutes:
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self.router = APIRouter(include_in_schema=False)
-        for method in ("GET", "DELETE"):
-            self.router.add_api_route(
-                "/-/bucket/unneeded/{prefix}",
-                self.unneeded,
-                methods=[method],
-                dependencies=[Depends(only())],
-            )
-
+class BucketRoutes(ServiceRoutes):
+    @route("GET", "/-/bucket/unneeded/{prefix}", CLUSTER_ADMIN)
+    @route("DELETE", "/-/bucket/unneeded/{prefix}", CLUSTER_ADMIN)
     async def unneeded(self, request: Request, prefix: str) -> Response:
         """Lists or deletes the bucket's unused files.
         Only file names starting with ``prefix`` (two hex digits) are checked."""

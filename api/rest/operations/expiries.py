@@ -1,22 +1,18 @@
 """``/-/expiring``: the tokens and keys that are in use on this node and expire soon.
 It serves ``doctor``, and is not part of the documented API."""
 
-from fastapi import APIRouter, Depends, Response
+from fastapi import Response
 
+from api.authorization import CLUSTER_ADMIN
 from api.rest.answers import answer
-from api.rest.parameters import only
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.expiries import ExpiringCredential, ExpiringCredentials
 from node.records.access.credentials.expiry import renewal
 from node.service.access.expiries import Expiring
-from node.service.facade import Service
 
 
-class ExpiryRoutes:
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self.router = APIRouter(include_in_schema=False, dependencies=[Depends(only())])
-        self.router.add_api_route("/-/expiring", self.show, methods=["GET"])
-
+class ExpiryRoutes(ServiceRoutes):
+    @route("GET", "/-/expiring", CLUSTER_ADMIN)
     async def show(self) -> Response:
         # Refresh if possible; without a majority, local records are still useful.
         await self._service.access.try_refresh()

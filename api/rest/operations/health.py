@@ -12,12 +12,12 @@ from typing import Annotated, Any, Literal
 
 from fastapi import Query, Request, Response
 
-from api.authorization import by, sees_all
+from api.authorization import EVERYBODY, by, sees_all
 from api.git.problems import GIT_KINDS
 from api.problems import KINDS, problem, shown_code
 from api.rest.answers import answer, at, time_text
-from api.rest.openapi import COMMON_PROBLEMS, documented
-from api.rest.router import RestRouter
+from api.rest.openapi import documented
+from api.rest.router import Routes, route
 from node.common.answers.nodes import (
     Alive,
     Broker,
@@ -48,30 +48,16 @@ Role = Annotated[
 ]
 
 
-class HealthRoutes:
+class HealthRoutes(Routes):
+    tag = "health"
+    has_etags = False
+
     def __init__(self, service: Service, sampler: Sampler) -> None:
         self._service = service
         self._sampler = sampler
-        self.router = RestRouter(tags=["health"])
-        add = self.router.add
-        add("GET", "/health", self.health, "health", documented({200: Health}, COMMON_PROBLEMS))
-        add("GET", "/livez", self.livez, "livez", documented({200: Alive}, COMMON_PROBLEMS))
-        add(
-            "GET",
-            "/readyz",
-            self.readyz,
-            "readyz",
-            documented({200: Ready}, ("not-ready", "access-unknown", *COMMON_PROBLEMS)),
-            query=["role"],
-        )
-        add(
-            "GET",
-            "/problems/{slug}",
-            self.explain,
-            "explainProblem",
-            documented({200: ProblemKind}, ("no-such-path", *COMMON_PROBLEMS)),
-        )
 
+    @route("GET", "/health", EVERYBODY)  # admins get a more detailed report
+    @documented("health", {200: Health})
     async def health(self, request: Request) -> Response:
         """This node's view of itself, its peers and its broker."""
         state = self._service.status.state()
@@ -79,10 +65,14 @@ class HealthRoutes:
             return answer(_pulse(state))
         return answer(health_of(self._service, state, self._sampler.last))
 
+    @route("GET", "/livez", EVERYBODY)
+    @documented("livez", {200: Alive})
     async def livez(self) -> Response:
         """Check that the process is responding."""
         return answer(Alive(status="alive"))
 
+    @route("GET", "/readyz", EVERYBODY)
+    @documented("readyz", {200: Ready}, ("not-ready",))
     async def readyz(self, request: Request, role: Role = "read") -> Response:
         """Check that this node serves reads.
         With ``role=write``, also check that a write quorum is reachable."""
@@ -113,6 +103,8 @@ class HealthRoutes:
             **code,
         )
 
+    @route("GET", "/problems/{slug}", EVERYBODY)
+    @documented("explainProblem", {200: ProblemKind}, ("no-such-path",))
     async def explain(self, slug: Annotated[str, "one of the problem types"]) -> Response:
         """What a problem type means."""
         kind = KINDS.get(slug) or GIT_KINDS.get(slug)

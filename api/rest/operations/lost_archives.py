@@ -3,27 +3,22 @@ It is not public, so the OpenAPI document omits it."""
 
 from collections.abc import Iterable
 
-from fastapi import APIRouter, Depends, Request, Response
+from fastapi import Request, Response
 
-from api.authorization import by
+from api.authorization import CLUSTER_ADMIN, OPERATOR, by
 from api.rest.answers import answer
-from api.rest.parameters import only
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.lost_archives import LostArchive, LostArchives
 from node.protocol.model.ids import Digest
 from node.service.archives.repair import Loss
-from node.service.facade import Service
 
 
-class LostArchiveRoutes:
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self.router = APIRouter(include_in_schema=False, dependencies=[Depends(only())])
-        self.router.add_api_route("/-/lost-archives", self.show, methods=["GET"])
-        self.router.add_api_route("/-/lost-archives/{sha256}", self.accept, methods=["DELETE"])
-
+class LostArchiveRoutes(ServiceRoutes):
+    @route("GET", "/-/lost-archives", CLUSTER_ADMIN)
     async def show(self) -> Response:
         return _answer(await self._service.archive_repair.losses())
 
+    @route("DELETE", "/-/lost-archives/{sha256}", OPERATOR)
     async def accept(self, request: Request, sha256: str) -> Response:
         """Answers with the accepted loss, or with none if there was nothing to accept."""
         loss = await self._service.archive_repair.accept(Digest(sha256), by=by(request))

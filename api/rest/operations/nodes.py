@@ -2,22 +2,22 @@
 Only operators may change it, as a new node's key grants operator rights."""
 
 from base64 import b64encode
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 import msgspec
 from fastapi import Path, Request, Response
 
+from api.authorization import CLUSTER_ADMIN, EVERYBODY, OPERATOR
 from api.problems import code_field, problem, shown_code
 from api.rest.answers import answer, at
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
-from api.rest.router import RestRouter
+from api.rest.openapi import documented
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.members import ListedNode, ListedNodes, NodeInvitation, NodeWelcome
 from node.common.crypto.invitations import JoinRequest
 from node.common.crypto.keys import KeyRefused
-from node.config import Config
 from node.protocol.model.names import check_node_id
 from node.protocol.model.reasons import code_of
 from node.records.access.records import RecordRefused
@@ -30,9 +30,7 @@ from node.service.cluster.nodes import (
     NodeUpdate,
     PlacementUpdate,
 )
-from node.service.facade import Service
 
-PATH = "/-/nodes"
 BODY_BYTES_MAX = 2048
 
 NodeName = Annotated[str, Path(description="The node's id.", examples=["node-4"])]
@@ -87,76 +85,35 @@ class SetPlacement(msgspec.Struct, forbid_unknown_fields=True):
 
 _NEW = {"node_id": "node-4", "url": "https://git4.example.org", "zone": "b"}
 _KEY = "11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo="
-_EXAMPLES: dict[type, dict[str, Any]] = {
-    InviteNode: _NEW,
-    AddNode: {**_NEW, "public_key": _KEY},
-    UpdateNode: {"draining": True},
-    ReplaceNode: {"accept_loss_from": ["node-1"]},
-    SetPlacement: {"replicas": 3},
-    JoinRequest: {
-        "node_id": "node-4",
-        "public_key": _KEY,
-        "supported_level": 2,
-        "at_ms": 1795395723000,
-        "signature": "c2ln",
-    },
+_CHANGE_PROBLEMS = ("node-absent", "node-change-refused", "bad-name", "read-unavailable")
+_JOIN_EXAMPLE = {
+    "node_id": "node-4",
+    "public_key": _KEY,
+    "supported_level": 2,
+    "at_ms": 1795395723000,
+    "signature": "c2ln",
 }
 
 
-class NodeRoutes:
-    def __init__(self, service: Service, config: Config) -> None:
-        self._service = service
-        self._config = config
-        self.router = RestRouter(tags=["nodes"])
-        self._route("GET", PATH, "listNodes", self.show, {200: ListedNodes})
-        self._route("POST", PATH, "addNode", self.add, {202: ListedNodes}, AddNode)
-        self._route(
-            "PATCH", PATH, "setPlacement", self.set_placement, {200: ListedNodes}, SetPlacement
-        )
-        self._route(
-            "PATCH", f"{PATH}/{{node}}", "updateNode", self.update, {200: ListedNodes}, UpdateNode
-        )
-        self._route("DELETE", f"{PATH}/{{node}}", "removeNode", self.remove, {200: ListedNodes})
-        self._route(
-            "POST",
-            f"{PATH}/{{node}}/replacement",
-            "replaceNode",
-            self.replace,
-            {201: NodeInvitation},
-            ReplaceNode,
-        )
-        self._route(
-            "POST", "/-/invitations", "inviteNode", self.invite, {201: NodeInvitation}, InviteNode
-        )
-        self._route("POST", "/-/join", "joinCluster", self.join, {200: NodeWelcome}, JoinRequest)
+class NodeRoutes(ServiceRoutes):
+    tag = "nodes"
+    has_etags = False
 
-    def _route(
-        self,
-        method: str,
-        path: str,
-        operation: str,
-        handler: Callable[..., Any],
-        models: dict[int, type],
-        body: type | None = None,
-    ) -> None:
-        slugs = [*COMMON_PROBLEMS]
-        schema = None
-        if method != "GET":
-            slugs += ["node-absent", "node-change-refused", "bad-name", "read-unavailable"]
-        if body is UpdateNode:
-            slugs += ["address-not-recorded"]
-        if body is not None:
-            slugs += BODY_PROBLEMS
-            schema = msgspec.json.schema(body)["$defs"][body.__name__] | {
-                "example": _EXAMPLES[body]
-            }
-        self.router.add(method, path, handler, operation, documented(models, slugs), body=schema)
-
+    @route("GET", "/-/nodes", CLUSTER_ADMIN)
+    @documented("listNodes", {200: ListedNodes})
     async def show(self) -> Response:
         """List the members, each with its reported state and the progress of its repository
         moves."""
         return await self._listed()
 
+    @route("POST", "/-/nodes", OPERATOR)
+    @documented(
+        "addNode",
+        {202: ListedNodes},
+        _CHANGE_PROBLEMS,
+        body=AddNode,
+        example={**_NEW, "public_key": _KEY},
+    )
     async def add(self, request: Request) -> Response:
         """Add a node that is running with an empty data directory and `existing_cluster = true`.
         The node becomes active once the other nodes reach it. Safe to repeat."""
@@ -170,6 +127,10 @@ class NodeRoutes:
             )
         return await self._listed(202)
 
+    @route("POST", "/-/invitations", OPERATOR)
+    @documented(
+        "inviteNode", {201: NodeInvitation}, _CHANGE_PROBLEMS, body=InviteNode, example=_NEW
+    )
     async def invite(self, request: Request) -> Response:
         """Create an invitation for `gitquorum node join`.
         Any earlier invitation for the same name is replaced."""
@@ -186,6 +147,14 @@ class NodeRoutes:
             201,
         )
 
+    @route("POST", "/-/nodes/{node}/replacement", OPERATOR)
+    @documented(
+        "replaceNode",
+        {201: NodeInvitation},
+        _CHANGE_PROBLEMS,
+        body=ReplaceNode,
+        example={"accept_loss_from": ["node-1"]},
+    )
     async def replace(self, request: Request, node: NodeName) -> Response:
         """Create an invitation for a machine that takes over the name and address of a lost node.
         Redeeming it retires that node's key. It is valid only at this node, until that restarts or
@@ -198,6 +167,10 @@ class NodeRoutes:
             NodeInvitation(node_id=name, invitation=text, expires_at=at(1000 * expires_at_s)), 201
         )
 
+    @route("POST", "/-/join", EVERYBODY)  # the body's signature proves that the sender was invited
+    @documented(
+        "joinCluster", {200: NodeWelcome}, _CHANGE_PROBLEMS, body=JoinRequest, example=_JOIN_EXAMPLE
+    )
     async def join(self, request: Request) -> Response:
         """Redeem an invitation, as `gitquorum node join` does.
         The request's signature takes the place of a token."""
@@ -207,6 +180,14 @@ class NodeRoutes:
                 NodeWelcome(sealed=b64encode(await self._service.nodes.join(body)).decode())
             )
 
+    @route("PATCH", "/-/nodes/{node}", OPERATOR)
+    @documented(
+        "updateNode",
+        {200: ListedNodes},
+        ("address-not-recorded", *_CHANGE_PROBLEMS),
+        body=UpdateNode,
+        example={"draining": True},
+    )
     async def update(self, request: Request, node: NodeName) -> Response:
         """Change a node, or start or stop draining it.
         The node must already be using any new address or key."""
@@ -218,6 +199,8 @@ class NodeRoutes:
             await self._service.nodes.update(request.state.who.name, check_node_id(node), update)
         return await self._listed()
 
+    @route("DELETE", "/-/nodes/{node}", OPERATOR)
+    @documented("removeNode", {200: ListedNodes}, _CHANGE_PROBLEMS)
     async def remove(self, request: Request, node: NodeName) -> Response:
         """Remove a node and retire its keys, or revoke an invitation.
         The node must not be a voter of any repository."""
@@ -225,6 +208,14 @@ class NodeRoutes:
             await self._service.nodes.remove(request.state.who.name, check_node_id(node))
         return await self._listed()
 
+    @route("PATCH", "/-/nodes", OPERATOR)
+    @documented(
+        "setPlacement",
+        {200: ListedNodes},
+        _CHANGE_PROBLEMS,
+        body=SetPlacement,
+        example={"replicas": 3},
+    )
     async def set_placement(self, request: Request) -> Response:
         """Set the number of voters per repository, the number of copies in each other region, and
         the home region."""

@@ -7,19 +7,18 @@ public API.
 """
 
 import msgspec
-from fastapi import Depends, Request, Response
+from fastapi import Request, Response
 
+from api.authorization import CLUSTER_ADMIN, OPERATOR
 from api.problems import problem
-from api.rest.answers import answer
+from api.rest.answers import answer, struct_answer
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
-from api.rest.parameters import Name, only
-from api.rest.router import RestRouter
+from api.rest.openapi import documented
+from api.rest.parameters import Name
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.recovery import Recovered
-from node.config import Config
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName
-from node.service.facade import Service
 from node.service.quorum_loss.reports import RecoveryRefused, RecoveryReport
 
 BODY_BYTES_MAX = 1024
@@ -34,45 +33,31 @@ class Recover(msgspec.Struct, forbid_unknown_fields=True):
     by_id: bool = False
 
 
-class RecoveryRoutes:
-    def __init__(self, service: Service, config: Config) -> None:
-        self._service = service
-        self._config = config
-        self.router = RestRouter(tags=["nodes"])
-        problems = (
-            *COMMON_PROBLEMS,
-            *BODY_PROBLEMS,
-            "bad-name",
-            "repository-absent",
-            "recovery-refused",
-            "read-unavailable",
-        )
-        self.router.add(
-            "POST",
-            "/-/recover",
-            self.recover,
-            "recoverRepository",
-            documented({200: Recovered}, problems),
-            body=msgspec.json.schema(Recover)["$defs"]["Recover"]
-            | {"example": {"repo_id": "alice/project"}},
-        )
-        for path, endpoint, parameters in (
-            ("/-/stranded", self.stranded, ("after", "voter")),
-            ("/-/stored/{owner}/{repo}", self.stored, ()),
-        ):
-            self.router.add_api_route(
-                path, endpoint, dependencies=[Depends(only(*parameters))], include_in_schema=False
-            )
+class RecoveryRoutes(ServiceRoutes):
+    tag = "nodes"
+    has_etags = False
 
+    @route("GET", "/-/stranded", CLUSTER_ADMIN)
     async def stranded(self, after: str = "", voter: str = "") -> Response:
         """Returns a page of the repositories that have lost their majority, or that have ``voter``
         as one of their voters."""
-        return _json(await self._service.recovery.stranded(after, voter=NodeId(voter) or None))
+        return struct_answer(
+            await self._service.recovery.stranded(after, voter=NodeId(voter) or None)
+        )
 
+    @route("GET", "/-/stored/{owner}/{repo}", CLUSTER_ADMIN)
     async def stored(self, name: Name) -> Response:
         """The voters and copies of the repository with this ID."""
-        return _json(await self._service.recovery.stored(name.key))
+        return struct_answer(await self._service.recovery.stored(name.key))
 
+    @route("POST", "/-/recover", OPERATOR)
+    @documented(
+        "recoverRepository",
+        {200: Recovered},
+        ("bad-name", "repository-absent", "recovery-refused", "read-unavailable"),
+        body=Recover,
+        example={"repo_id": "alice/project"},
+    )
     async def recover(self, request: Request) -> Response:
         """Recover a repository from this node's copy, after a majority of its voters is permanently
         lost. Repeat the request while the response's state is `copying`."""
@@ -102,12 +87,4 @@ def _recovered(report: RecoveryReport) -> Recovered:
         kept_in=report.kept_in,
         old_copies=list(report.old_copies),
         unusable_copies=list(report.unusable_copies),
-    )
-
-
-def _json(value: object) -> Response:
-    return Response(
-        msgspec.json.encode(value),
-        headers={"Cache-Control": "no-store"},
-        media_type="application/json",
     )

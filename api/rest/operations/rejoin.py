@@ -9,11 +9,13 @@ from ipaddress import ip_address
 from typing import Annotated
 
 import msgspec
-from fastapi import APIRouter, Request, Response
+from fastapi import Request, Response
 
+from api.authorization import OPERATOR
 from api.problems import problem
 from api.rest.answers import plain_answer
 from api.rest.bodies import read_json
+from api.rest.router import Routes, route
 from node.cluster.membership.membership import Membership
 from node.common.answers.recovery import RejoinPlan
 from node.common.ports.errors import RejoinRefused
@@ -29,13 +31,12 @@ class _RejoinBody(msgspec.Struct, forbid_unknown_fields=True):
     dry_run: bool = True
 
 
-class RejoinRoutes:
+class RejoinRoutes(Routes):
     def __init__(self, rejoins: Membership, config: Config) -> None:
         self._rejoins = rejoins
         self._config = config
-        self.router = APIRouter(include_in_schema=False)
-        self.router.add_api_route("/rejoin", self.begin, methods=["POST"])
 
+    @route("POST", "/rejoin", OPERATOR)
     async def begin(self, request: Request) -> Response:
         """Returns the rejoin plan.
         Answers 202 if the rejoin has started, and 409 with a reason if it is not allowed."""

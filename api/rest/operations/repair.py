@@ -6,27 +6,24 @@ them. The repository in the URL is looked up by its current name first, and then
 ``?id``, it is looked up only by ID.
 """
 
-from fastapi import APIRouter, Depends, Response
+from fastapi import Response
 
+from api.authorization import CLUSTER_ADMIN
 from api.rest.answers import plain_answer
-from api.rest.parameters import Name, only
+from api.rest.parameters import Name
+from api.rest.router import Routes, route
 from node.cluster.repair.repairer import RepairReport
 from node.cluster.repair.scrub import Scrub
 from node.common.answers.recovery import Damage, Repaired, ScrubBegun, ScrubProgress
 
+_OF_REPOSITORY = CLUSTER_ADMIN._replace(takes_name_or_id=True)
 
-class RepairRoutes:
+
+class RepairRoutes(Routes):
     def __init__(self, integrity: Scrub) -> None:
         self._integrity = integrity
-        self.router = APIRouter(dependencies=[Depends(only("id"))], include_in_schema=False)
-        add = self.router.add_api_route
-        one = "{owner}/{repo}"
-        add("/scrub", self.state, methods=["GET"])
-        add("/scrub", self.begin_all, methods=["POST"])
-        add(f"/scrub/{one}", self.begin_one, methods=["POST"])
-        add(f"/repair/{one}", self.examine, methods=["GET"])
-        add(f"/repair/{one}", self.repair, methods=["POST"])
 
+    @route("GET", "/scrub", CLUSTER_ADMIN, query=("id",))
     async def state(self) -> Response:
         """Returns the scrub's progress and results."""
         state = self._integrity.state()
@@ -47,19 +44,23 @@ class RepairRoutes:
         )
         return plain_answer(shown)
 
+    @route("POST", "/scrub", CLUSTER_ADMIN, query=("id",))
     async def begin_all(self) -> Response:
         """Starts a check of all repositories. Answers 202 with the number of the run."""
         return plain_answer(ScrubBegun(run=self._integrity.begin(None)), 202)
 
+    @route("POST", "/scrub/{owner}/{repo}", _OF_REPOSITORY, query=("id",))
     async def begin_one(self, name: Name) -> Response:
         """Starts a check of one repository."""
         return plain_answer(ScrubBegun(run=self._integrity.begin(name.key)), 202)
 
+    @route("GET", "/repair/{owner}/{repo}", _OF_REPOSITORY, query=("id",))
     async def examine(self, name: Name) -> Response:
         """Reports the repository's damage on this node without changing anything."""
         plan = await self._integrity.examine(name.key)
         return plain_answer(Damage(repo_id=str(name), found=list(plan.found), would=plan.would))
 
+    @route("POST", "/repair/{owner}/{repo}", _OF_REPOSITORY, query=("id",))
     async def repair(self, name: Name) -> Response:
         """Checks the repository and repairs any damage.
         Responds only when finished, which may take a long time."""

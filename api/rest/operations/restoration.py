@@ -4,16 +4,14 @@ It is not public, so the OpenAPI document omits it."""
 from typing import Annotated
 
 import msgspec
-from fastapi import APIRouter, Depends, Request, Response
+from fastapi import Request, Response
 
-from api.authorization import by
+from api.authorization import CLUSTER_ADMIN, by
 from api.rest.answers import answer, at
 from api.rest.bodies import read_json
-from api.rest.parameters import only
+from api.rest.router import ServiceRoutes, route
 from node.common.answers.recovery import RestorationState
-from node.config import Config
 from node.records.catalog.restoration import ORIGINS_MAX, Restoration, Run
-from node.service.facade import Service
 
 _Text = Annotated[str, msgspec.Meta(max_length=128)]
 
@@ -31,25 +29,20 @@ class _Begin(_Origin):
     credentials_revoked: bool = False
 
 
-class RestorationRoutes:
-    def __init__(self, service: Service, config: Config) -> None:
-        self._service = service
-        self._config = config
-        self.router = APIRouter(include_in_schema=False, dependencies=[Depends(only())])
-        self.router.add_api_route("/-/restoration", self.show, methods=["GET"])
-        self.router.add_api_route("/-/restoration", self.begin, methods=["PUT"])
-        self.router.add_api_route("/-/restoration/takeover", self.take_over, methods=["PUT"])
-
+class RestorationRoutes(ServiceRoutes):
+    @route("GET", "/-/restoration", CLUSTER_ADMIN)
     async def show(self) -> Response:
         found = await self._service.restorations.current()
         return answer(shown_restoration(found))
 
+    @route("PUT", "/-/restoration", CLUSTER_ADMIN)
     async def begin(self, request: Request) -> Response:
         body = await read_json(request, _Begin, self._config)
         restoration = msgspec.convert(msgspec.to_builtins(body), Restoration)
         await self._service.restorations.begin(restoration, by=by(request))
         return await self.show()
 
+    @route("PUT", "/-/restoration/takeover", CLUSTER_ADMIN)
     async def take_over(self, request: Request) -> Response:
         await self._service.restorations.take_over(by=by(request))
         return await self.show()

@@ -8,11 +8,13 @@ OpenAPI document omits it.
 from base64 import b64encode
 from collections.abc import Awaitable, Callable
 
-from fastapi import APIRouter, Request, Response
+from fastapi import Request, Response
 
+from api.authorization import EVERYBODY
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import read_json
+from api.rest.router import Routes, route
 from node.common.answers.members import NodeWelcome
 from node.common.crypto.key_exchange import PATH, KeyRequest
 from node.common.crypto.keys import KeyRefused
@@ -23,13 +25,12 @@ BODY_BYTES_MAX = 32 * 1024
 Exchange = Callable[[KeyRequest], Awaitable[bytes]]
 
 
-class SharedKeyRoutes:
+class SharedKeyRoutes(Routes):
     def __init__(self, exchange: Exchange, config: Config) -> None:
         self._exchange = exchange
         self._config = config
-        self.router = APIRouter(include_in_schema=False)
-        self.router.add_api_route(PATH, self.exchange, methods=["POST"])
 
+    @route("POST", PATH, EVERYBODY)  # the body is signed with a member's key
     async def exchange(self, request: Request) -> Response:
         """The response has the same format as the response of ``/-/join``."""
         try:

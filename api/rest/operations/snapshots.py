@@ -14,18 +14,20 @@ from itertools import islice
 from typing import Annotated
 
 import msgspec
-from fastapi import APIRouter, Depends, Request, Response
+from fastapi import Depends, Request, Response
 
+from api.authorization import CLUSTER_ADMIN, Served
 from api.freshness import CONSISTENCY_HEADER
 from api.problems import problem
-from api.rest.parameters import HistoryLimit, Name, Since, only
+from api.rest.answers import struct_answer
+from api.rest.parameters import HistoryLimit, Name, Since
+from api.rest.router import ServiceRoutes, route
 from api.streams import ByteStream
 from node.common.ports.large_files import truncated_on_error
 from node.common.ports.stored import Stored
 from node.protocol.model.ids import Digest
 from node.protocol.model.refs import RefTable
 from node.protocol.recovery.snapshot import REFS_PER_PAGE, Snapshot
-from node.service.facade import Service
 from node.service.read.reads import Consistency
 from node.service.routing import require_local
 
@@ -45,51 +47,38 @@ async def _route(request: Request, name: Name) -> bool:
 Local = Annotated[bool, Depends(_route)]
 
 
-class SnapshotRoutes:
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self.router = APIRouter(include_in_schema=False)
-        one = "/snapshots/{owner}/{repo}"
-        for path, endpoint, parameters in (
-            ("/-/copies", self.copies, ("after", "name", "fresh")),
-            ("/-/copies/{owner}/{repo}", self.stored_refs, ()),
-            ("/snapshots", self.signers, ()),
-            ("/snapshots/{member}", self.known, ("since",)),
-            (one, self.snapshot, ("unless",)),
-            (f"{one}/changes", self.changes, ("since", "limit")),
-            (f"{one}/packs/{{pack}}", self.pack, ()),
-            (f"{one}/files/{{sha256}}", self.file, ()),
-        ):
-            self.router.add_api_route(
-                path, endpoint, methods=["GET"], dependencies=[Depends(only(*parameters))]
-            )
-
+class SnapshotRoutes(ServiceRoutes):
+    @route("GET", "/snapshots", CLUSTER_ADMIN)
     async def signers(self) -> Response:
         """Returns the members with their public keys, and the highest cluster level that this
         node's data may require."""
-        return _json(
+        return struct_answer(
             {
                 **msgspec.to_builtins(self._service.snapshots.signers),
                 "level": self._service.status.state().levels.sending,
             }
         )
 
+    @route("GET", "/-/copies", CLUSTER_ADMIN)
     async def copies(self, after: str = "", name: str = "", fresh: bool = False) -> Response:
         """Returns a page of the list of repositories, with the state of this node's copy of
         each."""
-        return _json(await self._service.snapshots.copies(after, name=name, fresh=fresh))
+        return struct_answer(await self._service.snapshots.copies(after, name=name, fresh=fresh))
 
+    @route("GET", "/-/copies/{owner}/{repo}", CLUSTER_ADMIN)
     async def stored_refs(self, name: Name) -> Response:
         """The refs of this node's own copy."""
         refs = (await self._service.snapshots.stored(name.key)).refs
         return _stream(_object_ids(refs), "application/json")
 
+    @route("GET", "/snapshots/{member}", CLUSTER_ADMIN, Served.BY_ANY_NODE)
     async def known(self, member: str, since: Since = 0) -> Response:
         """Returns a page of repository ids. It is the same for every ``member``."""
         if member not in self._service.snapshots.signers.keys:
             raise problem("no-such-path")
-        return _json(await self._service.snapshots.known(since))
+        return struct_answer(await self._service.snapshots.known(since))
 
+    @route("GET", "/snapshots/{owner}/{repo}", CLUSTER_ADMIN, Served.BY_ANY_NODE)
     async def snapshot(self, name: Name, local: Local, unless: str = "") -> Response:
         """Streams the current state, one page per line. Answers 204 if its digest is ``unless``.
         Ignores case in ``name``."""
@@ -99,6 +88,7 @@ class SnapshotRoutes:
             return Response(status_code=204, headers=NO_STORE)
         return _stream(_pages(await snapshots.proof(register)), LINES)
 
+    @route("GET", "/snapshots/{owner}/{repo}/changes", CLUSTER_ADMIN, Served.BY_ANY_NODE)
     async def changes(
         self, name: Name, local: Local, since: Since = 0, limit: HistoryLimit = 16
     ) -> Response:
@@ -113,6 +103,7 @@ class SnapshotRoutes:
             entries = await history()
         return _stream(_lines(entry.change for entry in entries), LINES)
 
+    @route("GET", "/snapshots/{owner}/{repo}/packs/{pack}", CLUSTER_ADMIN, Served.BY_ANY_NODE)
     async def pack(self, name: Name, local: Local, pack: str) -> Response:
         """Streams a pack, followed by its index."""
         chunks = await self._service.snapshots.pack(name.key, pack)
@@ -123,6 +114,7 @@ class SnapshotRoutes:
             )
         return _stream(chunks, "application/octet-stream")
 
+    @route("GET", "/snapshots/{owner}/{repo}/files/{sha256}", CLUSTER_ADMIN, Served.BY_ANY_NODE)
     async def file(self, name: Name, local: Local, sha256: str) -> Response:
         """Streams a large file.
         On failure the body is truncated, and the client notices that the size is wrong."""
@@ -164,10 +156,6 @@ async def _object_ids(refs: RefTable) -> AsyncIterator[bytes]:
 async def _lines(values: Iterable[object]) -> AsyncIterator[bytes]:
     for value in values:
         yield await asyncio.to_thread(msgspec.json.encode, value) + b"\n"
-
-
-def _json(value: object) -> Response:
-    return Response(msgspec.json.encode(value), headers=NO_STORE, media_type="application/json")
 
 
 def _stream(chunks: AsyncIterator[bytes | Stored], content_type: str) -> Response:

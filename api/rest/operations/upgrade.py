@@ -5,74 +5,46 @@ from typing import Annotated, Literal
 import msgspec
 from fastapi import Request, Response
 
+from api.authorization import CLUSTER_ADMIN
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
-from api.rest.router import RestRouter
+from api.rest.openapi import described, documented
+from api.rest.router import ServiceRoutes, route
 from node.cluster.membership.upgrade import MemberLevels, UpgradeRefused, UpgradeState
 from node.common.answers.members import UpgradeMember, UpgradeStatus
-from node.config import Config
 from node.protocol.levels import HIGHEST
-from node.service.facade import Service
 
-PATH = "/-/upgrade"
 LEVEL_MAX = 1000
 
 
-class _FinalizeBody(msgspec.Struct, forbid_unknown_fields=True):
-    level: Annotated[int, msgspec.Meta(ge=1, le=LEVEL_MAX)]
+class FinalizeUpgrade(msgspec.Struct, forbid_unknown_fields=True):
+    level: Annotated[int, msgspec.Meta(ge=1, le=LEVEL_MAX), described("A level is never lowered.")]
 
 
-FINALIZE_BODY = {
-    "title": "FinalizeUpgrade",
-    "type": "object",
-    "additionalProperties": False,
-    "required": ["level"],
-    "properties": {
-        "level": {
-            "type": "integer",
-            "minimum": 1,
-            "maximum": LEVEL_MAX,
-            "description": "A level is never lowered.",
-        }
-    },
-    "example": {"level": HIGHEST},
-}
+class UpgradeRoutes(ServiceRoutes):
+    tag = "upgrade"
+    has_etags = False
 
-
-class UpgradeRoutes:
-    def __init__(self, service: Service, config: Config) -> None:
-        self._service = service
-        self._config = config
-        self.router = RestRouter(tags=["upgrade"])
-        refusals = ("upgrade-blocked", "storage-failed", *BODY_PROBLEMS, *COMMON_PROBLEMS)
-        add = self.router.add
-        add(
-            "GET",
-            PATH,
-            self.status,
-            "upgradeStatus",
-            documented({200: UpgradeStatus}, COMMON_PROBLEMS),
-        )
-        add(
-            "POST",
-            f"{PATH}/finalize",
-            self.finalize,
-            "finalizeUpgrade",
-            documented({200: UpgradeStatus, 202: UpgradeStatus}, refusals),
-            body=FINALIZE_BODY,
-        )
-
+    @route("GET", "/-/upgrade", CLUSTER_ADMIN)
+    @documented("upgradeStatus", {200: UpgradeStatus})
     async def status(self) -> Response:
         """Ask every member for its version and level."""
         return answer(_status(await self._service.upgrade.survey()))
 
+    @route("POST", "/-/upgrade/finalize", CLUSTER_ADMIN)
+    @documented(
+        "finalizeUpgrade",
+        {200: UpgradeStatus, 202: UpgradeStatus},
+        ("upgrade-blocked", "storage-failed"),
+        body=FinalizeUpgrade,
+        example={"level": HIGHEST},
+    )
     async def finalize(self, request: Request) -> Response:
         """Raise the cluster level. Older programs cannot run in the cluster afterwards. Safe to
         repeat. A 202 means that the nodes have begun the upgrade, and will finish it by
         themselves."""
-        level = (await read_json(request, _FinalizeBody, self._config)).level
+        level = (await read_json(request, FinalizeUpgrade, self._config)).level
         try:
             state = await self._service.upgrade.finalize(level)
         except UpgradeRefused as refusal:

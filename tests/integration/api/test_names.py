@@ -6,10 +6,10 @@ import json
 
 import pytest
 
-from api.authorization import ROUTES, On
+from api.authorization import On
 from node.cli.client.errors import Exit
 from tests.support.asgi import ask
-from tests.support.authorization import OK, READERS, TABLE, WRITERS
+from tests.support.authorization import OK, READERS, TABLE, WRITERS, declared_needs
 from tests.support.in_process.git_node import git
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.runtime import A
@@ -28,7 +28,9 @@ SECRETS = {
     "rival": "eve-all",
 }
 ONE = "/{owner}/{repo}"
-EXPECTED = {route: TABLE[route] for route, needs in ROUTES.items() if needs.on is On.REPOSITORY} | {
+EXPECTED = {
+    route: TABLE[route] for route, needs in declared_needs().items() if needs.on is On.REPOSITORY
+} | {
     ("GET", f"{ONE}.git/info/refs?service=git-upload-pack"): READERS,
     ("GET", f"{ONE}.git/info/refs?service=git-receive-pack"): WRITERS,
     ("GET", f"{ONE}.git/info/lfs/locks"): READERS,

@@ -12,13 +12,15 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from fastapi import FastAPI
+from fastapi.routing import iter_route_contexts
 from structlog.testing import capture_logs
 
 from api import rate_limiter
 from api.app import create_app
-from api.authorization import GIT, ROUTES
+from api.authorization import GIT
 from api.git.pkt import FLUSH_PKT, pkt
 from api.git.smart_http import SmartHttp
+from api.rest.router import GuardedRoute
 from node.protocol.model.names import RepositoryName
 from node.records.access.log import RecordChange
 from node.records.access.records import check_name
@@ -52,7 +54,15 @@ def routes(app: FastAPI) -> Iterator[tuple[str, str]]:
 
 
 def test_no_route_is_missing(service: FakeService, tmp_path: Path) -> None:
-    assert set(routes(app_of(service, tmp_path))) == ROUTES.keys() == TABLE.keys()
+    assert set(routes(app_of(service, tmp_path))) == TABLE.keys()
+
+
+def test_every_route_but_the_openapi_document_is_guarded(
+    service: FakeService, tmp_path: Path
+) -> None:
+    served = iter_route_contexts(app_of(service, tmp_path).routes)
+    open_paths = [each.path for each in served if not isinstance(each.original_route, GuardedRoute)]
+    assert open_paths == ["/openapi.json"]
 
 
 @pytest.mark.slow

@@ -19,6 +19,7 @@ from node.__main__ import app
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from tests.support.asgi import ask
+from tests.support.authorization import declared_needs
 from tests.support.github import Api
 from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.site import site, words
@@ -185,7 +186,7 @@ def test_every_command_that_takes_a_name_is_walked():
 
 
 def test_every_route_of_a_repository_has_its_name_resolved_by_the_authorizer():
-    routes = [(path, needs) for (_, path), needs in authorization.ROUTES.items()]
+    routes = [(path, needs) for (_, path), needs in declared_needs().items()]
     routes += [(each.path, each.needs) for each in ROUTES] + [
         (each.pattern.pattern, each.needs) for each in ADDRESSES
     ]
