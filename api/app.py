@@ -61,7 +61,7 @@ from api.rest.outposts import OutpostRoutes
 from api.rest.owners import OwnerRoutes
 from api.rest.previews import PreviewRoutes
 from api.rest.protection import ProtectionRoutes
-from api.rest.public_keys import AuthorityRoutes, SshRoutes
+from api.rest.public_keys import PublicKeyRoutes
 from api.rest.quotas import QuotaRoutes
 from api.rest.repositories import RepositoryRoutes
 from api.rest.repository_writes import RepositoryWriteRoutes
@@ -149,8 +149,7 @@ def create_app(
     resources = [
         HealthRoutes(service, sampler),
         NodeRoutes(service, config),
-        SshRoutes(service, config),
-        AuthorityRoutes(service, config),
+        PublicKeyRoutes(service, config),
         NameRoutes(service, config),
         OwnerRoutes(service, config),
         RepositoryWriteRoutes(service, config),

@@ -1,7 +1,6 @@
 """``/repos/{owner}/{repo}/search``: runs ``git grep`` in the web UI's worker pool, under that
 pool's limits."""
 
-from functools import partial
 from typing import Annotated
 
 import msgspec
@@ -18,15 +17,14 @@ from api.rest.router import ServiceRoutes, route
 from api.shared.jobs import QUERY_LENGTH_MAX
 from api.shared.revisions import rev_of
 from node.common.answers.repositories import SearchResult
-from node.common.ports.errors import FetchFailed
 from node.config import Config
 from node.records.access.protection.shown_refs import ShownRefs
 from node.records.access.rules import ANONYMOUS
 from node.service.facade import Service
-from node.service.workers.guest_jobs import run_restricted
 from node.service.workers.links import PATH_LENGTH_MAX
 from node.service.workers.objects.calls import Search
 from node.service.workers.pool import Workers
+from node.service.workers.repository_jobs import RepositoryJobs
 
 _ONE_LINE = r"^[^\x00\n]*$"
 
@@ -79,21 +77,21 @@ class SearchRoutes(ServiceRoutes):
         """Find lines in the text files of one revision."""
         if self._workers is None:
             raise problem("no-such-path", "This node does not serve the contents of repositories.")
-        contents = self._service.contents
+        service = self._service
         register = await self._read(request, name, fresh)
         require_complete(register)
-        folder = await contents.folder(register)
-        at = rev_of(ShownRefs(self._service.access.state, register), rev)
-        target = str(folder.path), folder.copy, at.word, at.oid, path.strip("/")
-        job = Search(*target, query=q, regex=regex, ignore_case=ignore_case, matches_max=limit)
-        signed_in = request.state.who is not ANONYMOUS
-        run = partial(self._workers.run, client=self._client(request) if signed_in else None)
+        at = rev_of(ShownRefs(service.access.state, register), rev)
+
+        def job_of(folder: str, copy: tuple[int, ...]) -> Search:
+            target = folder, copy, at.word, at.oid, path.strip("/")
+            return Search(*target, query=q, regex=regex, ignore_case=ignore_case, matches_max=limit)
+
+        client = None if request.state.who is ANONYMOUS else self._client(request)
+        jobs = RepositoryJobs(
+            self._workers, service.contents, service.published, by(request), client
+        )
         async with while_connected(request.receive):
-            result = await run_restricted(self._service.published, register, by(request), job, run)
-        await contents.check(register)
-        if result.unreadable:
-            contents.doubt(register, result.unreadable)
-            raise FetchFailed(result.unreadable)
+            result = await jobs.run(register, job_of)
         if result.problem:
             raise problem(result.problem, result.detail)
         return answer(

@@ -27,7 +27,7 @@ from node.records.access.credentials.ssh_keys import fingerprint_of_line
 SSH_PATH = "/-/ssh"
 
 
-class SshRoutes(ServiceRoutes):
+class PublicKeyRoutes(ServiceRoutes):
     tag = "health"
     has_etags = False
 
@@ -51,11 +51,6 @@ class SshRoutes(ServiceRoutes):
             media_type="text/plain",
             headers={"Cache-Control": "no-store"},
         )
-
-
-class AuthorityRoutes(ServiceRoutes):
-    tag = "health"
-    has_etags = False
 
     @route("GET", "/-/ca", EVERYBODY)
     @documented("authorities", {200: Authorities})
