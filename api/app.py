@@ -34,14 +34,15 @@ from api.replicate import PATH as REPLICATE_PATH
 from api.replicate import Replicate, require_mutual_tls
 from api.request_log import RequestLog
 from api.rest import openapi
-from api.rest.access import AccessRoutes
-from api.rest.hooks import HookRoutes
-from api.rest.last_use import LastUseRoutes
-from api.rest.mail import MailRoutes
-from api.rest.mirrors import MirrorRoutes
-from api.rest.missing_files import MissingFileRoutes
-from api.rest.names import NameRoutes
-from api.rest.offboarding import OffboardingRoutes
+from api.rest.access.last_use import LastUseRoutes
+from api.rest.access.offboarding import OffboardingRoutes
+from api.rest.access.owners import OwnerRoutes
+from api.rest.access.protection import ProtectionRoutes
+from api.rest.access.quotas import QuotaRoutes
+from api.rest.access.records import AccessRoutes
+from api.rest.delivery.hooks import HookRoutes
+from api.rest.delivery.mail import MailRoutes
+from api.rest.delivery.mirrors import MirrorRoutes
 from api.rest.operations.backups import BackupRoutes
 from api.rest.operations.bucket import BucketRoutes
 from api.rest.operations.drills import DrillRoutes
@@ -50,6 +51,7 @@ from api.rest.operations.health import HealthRoutes
 from api.rest.operations.links import LinkRoutes
 from api.rest.operations.lost_archives import LostArchiveRoutes
 from api.rest.operations.nodes import NodeRoutes
+from api.rest.operations.public_keys import PublicKeyRoutes
 from api.rest.operations.recovery import RecoveryRoutes
 from api.rest.operations.rejoin import RejoinRoutes
 from api.rest.operations.repair import RepairRoutes
@@ -57,19 +59,17 @@ from api.rest.operations.restoration import RestorationRoutes
 from api.rest.operations.shared_keys import Exchange, SharedKeyRoutes
 from api.rest.operations.snapshots import SnapshotRoutes
 from api.rest.operations.upgrade import UpgradeRoutes
-from api.rest.outposts import OutpostRoutes
-from api.rest.owners import OwnerRoutes
-from api.rest.previews import PreviewRoutes
-from api.rest.protection import ProtectionRoutes
-from api.rest.public_keys import PublicKeyRoutes
-from api.rest.quotas import QuotaRoutes
-from api.rest.repositories import RepositoryRoutes
-from api.rest.repository_writes import RepositoryWriteRoutes
-from api.rest.reviews import ReviewRoutes
-from api.rest.transactions import TransactionRoutes
-from api.rest.undo import UndoRoutes
-from api.rest.voters import VoterRoutes
-from api.search import SearchRoutes
+from api.rest.repositories.missing_files import MissingFileRoutes
+from api.rest.repositories.names import NameRoutes
+from api.rest.repositories.outposts import OutpostRoutes
+from api.rest.repositories.previews import PreviewRoutes
+from api.rest.repositories.reads import RepositoryRoutes
+from api.rest.repositories.reviews import ReviewRoutes
+from api.rest.repositories.search import SearchRoutes
+from api.rest.repositories.transactions import TransactionRoutes
+from api.rest.repositories.undo import UndoRoutes
+from api.rest.repositories.voters import VoterRoutes
+from api.rest.repositories.writes import RepositoryWriteRoutes
 from api.server.middleware import RequestMiddleware, explained
 from api.ssh import commands
 from api.ssh.call import SshContext

@@ -12,7 +12,7 @@ from api.github.request import NO_REV, ApiRequest, Paging, inflated
 from api.github.root import not_offered
 from api.github.settings import status_checks
 from api.problems import problem
-from api.rest.ref_pages import REFS_INLINE_MAX
+from api.rest.repositories.ref_pages import REFS_INLINE_MAX
 from api.shared.revisions import Rev
 from node.common.tasks import offloaded
 from node.protocol.model.ids import RefName

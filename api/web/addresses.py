@@ -23,19 +23,10 @@ from api.authorization import (
     Needs,
     On,
 )
-from api.web import (
-    cluster,
-    comparisons,
-    contents,
-    downloads,
-    manual,
-    new,
-    releases,
-    repositories,
-    trash,
-)
+from api.web import cluster, manual, new, repositories, trash
 from api.web.account import account, mail, sign_in
 from api.web.admin import hooks, log, owners
+from api.web.browse import comparisons, contents, downloads, releases
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import (
     commits,

@@ -17,9 +17,10 @@ from api.addresses import REST_ROOTS
 from api.hosts import check_host
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
-from api.rest import public_keys
-from api.web import addresses, authorization, error_pages, go_import, shown, static, unsent
+from api.rest.operations import public_keys
+from api.web import addresses, authorization, error_pages, shown, static, unsent
 from api.web.account import sign_in
+from api.web.browse import go_import
 from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
 from api.web.references import with_references

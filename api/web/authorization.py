@@ -15,10 +15,11 @@ from api.incomplete import require_complete
 from api.problems import problem
 from api.rate_limiter import RateLimiter
 from api.request_log import client_address, log_entry_of
-from api.web import cluster, downloads, manual
+from api.web import cluster, manual
 from api.web.account import mail
 from api.web.account.sign_in import COOKIE
 from api.web.addresses import Address
+from api.web.browse import downloads
 from api.web.page_request import NotFound, PageRequest
 from api.web.pushes import pushes
 from node.common.ports.errors import AccessRefused, ReadUnavailable

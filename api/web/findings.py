@@ -3,13 +3,13 @@ It contacts no peer."""
 
 from dataclasses import dataclass
 
-from api.rest.hooks import shown_hook
-from api.rest.mirrors import shown_mirror
+from api.rest.delivery.hooks import shown_hook
+from api.rest.delivery.mirrors import shown_mirror
 from api.rest.operations.expiries import shown_expiring
 from api.rest.operations.health import ACCESS_UNKNOWN, health_of, why_not_ready
 from api.rest.operations.nodes import shown_nodes
 from api.rest.operations.restoration import shown_restoration
-from api.rest.outposts import shown_outposts
+from api.rest.repositories.outposts import shown_outposts
 from node.cluster.peers.heartbeats import PeerState
 from node.common.answers.nodes import Health
 from node.common.platform.installation import Installation, installation_of

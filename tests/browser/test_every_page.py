@@ -11,8 +11,9 @@ from urllib.parse import quote, unquote, urlsplit
 import pytest
 from playwright.sync_api import Browser, Page
 
-from api.web import addresses, contents, downloads, releases
+from api.web import addresses
 from api.web.account import sign_in
+from api.web.browse import contents, downloads, releases
 from api.web.pulls import inbox
 from api.web.settings import report
 from tests.browser.chromium import tab

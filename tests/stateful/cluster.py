@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from unittest.mock import patch
 
-from api.rest.idempotency import KeyMemory
+from api.rest.repositories.idempotency import KeyMemory
 from node.cli.deploy.local.home import Home
 from tests.longruns.accidents.deployment import Deployment, Violation
 from tests.longruns.accidents.seed import IN_MEMORY

@@ -6,7 +6,7 @@ from starlette.responses import RedirectResponse, Response
 
 from api.shared.jobs import run_page
 from api.shared.revisions import Rev, default_branch
-from api.web.contents import diff_options
+from api.web.browse.contents import diff_options
 from api.web.forms import UNSENT, SubmittedForm, redirect
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import forms as pull_forms

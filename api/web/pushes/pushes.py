@@ -5,7 +5,7 @@ from functools import partial
 from typing import Any
 
 from api.freshness import VERSION_MAX
-from api.rest.transactions import base_of, find, is_at_outpost, state_of
+from api.rest.repositories.transactions import base_of, find, is_at_outpost, state_of
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.pushes import undo
 from api.web.pushes.push_rows import push_rows

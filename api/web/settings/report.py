@@ -9,7 +9,7 @@ from datetime import date, datetime, time, timedelta
 from starlette.responses import Response
 
 from api.disconnects import while_connected
-from api.rest.reviews import shown_row
+from api.rest.repositories.reviews import shown_row
 from api.shared.headers import GUARDS
 from api.web.page_request import Page, PageRequest
 from node.common.answers.reviews import ReviewRow

@@ -1,7 +1,7 @@
 """Removes one bug fix at a time, to show that the test detects the bug.
 ``Mutation.scenario`` is the rule that does."""
 
-from api.rest import access as access_routes
+from api.rest.access import records as access_routes
 from node.cli.backup.restore.owners import Owners
 from node.cli.backup.restore.rights import Rights
 from node.cli.backup.save import backup

@@ -11,7 +11,7 @@ from api.git.problems import GIT_KINDS
 from api.problems import KINDS, Problem, problem
 from api.replicate import POSTED_BYTES_MAX
 from api.request_log import RequestLog
-from api.rest.idempotency import Content, KeyMemory
+from api.rest.repositories.idempotency import Content, KeyMemory
 from api.server.middleware import RequestMiddleware
 from node.common.ports.transport import DirectAnswer
 from node.protocol.model.change import ChangeKind

@@ -5,7 +5,7 @@ import asyncio
 
 import pytest
 
-from api.rest.repositories import _listed
+from api.rest.repositories.reads import _listed
 from node.cluster.peers.fan_out import ask_peers
 from node.common.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind

@@ -2,7 +2,7 @@
 
 import pytest
 
-from api.rest.repositories import RepositoryRoutes
+from api.rest.repositories.reads import RepositoryRoutes
 from node.cli.deploy import authority
 from node.cluster.membership.welcome import welcome
 from node.common.crypto.certificates import AUTHORITY_NAME

@@ -2,7 +2,7 @@
 
 import pytest
 
-from api.rest.transactions import find
+from api.rest.repositories.transactions import find
 from node.common.platform.system import SystemEntropy
 from node.common.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import Base

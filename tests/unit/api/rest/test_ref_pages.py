@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from api.rest import ref_pages
+from api.rest.repositories import ref_pages
 from node.protocol.model.ids import Oid, RefName, RepoId
 from node.protocol.model.refs import EMPTY, Ref
 from node.protocol.model.register import Register

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from api.rest.transactions import find, state_of
+from api.rest.repositories.transactions import find, state_of
 from node.common.ports.errors import AccessRefused, RepositoryAbsent
 from node.protocol.consensus.outcome import Base
 from node.protocol.model.ids import NodeId, RepoId, TxnId

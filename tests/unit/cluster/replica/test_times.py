@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from api.rest.transactions import state_of
+from api.rest.repositories.transactions import state_of
 from node.cluster.replica.messaging import Messaging
 from node.cluster.replica.transactions.times import PHASES
 from node.common import timeline

@@ -6,10 +6,10 @@ import msgspec
 from fastapi import Path, Query, Request, Response
 
 from api.authorization import ANYBODY, by
-from api.rest.access import changed_answer, not_committed
+from api.rest.access.records import changed_answer, not_committed
 from api.rest.answers import answer, at, link_to_cursor
 from api.rest.bodies import read_json
-from api.rest.hooks import NAMED_PROBLEMS, HookName, Refs, Repos
+from api.rest.delivery.hooks import NAMED_PROBLEMS, HookName, Refs, Repos
 from api.rest.openapi import READ_PROBLEMS, described, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import ServiceRoutes, route

@@ -6,7 +6,7 @@ import msgspec
 from fastapi import Path, Query, Request, Response
 
 from api.authorization import ANYBODY, Served, by
-from api.rest.access import changed_answer, not_committed
+from api.rest.access.records import changed_answer, not_committed
 from api.rest.answers import answer, at, link_to_cursor
 from api.rest.bodies import read_json
 from api.rest.openapi import READ_PROBLEMS, described, documented

@@ -8,7 +8,7 @@ from fastapi import Query, Request, Response
 
 from api.authorization import REPORT
 from api.problems import problem
-from api.rest.access import BeforeTime, FromTime
+from api.rest.access.records import BeforeTime, FromTime
 from api.rest.answers import answer, at, link_next, time_text
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Cursor, Name, invalid_cursor, read_cursor, write_cursor

@@ -13,7 +13,6 @@ from api.authorization import EVERYBODY, FETCH, READ, Served, by, client_of, is_
 from api.freshness import CONSISTENCY_HEADER
 from api.incomplete import Incomplete, require_complete
 from api.rest.answers import answer, link_next, link_to_cursor, read_headers
-from api.rest.histories import history_page
 from api.rest.openapi import FRESHNESS_PROBLEMS, READ_HEADERS, READ_PROBLEMS, documented
 from api.rest.parameters import (
     Cursor,
@@ -27,7 +26,8 @@ from api.rest.parameters import (
     read_cursor,
     write_cursor,
 )
-from api.rest.ref_pages import RefPages
+from api.rest.repositories.histories import history_page
+from api.rest.repositories.ref_pages import RefPages
 from api.rest.router import ServiceRoutes, route
 from node.common.answers.history import HistoryAnswer
 from node.common.answers.repositories import (

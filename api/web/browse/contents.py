@@ -20,7 +20,8 @@ from api.shared.revisions import (
     rev_of,
     tag_object,
 )
-from api.web import autolinks, code_owners
+from api.web import autolinks
+from api.web.browse import code_owners
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.pulls import links as pull_links
 from node.records.access.rules import Right

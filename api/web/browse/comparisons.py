@@ -3,7 +3,7 @@
 from starlette.responses import RedirectResponse, Response
 
 from api.shared.revisions import default_branch
-from api.web.contents import resolved
+from api.web.browse.contents import resolved
 from api.web.page_request import Page, PageRequest
 
 NAME_LENGTH_MAX = 1024

@@ -9,7 +9,7 @@ from fastapi import Path, Query, Request, Response
 
 from api.authorization import CLUSTER_ADMIN, by
 from api.freshness import refresh_records
-from api.rest.access import shown_changes, shown_effect
+from api.rest.access.records import shown_changes, shown_effect
 from api.rest.answers import answer, link_to_cursor
 from api.rest.bodies import read_json
 from api.rest.openapi import READ_PROBLEMS, WRITE_PROBLEMS, described, documented

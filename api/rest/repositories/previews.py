@@ -11,7 +11,7 @@ from api.problems import problem
 from api.rest.answers import answer
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Name
-from api.rest.repository_writes import COMMIT_ID, COMMITS_MAX, Permanent
+from api.rest.repositories.writes import COMMIT_ID, COMMITS_MAX, Permanent
 from api.rest.router import ServiceRoutes, route
 from node.common.answers.previews import (
     FILES_LISTED_MAX,

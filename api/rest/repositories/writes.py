@@ -14,10 +14,10 @@ from api.freshness import position_headers
 from api.problems import problem
 from api.rest.answers import answer, at
 from api.rest.bodies import read_json
-from api.rest.idempotency import Content, KeyMemory, check_outcome
 from api.rest.openapi import POSITION_HEADERS, described, documented
 from api.rest.outcomes import committed, note, noted, unconfirmed
 from api.rest.parameters import REPO_ID_SCHEMA, KeyHeader, Name, ReuseName, key_of
+from api.rest.repositories.idempotency import Content, KeyMemory, check_outcome
 from api.rest.router import ServiceRoutes, route
 from node.common.answers.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
 from node.config import Config

@@ -7,7 +7,7 @@ import msgspec
 from fastapi import Request, Response
 
 from api.authorization import ADMIN, ANYBODY, CLUSTER_ADMIN, by
-from api.rest.access import shown_changes
+from api.rest.access.records import shown_changes
 from api.rest.answers import answer, at, link_to_cursor
 from api.rest.bodies import read_json
 from api.rest.openapi import (

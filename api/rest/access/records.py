@@ -14,7 +14,7 @@ from api.access_log import visible_changes
 from api.authorization import ANYBODY, EVERYBODY, REPORT, by, is_admin, visitor
 from api.freshness import refresh_records
 from api.problems import problem
-from api.rest.access_pages import ENTRIES_MAX, records_page
+from api.rest.access.access_pages import ENTRIES_MAX, records_page
 from api.rest.answers import answer, at, link_next, link_to_cursor, time_text
 from api.rest.bodies import read_json
 from api.rest.openapi import FRESHNESS_PROBLEMS, READ_PROBLEMS, described, documented

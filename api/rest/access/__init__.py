@@ -1,0 +1,1 @@
+"""The routes for accounts, groups, tokens, rights, protection and quotas."""

@@ -1,0 +1,1 @@
+"""The routes for repositories: their names, refs, history, copies and transactions."""
