@@ -1,1 +1,5 @@
-"""The REST API, by resource, and its OpenAPI document."""
+"""The native REST API, and its OpenAPI document.
+
+The folders hold the routes by subject, and ``router.py`` explains how one is declared. The modules
+beside it parse requests and build answers for all routes.
+"""
