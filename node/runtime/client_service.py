@@ -6,6 +6,7 @@ from node.common.ports.backups import BackupRunner
 from node.migrations.first_changes import add_value
 from node.runtime.base import Base
 from node.runtime.cluster import Health, Placement, Repairs, Replication
+from node.runtime.pull_service import pull_service
 from node.runtime.services import Administration, GitServices, Housekeeping
 from node.service.access.authorizer import Access
 from node.service.backups.trials import BackupTrials
@@ -20,7 +21,7 @@ from node.service.mail_choices import MailChoices
 from node.service.offboarding.offboarding import Offboarding
 from node.service.outposts.service import OutpostService
 from node.service.pulls.keeper import CommitKeeper
-from node.service.pulls.service import CommitsAdapter, pull_service
+from node.service.pulls.service import CommitsAdapter
 from node.service.quorum_loss.recoverer import RecoveryService
 from node.service.read.bundles import BundleCache
 from node.service.read.inspector import Inspector
@@ -76,26 +77,7 @@ class WriteServices:
             reads=git.reads,
             writes=git.writes,
         )
-        self.pulls = pull_service(
-            env=env,
-            storage=storage,
-            cluster=cluster,
-            replicas=replication.replicas,
-            tasks=base.tasks,
-            history=replication.history,
-            old_records=replication.old_records,
-            reads=git.reads,
-            contents=git.contents,
-            metadata=git.metadata,
-            store=git.pulls,
-            pushes=self.pushes,
-            own_pushes=git.pushes,
-            protector=git.protector,
-            locks=git.locked_files,
-            access=access,
-            quotas=git.quotas,
-            commits_for=partial(commits, git.contents, git.published),
-        )
+        self.pulls = pull_service(base, replication, git, self.pushes, access, commits)
         self.outcomes = Outcomes(
             env=env,
             journal=storage.journal,
