@@ -14,7 +14,7 @@ from node.records.access.mail import commit_address
 from node.records.access.merge_settings import merge_settings
 from node.records.pulls.records import Method, Wish
 from node.service.pulls.merging import MergeOptions
-from node.service.pulls.store import Stored
+from node.service.pulls.store import StoredPull
 from node.service.pulls.writes import Caller, Written
 
 DIGITS_MAX = 16
@@ -61,7 +61,7 @@ def number_in(req: ApiRequest, part: str = "number") -> int:
     return int(digits)
 
 
-async def stored_pull(req: ApiRequest) -> Stored:
+async def stored_pull(req: ApiRequest) -> StoredPull:
     return await req.service.pulls.reader.get(req.register, number_in(req))
 
 

@@ -18,7 +18,7 @@ from node.records.pulls.errors import PullAbsent
 from node.records.pulls.records import Comment, Pull, Side, number_of_id
 from node.service.github.values import Json
 from node.service.pulls.reviews import Commented, Kind, LineComment
-from node.service.pulls.store import Stored
+from node.service.pulls.store import StoredPull
 
 _Number = Annotated[int, Meta(ge=1, le=2**31)]
 _NO_PLACE = "Validation Failed: name the path, and either a line or the subject_type file."
@@ -77,7 +77,7 @@ def _ms_of(text: str) -> int:
         raise problem("invalid-request", advice) from error
 
 
-async def all_of(req: ApiRequest, stored: Stored, kind: Kind) -> list[Comment]:
+async def all_of(req: ApiRequest, stored: StoredPull, kind: Kind) -> list[Comment]:
     ids = {each.id for each in stored.pull.comments if each.kind == kind}
     return await req.service.pulls.reader.store.comments(req.register, stored, ids)
 

@@ -14,7 +14,7 @@ from node.records.pulls.edits import review_of
 from node.records.pulls.records import Review, Verdict
 from node.service.github.values import Json
 from node.service.pulls.reviews import LINE_COMMENTS_MAX, NewReview
-from node.service.pulls.store import Stored
+from node.service.pulls.store import StoredPull
 
 _VERDICTS: dict[str, Verdict] = {
     "APPROVE": "approved",
@@ -61,7 +61,7 @@ async def show(req: ApiRequest) -> Response:
     return req.answer(shown)
 
 
-async def _shown(req: ApiRequest, stored: Stored, reviews: list[Review]) -> list[Json]:
+async def _shown(req: ApiRequest, stored: StoredPull, reviews: list[Review]) -> list[Json]:
     store = req.service.pulls.reader.store
     texts = await store.comments(req.register, stored, {each.id for each in reviews})
     bodies = {each.id: each.body for each in texts}

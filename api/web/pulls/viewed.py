@@ -12,7 +12,7 @@ from node.common.ports.errors import Busy
 from node.records.access.rules import Right
 from node.records.pulls import people
 from node.records.pulls.records import Pull, Size
-from node.service.pulls.store import Stored
+from node.service.pulls.store import StoredPull
 from node.service.workers.charsets import visible
 
 Tab = Literal["conversation", "commits", "files"]
@@ -52,7 +52,7 @@ class Viewer:
 class Viewed:
     """A pull request with its branches' present tips. Templates know it as ``view``."""
 
-    stored: Stored
+    stored: StoredPull
     size: Size
     viewer: Viewer
     is_muted: bool | None

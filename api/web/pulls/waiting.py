@@ -18,7 +18,7 @@ from node.records.pulls import inbox, people
 from node.records.pulls.attention import Notice, Reason
 from node.records.pulls.last_resort import turn_of
 from node.records.pulls.unanswered import Names, Unanswered
-from node.service.pulls.store import Stored
+from node.service.pulls.store import StoredPull
 
 SHOWN_MAX = 20
 """How many of those who are waited for a pull request's own page names."""
@@ -80,7 +80,7 @@ class Waiting(NamedTuple):
 
 
 async def waiting_for(
-    req: PageRequest, stored: Sequence[Stored], shown_max: int = AWAITED_MAX
+    req: PageRequest, stored: Sequence[StoredPull], shown_max: int = AWAITED_MAX
 ) -> dict[int, Waiting]:
     """Returns the entries by the pull requests' numbers. If they cannot be read, there are none."""
     state = req.service.access.state

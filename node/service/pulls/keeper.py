@@ -42,7 +42,7 @@ from node.service.pulls.store import (
     OPEN_REFS,
     PullStore,
     Record,
-    Stored,
+    StoredPull,
     open_ref,
     tips_of,
 )
@@ -74,7 +74,7 @@ class Plan:
     losers: list[int] = field(default_factory=list)
     """The pull requests whose diff or head is among ``released``."""
 
-    def record(self, register: Register, stored: Stored) -> Record:
+    def record(self, register: Register, stored: StoredPull) -> Record:
         if register.marked != self.marked:
             raise Busy("another sweep has just begun: try again")
         pull = _at_tips(register, stored.pull)
@@ -138,7 +138,7 @@ class CommitKeeper:
             if tip_of(register, each.head) not in (None, each.head_oid):
                 outdated.setdefault(open_ref(each.number), []).append(each.number)
 
-        def record(register: Register, stored: Stored) -> Record:
+        def record(register: Register, stored: StoredPull) -> Record:
             pull = _at_tips(register, stored.pull)
             return Record(pull, stored.comment_oids, self._store.kept(register, stored, pull))
 
@@ -190,7 +190,7 @@ class CommitKeeper:
     async def carry_out(self, name: RepositoryName, plan: Plan) -> None:
         await self._rewrite(name, plan.outdated, plan.record)
 
-    async def _records(self, register: Register, ref: RefName) -> list[Stored]:
+    async def _records(self, register: Register, ref: RefName) -> list[StoredPull]:
         return await self._store.load(register, await self._store.entries(register, [ref]))
 
     async def _found(self, register: Register, oids: Collection[Oid]) -> set[Oid]:
@@ -255,7 +255,7 @@ class CommitKeeper:
         self,
         name: RepositoryName,
         outdated: Mapping[RefName, Sequence[int]],
-        record: Callable[[Register, Stored], Record],
+        record: Callable[[Register, StoredPull], Record],
     ) -> None:
         for ref, numbers in outdated.items():
             for batch in batched(numbers, RECORDS_PER_WRITE, strict=False):
@@ -268,7 +268,7 @@ class CommitKeeper:
         turns: HeldTurns,
         index: RefName,
         numbers: Sequence[int],
-        record: Callable[[Register, Stored], Record],
+        record: Callable[[Register, StoredPull], Record],
     ) -> None:
         """The records keep their times of update, and no webhook hears of the write."""
         gives_up_at = self._env.clock.now() + self._env.config.timing.limit_s

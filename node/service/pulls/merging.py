@@ -45,7 +45,7 @@ from node.service.metadata.required import RequiredStatuses
 from node.service.pulls.attention.announcements import note_for
 from node.service.pulls.branches import Branches
 from node.service.pulls.reads import PullReader
-from node.service.pulls.store import Stored
+from node.service.pulls.store import StoredPull
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.command import Command, PushRequest
@@ -134,7 +134,7 @@ class Merges:
         return await self._writer.run(caller, Right.WRITE, once)
 
     async def land(
-        self, caller: Caller, attempt: Attempt, stored: Stored
+        self, caller: Caller, attempt: Attempt, stored: StoredPull
     ) -> Written[Edited] | None:
         """Makes one attempt at the merge that the record's intent asks for. ``caller`` has
         the giver's credential. Raises ``NotMergeable`` too."""
@@ -157,7 +157,7 @@ class Merges:
         self,
         caller: Caller,
         attempt: Attempt,
-        stored: Stored,
+        stored: StoredPull,
         options: MergeOptions,
         intent: Intent | None = None,
     ) -> Written[Edited] | None:
@@ -313,7 +313,7 @@ class Merges:
         return await self._writer.run(caller, Right.WRITE, once)
 
     async def _push(
-        self, caller: Caller, attempt: Attempt, stored: Stored, edited: Edited, move: _Move
+        self, caller: Caller, attempt: Attempt, stored: StoredPull, edited: Edited, move: _Move
     ) -> Written[Edited] | None:
         register = attempt.register
         prepared = await self._writer.prepare(attempt, stored, edited)

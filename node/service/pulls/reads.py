@@ -53,7 +53,7 @@ from node.service.pulls.store import (
     OPEN_REFS,
     Entry,
     PullStore,
-    Stored,
+    StoredPull,
     closed_ref,
 )
 from node.service.write.locked_files import LockedFiles
@@ -116,13 +116,13 @@ class PullReader:
         self._locks = locks
         self._access = access
 
-    async def get(self, register: Register, number: int) -> Stored:
+    async def get(self, register: Register, number: int) -> StoredPull:
         """Returns the record with its branches' present tips. Raises ``PullAbsent``."""
         return await self.with_tips(register, await self.store.get(register, number))
 
-    async def with_tips(self, register: Register, stored: Stored) -> Stored:
+    async def with_tips(self, register: Register, stored: StoredPull) -> StoredPull:
         pull = await self._current(register, stored.pull)
-        return Stored(pull, stored.comment_oids, stored.kept)
+        return StoredPull(pull, stored.comment_oids, stored.kept)
 
     async def _current(self, register: Register, pull: Pull) -> Pull:
         if not pull.is_open:

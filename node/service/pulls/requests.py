@@ -35,7 +35,7 @@ from node.service.pulls.approvals.former_bases import adds_commits
 from node.service.pulls.approvals.pushers import Pushers
 from node.service.pulls.attention.owner_requests import OwnerRequests
 from node.service.pulls.reads import PullReader, Selection, tip_of
-from node.service.pulls.store import Stored
+from node.service.pulls.store import StoredPull
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 
 SEARCHED_MAX = 10
@@ -266,7 +266,7 @@ class Requests:
     async def ask(self, caller: Caller, number: int, logins: Collection[str]) -> Written[Edited]:
         """Requests reviews from these accounts, groups or ``ORGANIZATION/TEAM``."""
 
-        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Edited:
+        async def change(attempt: Attempt, _: StoredPull, edited: Edited) -> Edited:
             attempt.require_branch(edited.pull.head)
             check_open(edited.pull, "it needs no review")
             repository = attempt.register.repository
@@ -283,7 +283,7 @@ class Requests:
     ) -> Written[Edited]:
         named = list(logins)[: REVIEWERS_MAX + OWNERS_ASKED_MAX]
 
-        async def change(attempt: Attempt, _stored: Stored, edited: Edited) -> Edited:
+        async def change(attempt: Attempt, _stored: StoredPull, edited: Edited) -> Edited:
             attempt.require_branch(edited.pull.head)
             repository = attempt.register.repository
             edited.pull = without_asked(self._access.state, repository, edited.pull, named)

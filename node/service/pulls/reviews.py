@@ -32,7 +32,7 @@ from node.service.access.authorizer import Access
 from node.service.pulls.approvals.former_bases import FormerBases, covered_by
 from node.service.pulls.approvals.readings import Readings
 from node.service.pulls.reads import PullReader
-from node.service.pulls.store import Stored
+from node.service.pulls.store import StoredPull
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 
 LINE_COMMENTS_MAX = 100
@@ -102,7 +102,7 @@ class Reviews:
         if not (is_verdict or new.body.strip() or new.comments):
             raise EditRefused("a review without a verdict needs a text", invalid("body"))
 
-        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Reviewed:
+        async def change(attempt: Attempt, _: StoredPull, edited: Edited) -> Reviewed:
             pull = edited.pull
             access = self._access.state
             if is_verdict:
@@ -216,7 +216,7 @@ class Reviews:
                 invalid("message"),
             )
 
-        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Reviewed:
+        async def change(attempt: Attempt, stored: StoredPull, edited: Edited) -> Reviewed:
             review = review_of(edited.pull.reviews, identifier)
             self._require_dismisser(attempt, edited.pull, review)
             if edited.pull.state == "merged":
@@ -253,7 +253,7 @@ class Reviews:
         """Replaces a review's text. An admin may remove the text of anybody's review.
         ``seen`` is the fingerprint of the text that the caller means to replace."""
 
-        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Reviewed:
+        async def change(attempt: Attempt, stored: StoredPull, edited: Edited) -> Reviewed:
             review = review_of(edited.pull.reviews, identifier)
             self._require_author(attempt, review.author, or_admin=not body.strip())
             if review.verdict != "commented":
@@ -270,7 +270,7 @@ class Reviews:
         return await self._writer.edit(caller, Right.READ, number, change)
 
     async def comment(self, caller: Caller, number: int, body: str) -> Written[Commented]:
-        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Commented:
+        async def change(attempt: Attempt, _: StoredPull, edited: Edited) -> Commented:
             comment = _comment(attempt, edited.new_id(), body)
             edited.put(comment)
             return Commented(edited.pull, comment)
@@ -281,7 +281,7 @@ class Reviews:
         self, caller: Caller, number: int, head: Oid | None, new: LineComment
     ) -> Written[Commented]:
 
-        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Commented:
+        async def change(attempt: Attempt, _: StoredPull, edited: Edited) -> Commented:
             diff = await _diff(attempt, edited.pull, head)
             (anchor,) = await _anchors(attempt, diff, [new])
             comment = _comment(attempt, edited.new_id(), new.body, "line", anchor)
@@ -293,7 +293,7 @@ class Reviews:
     async def reply(self, caller: Caller, number: int, to: int, body: str) -> Written[Commented]:
         """A reply to a reply joins the same thread."""
 
-        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Commented:
+        async def change(attempt: Attempt, stored: StoredPull, edited: Edited) -> Commented:
             earlier = await self._find(attempt, stored, to, "line")
             comment = _comment(attempt, edited.new_id(), body, "line", earlier.anchor)
             comment = replace(comment, reply_to=earlier.thread)
@@ -305,7 +305,7 @@ class Reviews:
     async def resolve(self, caller: Caller, identifier: int, is_resolved: bool) -> Written[Edited]:
         """Resolves or reopens the thread that has this comment. That changes no verdict."""
 
-        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Edited:
+        async def change(attempt: Attempt, stored: StoredPull, edited: Edited) -> Edited:
             thread = (await self._find(attempt, stored, identifier, "line")).thread
             first = await self._store.comments(attempt.register, stored, [thread])
             self._require_resolver(attempt, edited.pull, [each.author for each in first])
@@ -332,7 +332,7 @@ class Reviews:
         """``seen`` is as in ``set_text``."""
         _check_text(body)
 
-        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Commented:
+        async def change(attempt: Attempt, stored: StoredPull, edited: Edited) -> Commented:
             comment = await self._find(attempt, stored, identifier, kind)
             self._require_author(attempt, comment.author, or_admin=False)
             check_text_seen(seen, comment.body, body)
@@ -344,7 +344,7 @@ class Reviews:
         return await self._writer.edit(caller, Right.READ, number_of_id(identifier), change)
 
     async def delete_comment(self, caller: Caller, identifier: int, kind: Kind) -> Written[None]:
-        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> None:
+        async def change(attempt: Attempt, stored: StoredPull, edited: Edited) -> None:
             comment = await self._find(attempt, stored, identifier, kind)
             self._require_author(attempt, comment.author, or_admin=True)
             edited.remove(identifier)
@@ -356,7 +356,9 @@ class Reviews:
 
         return await self._writer.edit(caller, Right.READ, number_of_id(identifier), change)
 
-    async def _find(self, attempt: Attempt, stored: Stored, identifier: int, kind: Kind) -> Comment:
+    async def _find(
+        self, attempt: Attempt, stored: StoredPull, identifier: int, kind: Kind
+    ) -> Comment:
         for comment in await self._store.comments(attempt.register, stored, [identifier]):
             if comment.kind == kind:
                 return comment

@@ -64,7 +64,7 @@ class Entry(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class StoredPull:
     pull: Pull
     comment_oids: Sequence[Oid]
     """The commit of each of ``pull.comments``."""
@@ -73,7 +73,7 @@ class Stored:
 
 
 class Record(NamedTuple):
-    """A record that is to be written. Its fields are those of ``Stored``."""
+    """A record that is to be written. Its fields are those of ``StoredPull``."""
 
     pull: Pull
     comment_oids: Sequence[Oid]
@@ -101,7 +101,7 @@ def _ref_of(pull: Pull) -> RefName:
 
 
 def written_refs(
-    before: Stored | None, edited: Edited | None, counter: Counter | None
+    before: StoredPull | None, edited: Edited | None, counter: Counter | None
 ) -> set[RefName]:
     """Returns the refs that ``PullStore.prepare`` moves."""
     refs = {COUNTER_REF} if counter else set()
@@ -184,7 +184,7 @@ class PullStore:
                         return Entry(summary, oid)
         return None
 
-    async def get(self, register: Register, number: int) -> Stored:
+    async def get(self, register: Register, number: int) -> StoredPull:
         """Raises ``PullAbsent``."""
         entry = await self.entry(register, number)
         if entry is None:
@@ -192,15 +192,15 @@ class PullStore:
         (stored,) = await self.load(register, [entry])
         return stored
 
-    async def load(self, register: Register, entries: Sequence[Entry]) -> list[Stored]:
+    async def load(self, register: Register, entries: Sequence[Entry]) -> list[StoredPull]:
         records = await self._read(register, [entry.oid for entry in entries], Pull)
         return [
-            Stored(pull, parents[: len(pull.comments)], parents[len(pull.comments) :])
+            StoredPull(pull, parents[: len(pull.comments)], parents[len(pull.comments) :])
             for pull, parents in records
         ]
 
     async def comments(
-        self, register: Register, stored: Stored, ids: Collection[int]
+        self, register: Register, stored: StoredPull, ids: Collection[int]
     ) -> list[Comment]:
         """Returns those of the comments that exist, oldest first."""
         pairs = zip(stored.pull.comments, stored.comment_oids, strict=True)
@@ -215,7 +215,7 @@ class PullStore:
         self,
         register: Register,
         now_ms: int,
-        before: Stored | None,
+        before: StoredPull | None,
         edited: Edited | None,
         counter: Counter | None = None,
     ) -> Prepared:
@@ -248,7 +248,7 @@ class PullStore:
         writer = _Writer(PackBuilder(register.object_format, now_ms))
         return await self._prepared(register, writer, {}, records, ())
 
-    def kept(self, register: Register, before: Stored | None, pull: Pull) -> set[Oid]:
+    def kept(self, register: Register, before: StoredPull | None, pull: Pull) -> set[Oid]:
         """Returns the commits that a new version of a record keeps. A garbage collection may be
         running, so each must be reachable already, or be made by the same write (K3)."""
         safe = set(tips_of(register, pull))
@@ -356,7 +356,7 @@ class _Writer:
         self.size_bytes += len(commit.message)
         return commit
 
-    def comments(self, before: Stored | None, edited: Edited) -> list[Oid]:
+    def comments(self, before: StoredPull | None, edited: Edited) -> list[Oid]:
         """Makes the commits of the edited comments, and returns those of all comments."""
         oids = {}
         if before:

@@ -40,7 +40,7 @@ from node.service.pulls.attention.announcements import note_for
 from node.service.pulls.attention.mentions import Mentions, NewMentions
 from node.service.pulls.reads import PullReader
 from node.service.pulls.remembered_commits import RememberedCommits
-from node.service.pulls.store import Prepared, Stored, written_refs
+from node.service.pulls.store import Prepared, StoredPull, written_refs
 from node.service.pulls.turns import HeldTurns, RefTurns
 from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency, Reads
@@ -245,7 +245,7 @@ class PullWriter:
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         return who
 
-    async def read(self, attempt: Attempt, number: int) -> Stored:
+    async def read(self, attempt: Attempt, number: int) -> StoredPull:
         """Returns the record that the attempt is to change. Raises ``AlreadyWritten`` too."""
         stored = await self._reader.get(attempt.register, number)
         if attempt.key:
@@ -258,7 +258,7 @@ class PullWriter:
         caller: Caller,
         right: Right,
         number: int,
-        change: Callable[[Attempt, Stored, Edited], Awaitable[Value]],
+        change: Callable[[Attempt, StoredPull, Edited], Awaitable[Value]],
         *,
         finds_pushers: bool = True,
     ) -> Written[Value]:
@@ -287,7 +287,7 @@ class PullWriter:
         attempt: Attempt,
         *,
         value: Value,
-        before: Stored | None,
+        before: StoredPull | None,
         edited: Edited | None,
         counter: Counter | None = None,
     ) -> Written[Value] | None:
@@ -314,7 +314,7 @@ class PullWriter:
     async def prepare(
         self,
         attempt: Attempt,
-        before: Stored | None,
+        before: StoredPull | None,
         edited: Edited | None,
         counter: Counter | None = None,
     ) -> Prepared:
@@ -344,7 +344,7 @@ class PullWriter:
             raise Overtaken
 
 
-def _adds_text(before: Stored | None, edited: Edited | None) -> bool:
+def _adds_text(before: StoredPull | None, edited: Edited | None) -> bool:
     """Only such a write needs room in a quota. So a full quota keeps nobody from deleting a
     comment, shortening a description, dismissing a review, or giving a verdict without a text."""
     if before is None or edited is None:

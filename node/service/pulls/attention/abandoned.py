@@ -26,7 +26,7 @@ from node.service.access.authorizer import Access
 from node.service.pulls.attention.facts import Attention
 from node.service.pulls.attention.open_pulls import REPOSITORIES_MAX
 from node.service.pulls.reads import PullReader
-from node.service.pulls.store import OPEN_REFS, Stored
+from node.service.pulls.store import OPEN_REFS, StoredPull
 from node.service.pulls.writes import Attempt, Caller, PullWriter
 from node.service.read.reads import Consistency, Reads
 
@@ -81,7 +81,7 @@ class AbandonedPulls:
         return is_voter and is_active and not state.repository(row.repository).archived
 
     async def _examine(self, name: RepositoryName) -> None:
-        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> None:
+        async def change(attempt: Attempt, stored: StoredPull, edited: Edited) -> None:
             edited.change(told_admins=await self._admins(attempt.register, stored))
 
         register = await self._reads.read(name, Consistency.LOCAL)
@@ -100,7 +100,7 @@ class AbandonedPulls:
             if written.outcome and written.outcome.kind is not OutcomeKind.COMMITTED:
                 raise Busy(written.outcome.reason)
 
-    async def _admins(self, register: Register, stored: Stored) -> tuple[str, ...]:
+    async def _admins(self, register: Register, stored: StoredPull) -> tuple[str, ...]:
         (unanswered,) = await self._attention.unanswered(register, [stored])
         notices = turn_of(self._access.state, register.repository, unanswered).last_resort
         return tuple(each.name for each in notices if each.reason is Reason.AUTHOR_GONE)

@@ -10,13 +10,13 @@ from node.records.pulls.edits import Edited
 from node.records.pulls.records import Summary
 from node.service.delivery.request_bodies import Present
 from node.service.pulls.reads import PullReader
-from node.service.pulls.store import PullStore, Stored
+from node.service.pulls.store import PullStore, StoredPull
 
 
 async def note_for(
     store: PullStore,
     register: Register,
-    before: Stored | None,
+    before: StoredPull | None,
     edited: Edited | None,
     mentioned: Sequence[str] = (),
 ) -> str:

@@ -39,7 +39,7 @@ from node.service.metadata.required import judge_of, latest_counted
 from node.service.metadata.statuses import of_commits
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.reads import PullReader
-from node.service.pulls.store import READ_AT_ONCE, Stored
+from node.service.pulls.store import READ_AT_ONCE, StoredPull
 from node.service.pulls.writes import Attempt, Caller, CommitsFor, PullWriter, Written
 
 _TO_REVIEW_AGAIN = (Reason.PUSHED_AFTER_VETO, Reason.APPROVAL_OUTDATED)
@@ -80,7 +80,9 @@ class Attention:
             if each.verdict == "approved" and not is_of_another_diff(pull, each)
         )
 
-    async def unanswered(self, register: Register, stored: Sequence[Stored]) -> list[Unanswered]:
+    async def unanswered(
+        self, register: Register, stored: Sequence[StoredPull]
+    ) -> list[Unanswered]:
         """Returns whom each pull request is waiting for. The records have their present tips."""
         opened = [each for each in stored if each.pull.is_open]
         remarks = await self._remarks_of(register, opened)
@@ -103,7 +105,7 @@ class Attention:
         ``Unanswered.seen_by`` of the caller's page. If it is not on the list, nothing is written.
         """
 
-        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> None:
+        async def change(attempt: Attempt, stored: StoredPull, edited: Edited) -> None:
             pull = edited.pull
             (found,) = await self.unanswered(attempt.register, [stored])
             names = Names.of(self._access.state, attempt.login)
@@ -127,12 +129,14 @@ class Attention:
 
     # ------------------------------------------------------------ texts
 
-    async def remarks(self, register: Register, stored: Stored) -> list[Remark]:
+    async def remarks(self, register: Register, stored: StoredPull) -> list[Remark]:
         """Returns the description and all comments."""
         (found,) = await self._remarks_of(register, [stored])
         return found
 
-    async def _remarks_of(self, register: Register, stored: Sequence[Stored]) -> list[list[Remark]]:
+    async def _remarks_of(
+        self, register: Register, stored: Sequence[StoredPull]
+    ) -> list[list[Remark]]:
         oids = [oid for each in stored for oid in each.comment_oids]
         found = {oid: remark for oid in oids if (remark := self._remarks.get(oid))}
         missing = [oid for oid in oids if oid not in found]

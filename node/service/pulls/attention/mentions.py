@@ -22,7 +22,7 @@ from node.records.pulls.mentions import MENTIONS_MAX, all_mentioned_names
 from node.records.pulls.owners.names import OwnerNames
 from node.records.pulls.review_requests import may_be_asked
 from node.service.access.authorizer import Access
-from node.service.pulls.store import PullStore, Stored
+from node.service.pulls.store import PullStore, StoredPull
 
 HOURLY_MAX = 100
 """How many accounts and groups one writer can mention in one hour of the clock, if mail is on."""
@@ -46,7 +46,7 @@ class Mentions:
         self._counts = LRUCache[tuple[str, int], int](COUNTS_MAX)
 
     async def admit(
-        self, register: Register, who: Who, now_ms: int, before: Stored | None, edited: Edited
+        self, register: Register, who: Who, now_ms: int, before: StoredPull | None, edited: Edited
     ) -> NewMentions:
         """Raises ``EditRefused``, and ``NodeError`` if the former texts cannot be read."""
         texts = await self._changed_texts(register, before, edited)
@@ -99,7 +99,7 @@ class Mentions:
         return people.identity(self._access.state, people.login_of(who)), now_ms // HOUR_MS
 
     async def _changed_texts(
-        self, register: Register, before: Stored | None, edited: Edited
+        self, register: Register, before: StoredPull | None, edited: Edited
     ) -> list[tuple[str, str]]:
         """Returns the former and the new value of each changed text that may mention somebody."""
         written = [each for each in edited.comments if "@" in each.body]

@@ -28,7 +28,7 @@ from node.service.metadata.store import MetadataStore
 from node.service.pulls.attention.facts import FAILED, Attention
 from node.service.pulls.queue.auto_merges import AutoMerges
 from node.service.pulls.reads import PullReader, tip_of
-from node.service.pulls.store import OPEN_REFS, Stored
+from node.service.pulls.store import OPEN_REFS, StoredPull
 
 WRITE_MS_MAX = 60_000
 """How long the write of a status is assumed to take at most."""
@@ -92,7 +92,7 @@ class PullNewsReader:
         return attention.of_push(outdated, by)
 
     async def _of_act(
-        self, register: Register, stored: Stored, note: Note, act: Act, by: str
+        self, register: Register, stored: StoredPull, note: Note, act: Act, by: str
     ) -> list[Notice]:
         pull = stored.pull
         match act.action:
@@ -113,7 +113,7 @@ class PullNewsReader:
         return []
 
     async def _of_edit(
-        self, register: Register, stored: Stored, note: Note, act: Act, by: str
+        self, register: Register, stored: StoredPull, note: Note, act: Act, by: str
     ) -> list[Notice]:
         pull = stored.pull
         notices = []

@@ -26,7 +26,7 @@ from node.records.pulls.review_requests import with_owners
 from node.service.access.authorizer import Access
 from node.service.pulls.copies import copied_by
 from node.service.pulls.reads import PullReader
-from node.service.pulls.store import OPEN_REFS, Stored
+from node.service.pulls.store import OPEN_REFS, StoredPull
 from node.service.pulls.writes import Attempt, Caller, CommitsFor, PullWriter
 from node.service.read.reads import Consistency, Reads
 
@@ -161,7 +161,7 @@ class OwnerRequests:
         return failed
 
     async def _ask(self, name: RepositoryName, register: Register, number: int) -> None:
-        async def change(attempt: Attempt, _: Stored, edited: Edited) -> None:
+        async def change(attempt: Attempt, _: StoredPull, edited: Edited) -> None:
             edited.pull = await self.added_to(attempt.register, edited.pull, attempt.commits)
 
         pull = (await self._reader.get(register, number)).pull

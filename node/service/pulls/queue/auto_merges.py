@@ -22,7 +22,7 @@ from node.service.pulls.merging import MergeOptions, check_expected, checked
 from node.service.pulls.queue.candidates import Candidates
 from node.service.pulls.queue.intent_checks import IntentChecks
 from node.service.pulls.reads import Judged, PullReader
-from node.service.pulls.store import Stored
+from node.service.pulls.store import StoredPull
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 
 
@@ -82,7 +82,7 @@ class AutoMerges:
         caller's own, and not even that if the caller ``expects_none``. Raises ``HeadMoved`` too."""
         options = checked(options)
 
-        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Edited:
+        async def change(attempt: Attempt, _: StoredPull, edited: Edited) -> Edited:
             register = attempt.register
             pull = edited.pull
             self._check_askable(register, pull, attempt.who)
@@ -146,7 +146,7 @@ class AutoMerges:
         """Any writer of either branch may cancel. Without an intent, nothing is written, but a pull
         request that has landed first is refused."""
 
-        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Edited:
+        async def change(attempt: Attempt, _: StoredPull, edited: Edited) -> Edited:
             attempt.require_branch(edited.pull.head, edited.pull.base)
             if edited.pull.state == "merged":
                 raise EditRefused(f"#{number} is already merged")

@@ -39,7 +39,7 @@ from node.service.pulls.attention.facts import FAILED
 from node.service.pulls.checks import ShownCheck, checks_of
 from node.service.pulls.merging import HookOutput, has_lost_a_race
 from node.service.pulls.reads import tip_of
-from node.service.pulls.store import PullStore, Stored
+from node.service.pulls.store import PullStore, StoredPull
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written, as_cluster
 from node.service.write.command import Command, PushRequest
 from node.service.write.protection import ProtectionVerdict, Protector
@@ -68,7 +68,7 @@ class Candidates:
         self._access = access
 
     async def publish(
-        self, giver: Caller, attempt: Attempt, stored: Stored, parent: Oid, landing: Landing
+        self, giver: Caller, attempt: Attempt, stored: StoredPull, parent: Oid, landing: Landing
     ) -> Written[None] | None:
         """Makes the landing's commit the candidate. Returns ``None`` if it has lost a race, and
         raises ``EditRefused`` if the branch cannot be created."""

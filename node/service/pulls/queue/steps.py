@@ -54,7 +54,7 @@ from node.service.pulls.merging import Merges
 from node.service.pulls.queue.candidates import Candidates
 from node.service.pulls.queue.intent_checks import IntentChecks, credential_of
 from node.service.pulls.reads import PullReader, tip_of
-from node.service.pulls.store import Stored, obsolete_candidates
+from node.service.pulls.store import StoredPull, obsolete_candidates
 from node.service.pulls.writes import Attempt, Caller, Overtaken, PullWriter, Written
 
 ERRORS_MAX = 10
@@ -178,7 +178,7 @@ class QueueSteps:
         return Written(None, register, None)
 
     async def _unless_resting(
-        self, run: _Pass, stored: Stored, slot: Slot, place: Place
+        self, run: _Pass, stored: StoredPull, slot: Slot, place: Place
     ) -> Written[None] | None:
         register = run.attempt.register
         inputs = _own_inputs(register, stored.pull, run.revision)
@@ -190,7 +190,7 @@ class QueueSteps:
             self._resting.put(inputs, inf if slot.is_queued else now + REJUDGE_S)
         return written
 
-    async def _guarded(self, run: _Pass, stored: Stored, place: Place) -> Written[None] | None:
+    async def _guarded(self, run: _Pass, stored: StoredPull, place: Place) -> Written[None] | None:
         number = stored.pull.number
         try:
             written = await self._advance(run, stored, place)
@@ -201,7 +201,9 @@ class QueueSteps:
         run.look.failures.pop(number, None)
         return written
 
-    async def _on_error(self, run: _Pass, stored: Stored, error: Exception) -> Written[None] | None:
+    async def _on_error(
+        self, run: _Pass, stored: StoredPull, error: Exception
+    ) -> Written[None] | None:
         number = stored.pull.number
         now = self._env.clock.now()
         count, since = run.look.failures.get(number, Failures(0, now))
@@ -220,7 +222,7 @@ class QueueSteps:
         detail = f"See the log of {self._env.config.me}" if is_ours else str(error)
         return await self._take(run, stored, End(Why("error", detail)))
 
-    async def _advance(self, run: _Pass, stored: Stored, place: Place) -> Written[None] | None:
+    async def _advance(self, run: _Pass, stored: StoredPull, place: Place) -> Written[None] | None:
         try:
             step = await self._decide(run, stored.pull, place)
             if step is None:
@@ -279,7 +281,7 @@ class QueueSteps:
             return Why("base-changed", f"{pull.base} was rewritten, which has changed the diff")
         return self._judgments.put(key, queue.awaited(judgment))
 
-    async def _take(self, run: _Pass, stored: Stored, step: Step) -> Written[None] | None:
+    async def _take(self, run: _Pass, stored: StoredPull, step: Step) -> Written[None] | None:
         pull = stored.pull
         match step:
             case End(why):
@@ -299,7 +301,7 @@ class QueueSteps:
                 assert_never(step)
 
     async def _depart(
-        self, run: _Pass, stored: Stored, why: Why, change: Callable[[Pull, Why, int], Pull]
+        self, run: _Pass, stored: StoredPull, why: Why, change: Callable[[Pull, Why, int], Pull]
     ) -> Written[None] | None:
         if why.cause in ("rights", "pushed", "unprotected", "unmet", "refused", "failed"):
             # These depend on rules and rights, which this node may not have had yet.
@@ -308,7 +310,7 @@ class QueueSteps:
                 return None
         return await self._write(run, stored, change(stored.pull, why, run.attempt.now_ms))
 
-    async def _build(self, run: _Pass, stored: Stored, parent: Oid) -> Written[None] | None:
+    async def _build(self, run: _Pass, stored: StoredPull, parent: Oid) -> Written[None] | None:
         pull = stored.pull
         landing = await self._merges.result_on(run.attempt, pull, parent)
         if landing.commit:
@@ -319,7 +321,7 @@ class QueueSteps:
         waiting = _with(pull, is_queued=True, candidate=None, conflicts_with=parent)
         return await self._write(run, stored, waiting)
 
-    async def _write(self, run: _Pass, stored: Stored, pull: Pull) -> Written[None] | None:
+    async def _write(self, run: _Pass, stored: StoredPull, pull: Pull) -> Written[None] | None:
         edited = Edited(pull)
         return await self._writer.submit(
             run.caller, Right.WRITE, run.attempt, value=None, before=stored, edited=edited
