@@ -246,11 +246,6 @@ class WorkQueue[K: Hashable](Job):
         """How often the key has failed in a row. During ``on_error``, that error counts."""
         return self._failed.get(key, 0)
 
-    def retry_now(self) -> None:
-        """Ends the pauses of all keys that have failed."""
-        for key in self._failed.keys() & self._later.keys():
-            self._schedule(key, 0.0)
-
     async def run_until_idle(self) -> None:
         """For tests: makes all waiting keys due, and works until none is due or running."""
         for key in list(self._later):
