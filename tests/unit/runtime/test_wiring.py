@@ -63,7 +63,6 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             "Heartbeats._on_stall",
             "Heartbeats._since",
             "HookEdges.keys",  # calls an adapter
-            "HookUpkeep._migrate",  # a migration, which services may not import
             # Stays within one layer, shared by webhooks and maintenance.
             "IncomingCopies._copy_cursors",
             "Inspections._subscribers",
