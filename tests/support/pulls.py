@@ -2,7 +2,6 @@
 
 from contextlib import asynccontextmanager
 
-from tests.support.asgi import ask
 from tests.support.github import WEB, Api, file
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site
@@ -53,16 +52,8 @@ class Team:
         return await self.open(head, base, **more)
 
     async def review(self, number, event="APPROVE", by=None, status=200, **more):
-        """Unless a refusal is expected, the reviewer reads the diff if the node asks for that."""
-        by = by or self.carol
-        path = f"/api/v3/repos/{WEB}/pulls/{number}"
         body = {"event": event, "body": "Read it.", **more}
-        answer = await ask(by.app, "POST", f"{path}/reviews", headers=by.headers, json_body=body)
-        if status == 200 and b"read the diff again" in answer.body:
-            await by.get(f"{path}/files")
-            answer = await by("POST", f"{path}/reviews", body)
-        assert answer.status == status, answer.body
-        return answer.json
+        return (await (by or self.carol)("POST", f"pulls/{number}/reviews", body, status)).json
 
     async def merge(self, number, method="merge", status=200, **more):
         body = {"merge_method": method, **more}

@@ -1,13 +1,12 @@
 """Writes reviews, their dismissals, and comments. A verdict is never edited or deleted."""
 
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from node.common.ports.errors import AccessRefused, EditRefused, HistorySkipped
+from node.common.ports.errors import AccessRefused, EditRefused
 from node.protocol.model.ids import Oid
 from node.records.access.rules import Decision, Right, Ruling, right_of
 from node.records.pulls import people
@@ -27,7 +26,6 @@ from node.records.pulls.records import (
 from node.records.pulls.requirements import standing_verdicts
 from node.records.pulls.review_requests import answered_by
 from node.records.pulls.stale import check_text_seen
-from node.records.pulls.unanswered import is_of_another_diff
 from node.service.access.authorizer import Access
 from node.service.pulls.approvals.former_bases import FormerBases, covered_by
 from node.service.pulls.approvals.readings import Readings
@@ -173,36 +171,19 @@ class Reviews:
         if shown == Diff(review.fork, review.head):
             return review
         if names_commit:
-            return await self._narrowed(attempt, pull, review)
+            approvals = (each for each in reversed(pull.reviews) if each.verdict == "approved")
+            same = (each for each in approvals if each.head == review.head)
+            earlier = next((each for each in same if self._is_by(attempt, each)), None)
+            bases = self._former_bases
+            return await bases.narrowed(attempt.register, pull, review, earlier, attempt.commits)
         if shown is None:
-            return await self._without_reading(attempt, pull, review)
+            return review
         if not await covered_by(attempt.commits, attempt.register, pull, review.head, [shown]):
             raise EditRefused(
                 f"#{pull.number} has changed since you were shown its diff at {shown.head[:12]}, "
                 "so nothing was approved: read the diff again, or name the commit that you approve"
             )
         return replace(review, fork=shown.fork, head=shown.head)
-
-    async def _narrowed(self, attempt: Attempt, pull: Pull, review: Review) -> Review:
-        approvals = (each for each in reversed(pull.reviews) if each.verdict == "approved")
-        same = (each for each in approvals if each.head == review.head)
-        earlier = next((each for each in same if self._is_by(attempt, each)), None)
-        bases = self._former_bases
-        return await bases.narrowed(attempt.register, pull, review, earlier, attempt.commits)
-
-    async def _without_reading(self, attempt: Attempt, pull: Pull, review: Review) -> Review:
-        """The reading may have been lost, so the approval must hold for every earlier diff."""
-        if not self._readings.are_noted(attempt.register, pull, attempt.who):
-            return review
-        with suppress(HistorySkipped):
-            if await self._former_bases.has_had_one_head(attempt.register, pull):
-                narrowed = await self._narrowed(attempt, pull, review)
-                if narrowed == review or not is_of_another_diff(pull, narrowed):
-                    return narrowed
-        raise EditRefused(
-            f"#{pull.number} may have changed since you read it, so nothing was approved: "
-            "read the diff again, as with gh pr diff, or name the commit that you approve"
-        )
 
     async def dismiss(
         self, caller: Caller, number: int, identifier: int, reason: str

@@ -187,8 +187,7 @@ def test_a_request_is_merged_once_buildbot_has_passed_its_head_even_if_a_node_di
     carol = team.cluster.cli("user", "add", "carol", "--admin", "--json").json()["token"]
 
     def approve_and_merge():
-        approval = {"event": "APPROVE", "commit_id": team.api("pulls/1")["head"]["sha"]}
-        assert team.send("POST", "pulls/1/reviews", approval, carol)[0] == 200
+        assert team.send("POST", "pulls/1/reviews", {"event": "APPROVE"}, carol)[0] == 200
         return team.send("PUT", "pulls/1/merge", {})
 
     team.commit("false")
@@ -228,8 +227,7 @@ def test_buildbot_keeps_a_change_out_that_fails_only_behind_another_in_the_queue
         return team.api(f"pulls/{number}")
 
     def approve(number, token):
-        approval = {"event": "APPROVE", "commit_id": pull(number)["head"]["sha"]}
-        assert team.send("POST", f"pulls/{number}/reviews", approval, token)[0] == 200
+        assert team.send("POST", f"pulls/{number}/reviews", {"event": "APPROVE"}, token)[0] == 200
 
     for number, name in enumerate(("left", "right", "last"), start=1):
         team.work.git("switch", "--create", name, "main")

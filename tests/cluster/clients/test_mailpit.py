@@ -125,12 +125,11 @@ def take_a_change_to_its_merge(team):
     team.api("ci", "POST", f"statuses/{fix}", failed | {"target_url": "https://ci.example.org/7"})
     team.mails(6)
 
-    team.api("carol", "POST", "pulls/1/reviews", {"event": "APPROVE", "commit_id": fix})
+    team.api("carol", "POST", "pulls/1/reviews", {"event": "APPROVE"})
     last = team.push("tax", "TAX = 2\ndef price(net):\n    return net * TAX\n")
     team.api("ci", "POST", f"statuses/{last}", {"context": "ci", "state": "success"})
     team.mails(8)
-    approval = {"event": "APPROVE", "body": "Good.", "commit_id": last}
-    team.api("carol", "POST", "pulls/1/reviews", approval)
+    team.api("carol", "POST", "pulls/1/reviews", {"event": "APPROVE", "body": "Good."})
     team.api("ada", "PUT", "pulls/1/merge", {})
     return fix[:7], last[:7]
 

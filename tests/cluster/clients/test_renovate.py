@@ -149,7 +149,6 @@ class Team:
         return {each["head"]["ref"]: each for each in self.api("GET", "pulls")}
 
     def approve(self, pull, by="carol"):
-        self.api("GET", f"pulls/{pull['number']}/files", by=by)
         self.api("POST", f"pulls/{pull['number']}/reviews", {"event": "APPROVE"}, by=by)
 
 

@@ -207,7 +207,7 @@ _BUGS = (
         "approval-covers-later-push",
         "push_behind_a_reader",
         "An approval that names no commit is of the diff that was shown.",
-        replaced(Readings, "are_noted", lambda *_: False),
+        replaced(Readings, "last_shown", lambda *_: None),
     ),
     _bug(
         "token-maker-approves",

@@ -26,7 +26,6 @@ TIPS_MAX = 16
 """A former base that has had more tips is taken to have had a part of the change."""
 FORKS_MAX = 16
 """A commit that has had more merge bases is taken to have had a smaller diff."""
-_OPENING = (notes.Act("pull_request", "opened"),)
 
 
 class _Write(NamedTuple):
@@ -82,20 +81,6 @@ class FormerBases:
         except EditRefused:  # a tip is gone, or the comparison is too large
             return void
         return void if latest in ("", review.fork) else replace(review, fork=latest)
-
-    async def has_had_one_head(self, register: Register, pull: Pull) -> bool:
-        """Whether the history shows that the branch has not moved since the request was opened."""
-        versions = range(register.deleted_at_version + 1, register.position.version + 1)
-        async with aclosing(self._history.backward(register, versions[-CHANGES_MAX:])) as entries:
-            async for entry in entries:
-                for request in reversed(entry.change.requests):
-                    note = notes.of(request)
-                    if note and note.number == pull.number and note.acts[:1] == _OPENING:
-                        return True
-                    moved = (each.ref for each in request.updates if each.old != each.new)
-                    if pull.head_ref in moved:
-                        return False
-        return False
 
     async def _hiding(
         self, register: Register, pull: Pull, head: Oid, earlier: Review | None, commits: Commits

@@ -4,15 +4,15 @@
 the diff is noted in the pull request's record, which costs one write for each reviewer and diff.
 That write is the cluster's own, and nobody sees it: it has no event, and no time of update.
 
-The diff is shown even if that write fails, as on a full disk. So an account without a reading may
-have been shown any diff that the pull request has had, which ``reviews.py`` allows for.
+The diff is shown only after that write. Otherwise the reviewer would pass for one who has seen no
+diff, and approve a later commit. A comparison and git show the same change without a write.
 """
 
 from contextlib import suppress
 
 from msgspec.structs import replace
 
-from node.common.ports.errors import NodeError
+from node.common.ports.errors import NodeError, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature
 from node.protocol.model.names import RepositoryName
@@ -62,7 +62,7 @@ class Readings:
     async def note(
         self, name: RepositoryName, by: Credential, pull: Pull, who: Who, diff: Diff
     ) -> None:
-        """Raises ``Elsewhere`` on a read replica."""
+        """Raises ``ReadUnavailable`` if the write fails, and ``Elsewhere`` on a read replica."""
         reading = Reading(people.login_of(who), diff.fork, diff.head)
         if self.last_shown(pull, reading.login) == diff:
             return
@@ -72,7 +72,13 @@ class Readings:
 
         with suppress(NodeError):
             await require_local(name.key)
-            await self._writer.run(Caller(name, by, is_cluster=True), Right.READ, once)
+            written = await self._writer.run(Caller(name, by, is_cluster=True), Right.READ, once)
+            if written.outcome is None or written.outcome.kind is OutcomeKind.COMMITTED:
+                return
+        raise ReadUnavailable(
+            f"the repository takes no writes now, so it cannot note which diff of #{pull.number} "
+            f"you have read; try again, or compare {pull.base}...{pull.head}"
+        )
 
     async def _write(
         self, name: RepositoryName, attempt: Attempt, number: int, reading: Reading

@@ -304,7 +304,6 @@ async def merge_when_ready(ada, bob, carol):
     # With an empty queue, gh merges directly what is ready. So the pull request must fall behind.
     await bob("pr update-branch 5")
     await report(bob, await field(bob, 5, "headRefOid"), "ci", "success")
-    await carol("pr diff 5")
     await carol("pr review 5 --approve")
     await bob("pr merge 5 --squash")
     await bob("pr merge --squash --auto --subject Deploy")

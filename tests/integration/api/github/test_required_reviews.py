@@ -218,7 +218,7 @@ async def test_an_admin_who_marks_a_push_as_a_restores_is_still_a_pusher(
             await ada("DELETE", "git/refs/heads/topic")
         words = "push", "-o", "restored-refs", shell.remote(WEB, "ada-all")
         await asyncio.to_thread(git, "-C", client, *words, f"{commit}:refs/heads/topic")
-        await ada("POST", f"{pull}/reviews", {"event": "APPROVE", "commit_id": commit})
+        await ada("POST", f"{pull}/reviews", {"event": "APPROVE"})
         assert "ada has pushed to topic" in await refusal(ada, "PUT", f"{pull}/merge", {}, 405)
 
 

@@ -120,7 +120,6 @@ async def test_the_maker_stays_known_when_the_repository_is_renamed(t):
     await t.site.service.names.rename(*names, by=OPERATOR)
     await t.site.edit({"acme/site": {"tokens": {"ci": None}}})
     pull = "/api/v3/repos/acme/site/pulls/1"
-    await t.ada.get(f"{pull}/files")
     await t.ada("POST", f"{pull}/reviews", {"event": "APPROVE"})
     assert MADE_BY_ADA in (await t.ada("PUT", f"{pull}/merge", {}, 405)).json["message"]
 

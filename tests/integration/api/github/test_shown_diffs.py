@@ -16,7 +16,6 @@ from tests.support.pulls import team
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
 CHANGED = "has changed since you were shown its diff"
-UNREAD = "may have changed since you read it"
 
 
 @pytest.fixture
@@ -40,11 +39,6 @@ async def read_page(t, number):
     await (await browser(t, "carol")).reads(f"/{WEB}/pull/{number}/files")
 
 
-async def approve(t, number, **more):
-    """Unlike ``Team.review``, it never reads the diff."""
-    await t.carol("POST", f"pulls/{number}/reviews", {"event": "APPROVE", **more}, 200)
-
-
 async def visible(t, number):
     """Leaves out the repository, whose size grows with every write."""
     pull = await t.bob.get(f"pulls/{number}")
@@ -61,8 +55,7 @@ async def test_a_push_after_the_reading_is_not_approved_until_it_is_read(t, read
     assert await t.bob.get(f"pulls/{number}/reviews") == []
 
     await read(t, number)
-    await approve(t, number)
-    await t.merge(number)
+    await t.land(number)
 
 
 async def test_the_reading_counts_on_another_node_and_changes_nothing_visible(tmp_path):
@@ -107,47 +100,22 @@ async def test_a_reading_counts_although_the_request_was_closed_at_that_time(t):
     assert CHANGED in (await t.review(number, status=422))["message"]
 
 
-async def test_a_reading_that_could_not_be_written_fails_closed_on_every_node(
-    tmp_path, monkeypatch
-):
-    refusal = AsyncMock(side_effect=Busy("try again"))
-    async with team(tmp_path, (A, B, C)) as t:
-        number = await t.propose("topic")
-        with monkeypatch.context() as patch:
-            patch.setattr(Readings, "_write", refusal)
-            await read_diff(t, number, t.at(B, "carol"))
-        refusal.assert_awaited()
-        await t.write("topic", "unseen", "1\n")
-        for node in (B, C):
-            answer = await t.review(number, by=t.at(node, "carol"), status=422)
-            assert UNREAD in answer["message"]
-
-        await read_diff(t, number)
-        await approve(t, number)
-
-
-async def test_a_branch_that_has_never_moved_needs_no_reading(t):
+async def test_a_diff_is_not_shown_if_its_reading_cannot_be_written(t, monkeypatch):
     number = await t.propose("topic")
-    await t.propose("other")
-    await approve(t, number)
-    await t.merge(number)
+    carol = await browser(t, "carol")
+    with monkeypatch.context() as patch:
+        patch.setattr(Readings, "_write", AsyncMock(side_effect=Busy("try again")))
+        refusal = await t.carol("GET", f"pulls/{number}/files", None, 503)
+        assert "compare main...topic" in refusal.json["message"]
+        page = await carol.get(f"/{WEB}/pull/{number}/files")
+        assert page.status == 503
+        assert b"compare main...topic" in page.body
 
+        assert (await t.carol.get("compare/main...topic"))["files"]
+        assert await t.bob.get(f"pulls/{number}/files")
 
-async def test_a_new_base_is_not_approved_without_a_reading(t):
-    await t.branch("side")
-    await t.write("side", "unseen", "1\n")
-    number = await t.propose("topic", base="side")
-    await t.bob("PATCH", f"pulls/{number}", {"base": "main"})
-    assert UNREAD in (await t.review(number, status=422))["message"]
-
-
-async def test_an_approval_without_a_reading_counts_after_the_lower_request_was_squashed(t):
-    lower = await t.propose("lower")
-    upper = await t.propose("upper", base="lower")
-    await t.land(lower, "squash")
-    await t.bob("DELETE", "git/refs/heads/lower", None, 204)
-    await approve(t, upper)
-    await t.merge(upper, "squash")
+    await read_diff(t, number)
+    await t.land(number)
 
 
 async def test_a_new_base_after_the_reading_is_not_approved(t):
@@ -164,8 +132,7 @@ async def test_an_update_after_the_reading_needs_no_second_one(t):
     await read_diff(t, number)
     await t.land(await t.propose("other"))
     await t.bob("PUT", f"pulls/{number}/update-branch", {})
-    await approve(t, number)
-    await t.merge(number)
+    await t.land(number)
 
 
 async def test_only_a_possible_reviewers_first_reading_is_written(t, monkeypatch):
@@ -194,7 +161,7 @@ async def test_an_approval_counts_after_the_lower_request_was_squashed(
     if reads_again:
         await read_diff(t, upper)
 
-    await approve(t, upper, **({"commit_id": await t.tip("upper")} if names_commit else {}))
+    await t.review(upper, **({"commit_id": await t.tip("upper")} if names_commit else {}))
     methods = (await t.bob.get(f"pulls/{upper}"))["merge_methods"]
     # Only the second diff has the lower request's commits, which a merge would land.
     assert ("merge" in methods) == reads_again

@@ -25,7 +25,6 @@ def commit_on(client, parent):
 
 async def unmet_after_approval(here, name):
     reviewer = Api(here, token=f"{name}-all")
-    await reviewer.get("pulls/1/files")
     await reviewer("POST", "pulls/1/reviews", {"event": "APPROVE"})
     unmet = (await reviewer.get("pulls/1"))["unmet_requirements"]
     return " ".join(each["message"] for each in unmet)
