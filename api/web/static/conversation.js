@@ -12,7 +12,7 @@ form.addEventListener("draft", (event) => {
 form.addEventListener("drafts", ({ detail: names }) => {
   const count = names.filter((name) => name.startsWith("body:")).length;
   const comments = `${count} pending comment${count === 1 ? "" : "s"}`;
-  pending.replaceChildren(`! You have not sent ${count ? comments : "the summary of your review"}. `, link);
   pending.hidden = !count && !names.includes("body");
+  if (!pending.hidden) pending.replaceChildren(`! You have not sent ${count ? comments : "the summary of your review"}. `, link);
   form.hidden = pending.hidden && !form.querySelector("textarea");
 });
