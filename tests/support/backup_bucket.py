@@ -45,7 +45,8 @@ def back_up(where, version, at=""):
         for _ in range(5):
             folder.begin()
             saved = Saved(
-                made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot")
+                made.register.position,
+                folder.stored.put([msgspec.json.encode(made.page(0))], "snapshot"),
             )
             try:
                 return folder.add(Backup(at or f"v{version}", SIGNERS, {NAME: saved}, {}, ()))
@@ -63,5 +64,5 @@ def sound_backups(where):
 def put(folder, content):
     digest = sha256(content).hexdigest()
     pieces = (content[at : at + 30_000] for at in range(0, len(content), 30_000))
-    assert folder.put(pieces, "lfs", digest, len(content)) == digest
+    assert folder.stored.put(pieces, "lfs", digest, len(content)) == digest
     return file_of(digest, "lfs")

@@ -250,7 +250,7 @@ def _store(parts: Sequence[tuple[int, str, str]], folder: BackupSet, answer: Res
     """Returns whether the answer consists of files with these sizes, kinds and digests."""
     with reading_ahead(answer.read, sum(size for size, _, _ in parts)) as read:
         for size, kind, digest in parts:
-            if folder.put(_pieces(read, size), kind, digest, size) != digest:
+            if folder.stored.put(_pieces(read, size), kind, digest, size) != digest:
                 return False
         return not read(1)
 

@@ -145,7 +145,8 @@ class _Verification:
     def all_files(self) -> None:
         """Checks all files that have not been read yet.
         Unreferenced files are included, because the next backup may reuse them."""
-        for file in self._folder.files():
+        for entry in self._folder.stored.entries():
+            file = entry.name
             if file in self._read:
                 continue
             self._progress.report(f"{self.files} files read, {decimal_size(self.size_bytes)}")
@@ -212,8 +213,7 @@ class _Verification:
             reporter.warning("git is missing, so only the checksums of the accounts were checked")
             return
         try:
-            register = saved_value(folder, ACCESS_REPOSITORY.key, saved, backup.signers)
-            lists_in(folder, saved, register)
+            lists_in(folder, saved, backup.signers)
             saved_records(folder, backup)
         except Damaged as error:
             self._affects(self._note(error), number, ACCESS_REPOSITORY.key)

@@ -1,15 +1,15 @@
 """Formats counts, lists and durations for messages."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 SHOWN_MAX = 10
 
 
-def some(items: Sequence[object]) -> str:
+def some(items: Sequence[object], shown: int = SHOWN_MAX) -> str:
     """Names the first few items, and counts the others."""
-    text = ", ".join(map(str, items[:SHOWN_MAX]))
-    if len(items) > SHOWN_MAX:
-        text += f" and {len(items) - SHOWN_MAX:,} more"
+    text = ", ".join(map(str, items[:shown]))
+    if len(items) > shown:
+        text += f" and {len(items) - shown:,} more"
     return text
 
 
@@ -19,7 +19,12 @@ def counted(count: int, one: str, many: str = "") -> str:
 
 def left_out_lines(left_out: Sequence[str]) -> list[str]:
     """Returns the part of a report that lists what a copy lacks, or nothing."""
-    return ["left out or changed:", *(f"  {line}" for line in left_out)] if left_out else []
+    return section("left out or changed:", left_out)
+
+
+def section(heading: str, lines: Collection[str]) -> list[str]:
+    """Indents the lines below a heading. Without lines, it returns nothing."""
+    return [heading, *(f"  {line}" for line in lines)] if lines else []
 
 
 def duration(seconds: float) -> str:

@@ -25,7 +25,7 @@ no new format.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
@@ -221,7 +221,7 @@ class Backup:
     def contents(self) -> str:
         """A human-readable summary of the backup's contents."""
         names = (self.key_of(each) for each in self.repositories if each not in self.outposts)
-        count = sum(not name.startswith(f"{SYSTEM}/") for name in names)
+        count = sum(not is_system(name) for name in names)
         summary = "1 repository" if count == 1 else f"{count} repositories"
         if ACCESS_REPOSITORY.key in self.repositories:
             summary += " and the accounts"
@@ -262,6 +262,10 @@ class _Sealed(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     format: int = 1
 
 
+def is_system(name: str) -> bool:
+    return name.startswith(f"{SYSTEM}/")
+
+
 def marker_of(destination: Destination) -> str:
     return ENCRYPTED_MARKER if destination.secret else MARKER
 
@@ -290,9 +294,10 @@ class BackupSet:
     def __init__(self, where: Path | Destination) -> None:
         self.destination = Destination.of(where)
         secret = self.destination.secret
-        self.plain_path = None if secret else self.destination.path
+        path = self.destination.path
+        self.plain_path = None if secret else path
         """The directory, if its files are not encrypted. Reading those costs next to nothing."""
-        self.store = _store_of(self.destination)
+        self.store: Store = DirectoryStore(path) if path else BucketStore(self.destination)
         self.encryption = Encrypted(secret) if secret else Plain()
         self.records = Records(self.store, self.encryption)
         self.stored = Files(self.store, self.encryption, self.plain_path)
@@ -354,8 +359,7 @@ class BackupSet:
 
     def given_up(self) -> set[str]:
         """Returns those results of ``given_up_file`` that exist."""
-        names = (each.name for each in self.records.entries("backups"))
-        return {name for name in names if name.endswith(".given-up")}
+        return set(self.records.names("backups", ".given-up"))
 
     def summaries(self, damaged: dict[int, Damaged] | None = None) -> list[Summary]:
         """Returns the backups that can be read, oldest first. The others go to ``damaged``."""
@@ -430,11 +434,8 @@ class BackupSet:
             raise Damaged(self.stored.stored_name(file), f"cannot be read: {error}") from error
 
     def _put_table(self, table: Mapping[RepoId, object]) -> str:
-        return self.put((msgspec.json.encode(row) + b"\n" for row in table.items()), "table")
-
-    def files(self) -> Iterator[str]:
-        """Yields the stored names of all files that could belong to a backup."""
-        return (each.name for each in self.stored.entries())
+        rows = (msgspec.json.encode(row) + b"\n" for row in table.items())
+        return self.stored.put(rows, "table")
 
     def has(self, wanted: PackRef | LargeFile) -> bool:
         """Whether the files exist with the expected sizes. Only suspected ones are read."""
@@ -449,13 +450,6 @@ class BackupSet:
         path = self.stored.local(file)
         with reading_errors(file), path.open("rb") as opened:
             yield from opened
-
-    def put(
-        self, chunks: Iterable[bytes], kind: str, expected: str = "", size_bytes: int = 0
-    ) -> str:
-        """Stores a file, unless its SHA-256 differs from ``expected``.
-        Returns the actual SHA-256."""
-        return self.stored.put(chunks, kind, expected, size_bytes)
 
     def begin(self) -> None:
         """Chooses the number of a new backup. It must precede the reading of the last one."""
@@ -522,9 +516,3 @@ def _sizes(wanted: PackRef | LargeFile) -> dict[str, int]:
     if isinstance(wanted, PackRef):
         return files_of(wanted)
     return {file_of(wanted.sha256, "lfs"): wanted.size_bytes}
-
-
-def _store_of(destination: Destination) -> Store:
-    if destination.path:
-        return DirectoryStore(destination.path)
-    return BucketStore(destination)

@@ -53,7 +53,7 @@ class Concurrency:
     def look(self) -> None:
         """Learns which files are condemned. The files are listed after that, so a list that has
         disappeared in between hides nothing."""
-        for name in self._named(".condemned"):
+        for name in self._records.names("partial", ".condemned"):
             try:
                 condemned = self._records.read(name).decode(errors="replace").split()
             except Damaged as error:
@@ -93,14 +93,10 @@ class Concurrency:
 
     def claims(self) -> dict[str, int]:
         """Maps the names of the claims to their numbers."""
-        digits = {name: PurePosixPath(name).name.split("-")[0] for name in self._named(".claim")}
+        names = self._records.names("partial", ".claim")
+        digits = {name: PurePosixPath(name).name.split("-")[0] for name in names}
         return {name: int(text) for name, text in digits.items() if text.isdecimal()}
 
     def contested(self) -> set[int]:
         counts = Counter(self.claims().values())
         return {number for number, count in counts.items() if count > 1}
-
-    def _named(self, suffix: str) -> list[str]:
-        return [
-            each.name for each in self._records.entries("partial") if each.name.endswith(suffix)
-        ]

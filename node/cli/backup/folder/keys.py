@@ -27,7 +27,7 @@ class _Checksum(msgspec.Struct):
 def save_keys(folder: BackupSet, keys: Welcome) -> str:
     """Returns the value for ``Backup.keys_file``."""
     if not folder.plain_path:
-        return folder.put([msgspec.json.encode(keys)], "keys")
+        return folder.stored.put([msgspec.json.encode(keys)], "keys")
     content = msgspec.structs.asdict(keys) | {"sha256": _checksum(keys)}
     write_private_text(folder.plain_path / KEYS, msgspec.json.encode(content))
     fsync(folder.plain_path)

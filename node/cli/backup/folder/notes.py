@@ -60,7 +60,8 @@ class Notes:
         """Maps the numbers of backups to the commands that began to restore them and have not
         ended."""
         ending = ".restore" if request is None else f"-{self._digest(request)}.restore"
-        notes = sorted(note for note in self._named(ending) if not note.endswith(_SUPERSEDED))
+        found = self._records.names("partial", ending)
+        notes = sorted(note for note in found if not note.endswith(_SUPERSEDED))
         return {
             number: os.fsdecode(self._read(note)) for note in notes if (number := _number(note))
         }
@@ -68,7 +69,7 @@ class Notes:
     def superseded(self) -> set[int]:
         """A note stays even if its backup is restored later. So it counts only while the newest
         backup has no lineage."""
-        noted = set(map(_number, self._named(_SUPERSEDED)))
+        noted = set(map(_number, self._records.names("partial", _SUPERSEDED)))
         return noted.intersection(self._folder.numbers())
 
     def wrote_accounts(self, number: int, position: Position) -> None:
@@ -81,13 +82,9 @@ class Notes:
 
     def keep_only(self, numbers: Sequence[int]) -> None:
         """Removes the notes about all other backups."""
-        for note in self._named(".restore", ".accounts"):
+        for note in self._records.names("partial", ".restore", ".accounts"):
             if _number(note) not in numbers:
                 self._records.delete(note)
-
-    def _named(self, *endings: str) -> list[str]:
-        names = (each.name for each in self._records.entries("partial"))
-        return [name for name in names if name.endswith(endings)]
 
     def _digest(self, request: Sequence[str]) -> str:
         digest = sha256(msgspec.json.encode(request)).hexdigest()

@@ -3,13 +3,13 @@ the saved packs."""
 
 import os
 import tempfile
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from node.cli.backup.folder.backup_set import Backup, BackupSet, Damaged, Saved, file_of, files_of
 from node.cli.backup.folder.files import CACHE_BYTES_MAX
-from node.cli.backup.folder.proof import pages_in, value_of
+from node.cli.backup.folder.proof import pages_in, saved_value, value_of
 from node.cli.client.disk_lists import lists_of
 from node.cli.client.disk_map import temporary_writes
 from node.cli.client.errors import CommandError
@@ -21,6 +21,7 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.catalog.repositories import ENABLED_TAG, LIST_PREFIXES, Lists, cluster_tag
+from node.service.repositories.snapshot_reports import Signers
 
 BLOBS_AT_ONCE = 10_000
 
@@ -58,24 +59,20 @@ def objects_of(folder: BackupSet, register: Register) -> Iterator[Objects]:
 
 def cluster_record(folder: BackupSet, backup: Backup, key: str) -> bytes | None:
     """Returns a record that the saved cluster kept about itself, or ``None`` if it had none."""
-    if ACCESS_REPOSITORY.key not in backup.repositories:
-        return None
-    register = value_of(folder, backup, ACCESS_REPOSITORY.key)
-    ref = register.refs.get(cluster_tag(key))
-    if ref is None:
-        return None
-    with objects_of(folder, register) as objects:
-        (blob,) = objects.blobs([str(ref.oid)])
-    return blob
+    found = _tagged(folder, backup, lambda tag: tag == cluster_tag(key))
+    return found[0] if found else None
 
 
 def cluster_records(folder: BackupSet, backup: Backup, prefix: str) -> list[bytes]:
     """Like ``cluster_record``, for all keys that begin with ``prefix``."""
+    return _tagged(folder, backup, lambda tag: tag.startswith(cluster_tag(prefix)))
+
+
+def _tagged(folder: BackupSet, backup: Backup, is_wanted: Callable[[str], bool]) -> list[bytes]:
     if ACCESS_REPOSITORY.key not in backup.repositories:
         return []
     register = value_of(folder, backup, ACCESS_REPOSITORY.key)
-    tags = cluster_tag(prefix)
-    oids = [str(ref.oid) for tag, ref in register.refs.items() if tag.startswith(tags)]
+    oids = [str(ref.oid) for tag, ref in register.refs.items() if is_wanted(tag)]
     if not oids:
         return []
     with objects_of(folder, register) as objects:
@@ -110,9 +107,10 @@ def linked(
         yield objects
 
 
-def lists_in(folder: BackupSet, saved: Saved, access: Register) -> Lists:
+def lists_in(folder: BackupSet, saved: Saved, signers: Signers) -> Lists:
     """Reads the repository lists from a saved snapshot of ``gitquorum/access``.
     Raises ``Damaged`` and ``CommandError``."""
+    access = saved_value(folder, ACCESS_REPOSITORY.key, saved, signers)
     if ENABLED_TAG not in access.refs:
         return Lists()
     with objects_of(folder, access) as objects:

@@ -39,6 +39,9 @@ class Records:
         found = (each for each in self._store.entries(folder) if each.name.endswith(suffix))
         return [replace(each, name=each.name.removesuffix(suffix)) for each in found]
 
+    def names(self, folder: str, *endings: str) -> list[str]:
+        return [each.name for each in self.entries(folder) if each.name.endswith(endings)]
+
     def read(self, name: str, bytes_max: int = RECORD_BYTES_MAX) -> bytes:
         """Raises ``Damaged``."""
         stored = self.stored_name(name)

@@ -1,6 +1,7 @@
 """Finds the saved accounts and rights that a cluster has lost, as in a rollback."""
 
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 
 from node.cli.backup.folder.backup_set import Backup, BackupSet
 from node.cli.backup.folder.notes import Notes
@@ -16,51 +17,42 @@ from node.protocol.model.ids import RepoId
 from node.records.access.records import ACCESS_REPOSITORY
 
 
+@dataclass(frozen=True, slots=True)
 class Comparison:
     """``same`` says that this is the cluster that was backed up.
     Methods raise ``Damaged`` and ``CommandError``."""
 
-    def __init__(
-        self,
-        source: Source,
-        folder: BackupSet,
-        backup: Backup,
-        identity: RepositoryMatcher,
-        saved: SavedRights,
-        *,
-        same: bool,
-    ) -> None:
-        self._source = source
-        self._folder = folder
-        self._backup = backup
-        self._identity = identity
-        self._saved = saved
-        self._same = same
+    source: Source
+    folder: BackupSet
+    backup: Backup
+    identity: RepositoryMatcher
+    saved: SavedRights
+    same: bool
 
     def relation(self, number: int) -> Relation:
         """Compares the cluster's accounts and rights with those of the backup, whose number is
         ``number``."""
-        if self._same or not self._saved.records:
+        if self.same or not self.saved.records:
             return "ahead"
-        if not is_from(self._folder, self._backup, self._source):
+        if not is_from(self.folder, self.backup, self.source):
             return "other"
-        written_at = Notes(self._folder).accounts_written_at(number)
-        if written_at and self._source.has_committed(ACCESS_REPOSITORY.key, written_at):
+        written_at = Notes(self.folder).accounts_written_at(number)
+        if written_at and self.source.has_committed(ACCESS_REPOSITORY.key, written_at):
             return "ahead"
-        if not (self.lost(records(self._source.url)) or self.withheld()):
+        if not (self.lost(records(self.source.url)) or self.withheld()):
             return "ahead"
-        found = self._source.snapshot(ACCESS_REPOSITORY.key)
+        found = self.source.snapshot(ACCESS_REPOSITORY.key)
         if found is None:
             return "behind"
-        relation = self._identity.relation(self._backup, ACCESS_REPOSITORY.key, found[0])
+        relation = self.identity.relation(self.backup, ACCESS_REPOSITORY.key, found[0])
         return "behind" if relation == "behind" else "diverged"
 
     def withheld(self) -> list[RepoId]:
         """Returns the unsure repositories that the cluster has, but without their saved records."""
-        names = sorted(name for name in self._saved.unsure if name in self._saved.ids)
-        present = records(self._source.url) if names and self._saved.records else {}
+        names = sorted(name for name in self.saved.unsure if name in self.saved.ids)
+        present = records(self.source.url) if names and self.saved.records else {}
         differing = (
-            name for name in names if self._saved.wanted.get(name, {}) != present.get(name, {})
+            name for name in names if self.saved.wanted.get(name, {}) != present.get(name, {})
         )
         return list(filter(self._has_saved_repository, differing))
 
@@ -72,19 +64,17 @@ class Comparison:
         # A copy may have been restored under the saved name. A credential has one holder, so it
         # stays with the original.
         copies = {
-            old: _without_credentials(self._saved.wanted[old])
+            old: _without_credentials(self.saved.wanted[old])
             for old, _ in renamed
-            if old in self._saved.wanted
+            if old in self.saved.wanted
         }
-        followers = hooks.with_present_names(self._saved.wanted, dict(renamed))
-        placed = self._saved.wanted | copies | moved | followers
-        changed = (
-            name for name in self._saved.ids if placed.get(name, {}) != present.get(name, {})
-        )
+        followers = hooks.with_present_names(self.saved.wanted, dict(renamed))
+        placed = self.saved.wanted | copies | moved | followers
+        changed = (name for name in self.saved.ids if placed.get(name, {}) != present.get(name, {}))
         there = {*moved, *filter(self.is_same_repository, changed)}
         removed = {name for name, record in present.items() if record.get("kind") == "removed"}
         wanted, _ = possible_of(
-            {name: ShownRecord() for name in there} | placed, there, removed | self._saved.removed
+            {name: ShownRecord() for name in there} | placed, there, removed | self.saved.removed
         )
         stored = as_migrated(as_stored(wanted), present)
         differing = {
@@ -94,23 +84,23 @@ class Comparison:
             name: difference(present.get(name, {}), record) if record else None
             for name, record in differing.items()
         }
-        return patch | dict.fromkeys((self._saved.removed & present.keys()) - removed)
+        return patch | dict.fromkeys((self.saved.removed & present.keys()) - removed)
 
     def renamed(self) -> Iterator[tuple[str, str]]:
         """Yields the saved and the present name of each repository that has another name here than
         in the backup."""
-        for name, key in self._saved.ids.items():
-            if name in self._saved.unsure:
+        for name, key in self.saved.ids.items():
+            if name in self.saved.unsure:
                 continue
-            for new, found in self._identity.renamed(key, RepoId(name)):
-                if self._identity.relation(self._backup, key, found) != "other":
+            for new, found in self.identity.renamed(key, RepoId(name)):
+                if self.identity.relation(self.backup, key, found) != "other":
                     yield name, new
 
     def _wanted_as(self, name: str, present: ShownRecord) -> ShownRecord:
         """Returns the saved record for a repository that has another name here.
         The SSH keys that it has are not taken."""
-        record = self._saved.wanted.get(name, {})
-        saved = {each["key"] for each in self._saved.records.get(name, {}).get("keys", {}).values()}
+        record = self.saved.wanted.get(name, {})
+        saved = {each["key"] for each in self.saved.records.get(name, {}).get("keys", {}).values()}
         own = {
             label: each for label, each in present.get("keys", {}).items() if each["key"] in saved
         }
@@ -119,17 +109,17 @@ class Comparison:
     def is_same_repository(self, name: str) -> bool:
         """Whether the saved record of this name belongs to the repository that has it here."""
         return (
-            name in self._saved.ids
-            and name not in self._saved.unsure
+            name in self.saved.ids
+            and name not in self.saved.unsure
             and self._has_saved_repository(name)
         )
 
     def _has_saved_repository(self, name: str) -> bool:
         """Whether the repository that has this name here is the one that had it in the backup."""
-        found = self._source.named(RepoId(name))
+        found = self.source.named(RepoId(name))
         if not found:
             return False
-        return self._identity.relation(self._backup, self._saved.ids[name], found) != "other"
+        return self.identity.relation(self.backup, self.saved.ids[name], found) != "other"
 
 
 def _without_credentials(record: ShownRecord) -> ShownRecord:

@@ -12,7 +12,6 @@ from typing import NamedTuple, cast
 
 from node.cli.backup.folder.backup_set import Backup, BackupSet, Damaged
 from node.cli.backup.folder.objects import lists_in
-from node.cli.backup.folder.proof import value_of
 from node.cli.backup.restore.narrowing import LaterRights, narrowed, with_lockouts
 from node.cli.backup.restore.omissions import surplus
 from node.cli.backup.restore.report import Order
@@ -102,17 +101,14 @@ class LaterBackups:
                     continue
                 records = saved_records(self._folder, later)
                 if records:
-                    return _Later(later, records, self._lists_of(later))
+                    access = later.repositories[ACCESS_REPOSITORY.key]
+                    return _Later(later, records, lists_in(self._folder, access, later.signers))
             except Damaged as error:
                 self._warn(number, error)
         return None
 
     def _is_own(self, backup: Backup) -> bool:
         return backup.cluster_id == self._source.cluster_id
-
-    def _lists_of(self, backup: Backup) -> Lists:
-        access = value_of(self._folder, backup, ACCESS_REPOSITORY.key)
-        return lists_in(self._folder, backup.repositories[ACCESS_REPOSITORY.key], access)
 
     def _warn(self, number: int, error: Damaged) -> None:
         if number not in self._unreadable:

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import cache, partial
 from typing import Any
 
+from node.cli.backup.restore.owners import owners_in
 from node.cli.backup.restore.restored import Renamed
 from node.cli.backup.restore.withdrawal import Setting, settings_of
 from node.cli.backup.source import Source
@@ -76,12 +77,8 @@ class MissingRights:
         names with saved ones."""
         state = restoration_at(self._source.url)
         is_restored = self._is_marked if "run" in state else self._began_as_saved
-        return {
-            name
-            for name, record in self._present.items()
-            if record.get("kind") in ("user", "group")
-            and not (name in self._created and is_restored(name))
-        }
+        owners = owners_in(self._present)
+        return {name for name in owners if not (name in self._created and is_restored(name))}
 
     def is_restored(self, name: str, setting: Setting) -> bool:
         """Whether a restore has given this setting its value, if it has one.

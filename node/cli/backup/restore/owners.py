@@ -68,6 +68,11 @@ class Owners:
         }
 
 
+def owners_in(records: Mapping[str, ShownRecord]) -> set[str]:
+    """Returns the names of the accounts and groups."""
+    return {name for name, record in records.items() if record.get("kind") in ("user", "group")}
+
+
 def _with_owner(name: str, present: Callable[[str], str]) -> str:
     owner, slash, rest = name.partition("/")
     if not slash:

@@ -54,18 +54,12 @@ def follows_another(state: RestorationState | None, number: int, backup: Backup)
     return not is_recorded(state, number, backup) or bool(run and run["follows_another"])
 
 
-def record_start(
-    source: Source,
-    folder: BackupSet,
-    number: int,
-    backup: Backup,
-    rights: Rights,
-    *,
-    chosen: bool,
-) -> RestorationState:
+def record_start(number: int, rights: Rights, *, chosen: bool) -> RestorationState:
     """Holds a new cluster back before anything is restored to it, because this may be a rehearsal.
     Returns the record."""
-    state = restoration_at(source.url)
+    url = rights.source.url
+    backup = rights.backup
+    state = restoration_at(url)
     if rights.same_cluster or is_recorded(state, number, backup):
         return state
     awaits_takeover = state["awaits_takeover"]
@@ -80,10 +74,10 @@ def record_start(
     # What a restore without a run has written is not marked, so it never gets one.
     if has_run or is_first:
         run = Run(chosen=chosen, follows_another=is_switch)
-    earlier = earlier_origins(folder, backup)
+    earlier = earlier_origins(rights.folder, backup)
     restoration = Restoration(backup.cluster_id, number, backup.at, earlier=earlier, run=run)
-    record_restoration(source.url, restoration)
-    return restoration_at(source.url)
+    record_restoration(url, restoration)
+    return restoration_at(url)
 
 
 def record_end(source: Source, state: RestorationState, reporter: Reporter) -> None:

@@ -23,18 +23,22 @@ from functools import cached_property, partial
 from itertools import count
 from pathlib import Path
 
-from node.cli.backup.folder.backup_set import Backup, BackupSet, Damaged, backup_file, file_of
+from node.cli.backup.folder.backup_set import (
+    Damaged,
+    backup_file,
+    file_of,
+    is_system,
+)
 from node.cli.backup.folder.objects import lists_in, objects_of
 from node.cli.backup.folder.proof import value_of
 from node.cli.backup.prune.retention import complete_copy
-from node.cli.backup.restore.identity import CONTINUING, Origin, Relation, RepositoryMatcher
+from node.cli.backup.restore.identity import CONTINUING, Origin, Relation
 from node.cli.backup.restore.omissions import relations
 from node.cli.backup.restore.protection import other_run, unfinished_restore
 from node.cli.backup.restore.pull_commits import unreached_commits
 from node.cli.backup.restore.remainder import Remainder, remainder, temporary, wanted_of
 from node.cli.backup.restore.report import Order, Report
 from node.cli.backup.restore.rights import Rights
-from node.cli.backup.source import Source
 from node.cli.client.disk_map import DiskMap
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Progress, Reporter
@@ -53,7 +57,7 @@ from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.protocol.model.register import Register
-from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.records.access.records import ACCESS_REPOSITORY
 from node.records.catalog.repositories import Lists
 from node.records.catalog.repository_edits import SEGMENT_MAX
 from node.service.read.incomplete import COMMANDS, unfinished_command
@@ -74,10 +78,6 @@ _MISMATCHES: Mapping[Relation, str] = {
     ),
     "other": "another repository now has this name; restore it under another name",
 }
-
-
-def is_system(name: str) -> bool:
-    return name.startswith(f"{SYSTEM}/")
 
 
 def _is_outage(error: Exception) -> bool:
@@ -103,22 +103,16 @@ class Rebuild:
 
     def __init__(
         self,
-        source: Source,
-        folder: BackupSet,
-        backup: Backup,
         order: Order,
-        identity: RepositoryMatcher,
         rights: Rights,
         report: Report,
         reporter: Reporter,
         finish: Callable[[Order], object] | None,
         consent: Ask,
     ) -> None:
-        named = (
-            (rights.saved.name_of(each), each)
-            for each in backup.repositories
-            if each not in backup.outposts
-        )
+        backup = rights.backup
+        homes = (each for each in backup.repositories if each not in backup.outposts)
+        named = ((rights.saved.name_of(each), each) for each in homes)
         self.ids: Mapping[RepoId, RepoId] = DiskMap(RepoId, named)
         """Maps saved names with their present owners, in sorted order, to the IDs in the backup.
         A restore may change an ID."""
@@ -128,11 +122,11 @@ class Rebuild:
         self._begun: set[str] = set()
         """Repositories that were created by this restore or by an earlier attempt, or that it has
         finished from elsewhere."""
-        self._source = source
-        self._folder = folder
+        self._source = rights.source
+        self._folder = rights.folder
         self._backup = backup
         self._order = order
-        self._identity = identity
+        self._identity = rights.identity
         self._rights = rights
         self._report = report
         self._reporter = reporter
@@ -612,5 +606,4 @@ class Rebuild:
     def _lists(self) -> Lists:
         if (saved := self._backup.repositories.get(ACCESS_REPOSITORY.key)) is None:
             return Lists()
-        register = value_of(self._folder, self._backup, ACCESS_REPOSITORY.key)
-        return lists_in(self._folder, saved, register)
+        return lists_in(self._folder, saved, self._backup.signers)

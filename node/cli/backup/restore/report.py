@@ -11,7 +11,7 @@ from node.cli.client.errors import CommandError, Exit
 from node.cli.client.restoration import takeover_advice
 from node.common.answers.recovery import RestorationState
 from node.common.text.shell import command_line
-from node.common.text.wording import counted, left_out_lines, some
+from node.common.text.wording import counted, left_out_lines, section, some
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,22 +130,17 @@ class Report:
             if (count := relations.count(each))
         ]
         compared = [f"compared with the backup: {', '.join(counts)}"] if counts else []
-        commands = (
-            ["to restore the rest, run:", *(f"  {each}" for each in dict.fromkeys(self.commands))]
-            if self.commands
-            else []
+        commands = section("to restore the rest, run:", dict.fromkeys(self.commands))
+        withdrawn = section(
+            f"withdrawn, because backup {self.number} or a later one lacks it:", self.withdrawn
         )
-        withdrawn = [f"  {each}" for each in self.withdrawn]
-        if withdrawn:
-            withdrawn.insert(0, f"withdrawn, because backup {self.number} or a later one lacks it:")
-        surplus = [f"  {each}" for each in self.surplus]
-        if surplus:
-            surplus.insert(
-                0, "not in the backup, but kept because it was given here or you use it:"
-            )
-        closed = [f"  {each}" for each in self.kept_closed]
+        surplus = section(
+            "not in the backup, but kept because it was given here or you use it:", self.surplus
+        )
+        closed = section(
+            f"kept closed, because it was closed after backup {self.number}:", self.kept_closed
+        )
         if closed:
-            closed.insert(0, f"kept closed, because it was closed after backup {self.number}:")
             closed.append(f"to open all of that again, run: {self.reopening}")
         shown = set(self.kept_closed)
         left_out = [each for each in dict.fromkeys(self.left_out) if each not in shown]

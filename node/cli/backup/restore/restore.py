@@ -15,7 +15,7 @@ from itertools import islice
 from pathlib import Path
 
 from node.cli.backup.destination import Destination
-from node.cli.backup.folder.backup_set import Backup, BackupSet, Damaged, OnlyCopy
+from node.cli.backup.folder.backup_set import Backup, BackupSet, Damaged, OnlyCopy, is_system
 from node.cli.backup.folder.choice import number_at
 from node.cli.backup.folder.notes import Notes
 from node.cli.backup.folder.opening import reading
@@ -23,7 +23,7 @@ from node.cli.backup.restore import progress
 from node.cli.backup.restore.identity import CONTINUING, RepositoryMatcher, is_from
 from node.cli.backup.restore.later_backups import LaterBackups
 from node.cli.backup.restore.owners import Owners
-from node.cli.backup.restore.rebuild import Rebuild, is_system
+from node.cli.backup.restore.rebuild import Rebuild
 from node.cli.backup.restore.report import Order, Report
 from node.cli.backup.restore.restored import RestoredRepositories
 from node.cli.backup.restore.rights import Rights
@@ -150,7 +150,8 @@ class RestoreRun:
         resumed = self._resume(order, request) if self._any_backup else []
         if resumed and order.new_name:
             return
-        backup, rights = self._open(order)
+        rights = self._open(order)
+        backup = rights.backup
         asked = order
         order = order.translated(rights.owners)
         now = rights.owners.repository
@@ -171,12 +172,7 @@ class RestoreRun:
 
         if not order.only:
             self.report.restoration = progress.record_start(
-                self._source,
-                self._folder,
-                order.number,
-                backup,
-                rights,
-                chosen=not self._any_backup,
+                order.number, rights, chosen=not self._any_backup
             )
             self._covers_recorded = progress.is_recorded(
                 self.report.restoration, order.number, backup
@@ -188,7 +184,7 @@ class RestoreRun:
             self.report.withdrawn = rights.withdraw(
                 self._review_withdrawal, is_second=is_second, spared=elsewhere
             )
-        self._restore(order, backup, rights, skip=absent)
+        self._restore(order, rights, skip=absent)
         trust_names = order.trust_names or rights.has_saved_names
         self._restore_only_copies(replace(order, trust_names=trust_names), wanted)
         if self._any_backup and self._is_whole and backup.lineage:
@@ -250,7 +246,8 @@ class RestoreRun:
             return []
         for number in numbers:
             self._reporter.progress(f"finishing the interrupted restore of backup {number}")
-            last, rights = self._open(order)
+            rights = self._open(order)
+            last = rights.backup
             earlier = replace(order, number=number)
             newer = last.repositories if rights.same_cluster and not order.new_name else ()
             self._note(earlier, request)
@@ -271,9 +268,9 @@ class RestoreRun:
     def _list_omissions(self, order: Order) -> None:
         """Lists what an interrupted restore has left out of the repositories that it had already
         restored."""
-        backup, rights = self._open(order)
+        rights = self._open(order)
         order = order.translated(rights.owners)
-        rebuild = self._rebuild(order, backup, rights, finish=None)
+        rebuild = self._rebuild(order, rights, finish=None)
         rebuild.find_own()
         self.report.left_out += rebuild.relations()
         self.report.left_out += rights.left_out(rebuild.own.keys(), accounts=False)
@@ -308,7 +305,7 @@ class RestoreRun:
         if not is_origin or order.number not in self._folder.numbers():
             return
         try:
-            backup, rights = self._open(order)
+            rights = self._open(order)
         except (BucketFailed, CommandError) as error:  # the operator has not asked for this backup
             self._reporter.warning(
                 f"cannot check that the rights of backup {order.number} were all restored: {error}"
@@ -318,7 +315,7 @@ class RestoreRun:
             return
         self._covers_recorded = True
 
-        rebuild = self._rebuild(order, backup, rights, finish=None)
+        rebuild = self._rebuild(order, rights, finish=None)
         rebuild.find_own()
         for name in report.failed:
             rebuild.own.pop(RepoId(name), None)
@@ -332,23 +329,15 @@ class RestoreRun:
 
     def write_back(self, order: Order) -> None:
         """Replaces the cluster's accounts and rights with the saved ones."""
-        backup, rights = self._open(order)
-        is_own = is_from(self._folder, backup, self._source)
+        rights = self._open(order)
+        is_own = is_from(self._folder, rights.backup, self._source)
         if not (order.trust_names or is_own):
             raise CommandError(
                 "the backup is from another cluster, whose names may mean others: "
                 "add --trust-names",
                 Exit.USAGE,
             )
-        self.report.rights = write_back(
-            self._source.url,
-            backup,
-            rights.saved,
-            rights.comparison,
-            self._review,
-            self._consent,
-            is_own=is_own,
-        )
+        self.report.rights = write_back(rights, self._review, self._consent, is_own=is_own)
         self._report_withheld(order.number, rights)
         self._report_closed(order.number, rights)
         found = self._source.snapshot(ACCESS_REPOSITORY.key)
@@ -369,12 +358,12 @@ class RestoreRun:
             order = Order(number, trust_names=True, accounts=True)
             self.report.commands.append(order.command(self._folder))
 
-    def _open(self, order: Order) -> tuple[Backup, Rights]:
+    def _open(self, order: Order) -> Rights:
         moved = (order.only[0], order.new_name.lower()) if order.new_name else None
         try:
             backup = self._folder.backup(order.number)
             closed = self._later.closed(order, backup) if self._later else None
-            rights = Rights(
+            return Rights(
                 self._source,
                 self._folder,
                 backup,
@@ -385,39 +374,28 @@ class RestoreRun:
                 moved=moved,
                 writes_back=order.accounts,
             )
-            return backup, rights
         except (Damaged, RecordRefused) as error:
             raise CommandError(
                 f"backup {order.number} is not restored: {error}; choose another one with --number"
             ) from error
 
     def _from(self, order: Order, skip: Iterable[str] = ()) -> Rights:
-        backup, rights = self._open(order)
-        self._restore(order, backup, rights, set(skip))
+        rights = self._open(order)
+        self._restore(order, rights, set(skip))
         return rights
 
     def _rebuild(
-        self, order: Order, backup: Backup, rights: Rights, finish: Callable[[Order], object] | None
+        self, order: Order, rights: Rights, finish: Callable[[Order], object] | None
     ) -> Rebuild:
-        return Rebuild(
-            source=self._source,
-            folder=self._folder,
-            backup=backup,
-            order=order,
-            identity=self._identity,
-            rights=rights,
-            report=self.report,
-            reporter=self._reporter,
-            finish=finish,
-            consent=self._consent,
-        )
+        return Rebuild(order, rights, self.report, self._reporter, finish, self._consent)
 
-    def _restore(self, order: Order, backup: Backup, rights: Rights, skip: Collection[str]) -> None:
+    def _restore(self, order: Order, rights: Rights, skip: Collection[str]) -> None:
+        backup = rights.backup
         report = self.report
         finish = self._from if self._any_backup else None
         order = order.translated(rights.owners)
         skip = set(map(rights.owners.repository, skip))
-        rebuild = self._rebuild(order, backup, rights, finish)
+        rebuild = self._rebuild(order, rights, finish)
 
         if order.number not in self._announced:
             self._announced.add(order.number)

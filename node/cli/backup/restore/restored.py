@@ -11,7 +11,7 @@ from functools import cached_property, lru_cache
 from math import inf
 from typing import NamedTuple
 
-from node.cli.backup.folder.backup_set import Backup, BackupSet, Creation
+from node.cli.backup.folder.backup_set import Backup, BackupSet, Creation, is_system
 from node.cli.backup.restore.identity import RepositoryMatcher
 from node.cli.backup.restore.owners import Owners
 from node.cli.backup.source import Source, creation_in
@@ -20,7 +20,6 @@ from node.cli.client.disk_map import DiskMap
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.register import Register
-from node.records.access.records import SYSTEM
 from node.records.catalog.repositories import Event
 from node.service.repositories.snapshot_reports import Copy
 
@@ -109,23 +108,15 @@ class RestoredRepositories:
     def _deleted(self) -> list[Renamed]:
         """An erased repository may have left its ID to a live one."""
         found: list[Renamed] = []
-        for key, name, may_be_live in self._ever_listed() if self._with_deleted else ():
-            if may_be_live and (snapshot := self._source.snapshot(key)):
-                changes = self._source.changes(key, 0, snapshot[0].deleted_at_version)
+        for each in all_copies(self._source.url, fresh=True) if self._with_deleted else ():
+            if each.state not in ("live", "trash", "erasing", "erased"):
+                continue
+            if each.state == "live" and (snapshot := self._source.snapshot(each.id)):
+                changes = self._source.changes(each.id, 0, snapshot[0].deleted_at_version)
             else:
-                changes = self._source.history(key)
-            found += _restored_in(changes, name)
+                changes = self._source.history(each.id)
+            found += _restored_in(changes, each.name.lower())
         return found
-
-    def _ever_listed(self) -> Iterator[tuple[RepoId, str, bool]]:
-        """Yields the ID and the last name of each repository, and whether it may be live."""
-        listed = all_copies(self._source.url, fresh=True)
-        states = ("live", "trash", "erasing", "erased")
-        return (
-            (each.id, each.name.lower(), each.state == "live")
-            for each in listed
-            if each.state in states
-        )
 
     def _candidates(self, backup: Backup) -> Iterator[Renamed]:
         """Skips the repositories that the backup itself has."""
@@ -232,5 +223,5 @@ def _restored_in(changes: Iterable[Change], last_name: str) -> list[Renamed]:
 
 def _live(copies: Iterable[Copy]) -> Iterator[tuple[RepoId, RepoId]]:
     for each in copies:
-        if each.state == "live" and not each.name.startswith(f"{SYSTEM}/"):
+        if each.state == "live" and not is_system(each.name):
             yield each.id, RepoId(each.name.lower())

@@ -28,7 +28,7 @@ from collections.abc import Set as AbstractSet
 from copy import deepcopy
 from functools import cached_property, partial
 
-from node.cli.backup.folder.backup_set import Backup, BackupSet
+from node.cli.backup.folder.backup_set import Backup, BackupSet, is_system
 from node.cli.backup.folder.keys import has_keys
 from node.cli.backup.restore import hooks
 from node.cli.backup.restore.comparison import Comparison
@@ -36,6 +36,7 @@ from node.cli.backup.restore.identity import RepositoryMatcher, is_from
 from node.cli.backup.restore.later_backups import Closed
 from node.cli.backup.restore.missing_rights import MissingRights
 from node.cli.backup.restore.omissions import losses, omissions
+from node.cli.backup.restore.owners import owners_in
 from node.cli.backup.restore.protection import Protections
 from node.cli.backup.restore.restored import RestoredRepositories
 from node.cli.backup.restore.saved_rights import SavedRights, saved_records
@@ -63,7 +64,7 @@ from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.records.access.basis import with_bases
 from node.records.access.credentials import operators
 from node.records.access.hooks.hooks import PREFIX
-from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.records.access.records import ACCESS_REPOSITORY
 
 _CREDENTIALS = ("tokens", "keys", "jobs", "links")
 
@@ -93,10 +94,10 @@ class Rights:
         were saved under their names."""
         self.has_written = False
         self._trust_names = trust_names
-        self._source = source
-        self._folder = folder
-        self._backup = backup
-        self._listed = bool(backup.names)
+        self.source = source
+        self.folder = folder
+        self.backup = backup
+        self.identity = identity
         self.closed = closed or Closed.nothing_of(saved_records(folder, backup))
         saved = deepcopy(self.closed.records)
         self._caller = get(source.url, "/whoami").body_as(WhoAmI)
@@ -107,10 +108,11 @@ class Rights:
                 "but this cluster has no access control",
                 Exit.USAGE,
             )
-        self._same = _is_same(source, backup)
+        self.same_cluster = _is_same(source, backup)
+        """Whether this is the cluster that was backed up."""
         self._present = records(source.url) if has_accounts else {}
         # After a rollback, the backup has the later of two opposite renames.
-        if writes_back and not self._same:
+        if writes_back and not self.same_cluster:
             self._present = renames.without_reversed(self._present, saved)
         self._translated = partial(
             SavedRights,
@@ -125,13 +127,10 @@ class Rights:
         )
         self.saved = self._translated(saved)
         self.owners = self.saved.owners
-        self.comparison = Comparison(source, folder, backup, identity, self.saved, same=self._same)
-        living = [
-            name
-            for name, record in self._present.items()
-            if record.get("kind") in ("user", "group")
-        ]
-        trusted = living if self._same or trust_names else ()
+        self.comparison = Comparison(
+            source, folder, backup, identity, self.saved, self.same_cluster
+        )
+        trusted = owners_in(self._present) if self.same_cluster or trust_names else ()
         self.protections = Protections(source, self.saved.wanted, self._present, trusted)
 
         written = hooks.for_new_cluster(self.saved.wanted)
@@ -147,7 +146,7 @@ class Rights:
     def is_new(self) -> bool:
         """Whether this is a new cluster, which gets the saved records."""
         return (
-            not self._same
+            not self.same_cluster
             and len(self._own) <= 1
             and all(record.get("admin") for record in self._own.values())
         )
@@ -156,15 +155,14 @@ class Rights:
     def continues(self) -> bool:
         """Whether the cluster was new when a restore of this backup began. Until the takeover, a
         later backup counts too, because the original may add one between two attempts."""
-        state = None if self._same else restoration_at(self._source.url)
-        if state is None:
+        if self.same_cluster:
             return False
-        backup = self._backup
-        if state["cluster_id"] != backup.cluster_id:
+        state = restoration_at(self.source.url)
+        if state["cluster_id"] != self.backup.cluster_id:
             return False
-        if state["awaits_takeover"] and backup.cluster_id:
-            return state["backup_at"] <= backup.at
-        return state["backup_at"] == backup.at
+        if state["awaits_takeover"] and self.backup.cluster_id:
+            return state["backup_at"] <= self.backup.at
+        return state["backup_at"] == self.backup.at
 
     @property
     def has_saved_names(self) -> bool:
@@ -180,35 +178,29 @@ class Rights:
         return {name for name in own if not self._present[name].get("admin")}
 
     def _missing(self, present: Mapping[str, ShownRecord]) -> MissingRights:
-        return MissingRights(self._source, self.saved.wanted, present, self.saved.copies.values())
+        return MissingRights(self.source, self.saved.wanted, present, self.saved.copies.values())
 
     @property
     def replaces_another(self) -> bool:
         """Whether this is a new cluster without repositories of its own, which a whole restore
         turns into a copy of the cluster that was backed up."""
-        if not self.is_new or is_from(self._folder, self._backup, self._source):
+        if not self.is_new or is_from(self.folder, self.backup, self.source):
             return False
-        saved = {each.position.digest for each in self._backup.repositories.values()}
+        saved = {each.position.digest for each in self.backup.repositories.values()}
+        names = self.source.names()
         snapshots = (
-            self._source.snapshot(key)
-            for key, name in self._source.names().items()
-            if not name.startswith(f"{SYSTEM}/")
+            self.source.snapshot(key) for key, name in names.items() if not is_system(name)
         )
         return all(
-            self._source.creation(found[0]).restored_from in saved for found in snapshots if found
+            self.source.creation(found[0]).restored_from in saved for found in snapshots if found
         )
 
     @property
     def by_operator(self) -> bool:
         """Whether the caller is exempt from ``pre_receive`` and the limits on size."""
         if self._caller.get("access") == "open":
-            return operators.PREFIX in authorization(self._source.url).get("Authorization", "")
+            return operators.PREFIX in authorization(self.source.url).get("Authorization", "")
         return self._caller.get("may") == "operator"
-
-    @property
-    def same_cluster(self) -> bool:
-        """Whether this is the cluster that was backed up."""
-        return self._same
 
     def stranger(self, repository: str) -> str:
         """Returns the repository's owner on this cluster, if that account or group might not be the
@@ -217,7 +209,7 @@ class Rights:
         owner = self._present.get(owner, {}).get("renamed_to", owner)
         record = self._present.get(owner)
         harmless = (
-            self._same
+            self.same_cluster
             or record is None
             or record.get("admin")
             or record["kind"] == "removed"
@@ -237,12 +229,12 @@ class Rights:
             own = "accounts" if not self.is_new else f"repositories ({other})"
             return f"this cluster has {own} of its own, so no accounts or rights were restored"
 
-        present = records(self._source.url)
+        present = records(self.source.url)
         missing = self._missing(present)
         namesakes = missing.own_owners() & self.saved.records.keys()
         admins = {name for name in namesakes if present[name].get("admin")}
         removed = {name for name, record in present.items() if record.get("kind") == "removed"}
-        state = restoration_at(self._source.url)
+        state = restoration_at(self.source.url)
         revoked = _CREDENTIALS if state.get("credentials_revoked") else ()
 
         def due(without: AbstractSet[str]) -> Patch:
@@ -264,7 +256,8 @@ class Rights:
                 self.namesakes = namesakes - admins
             patch = cautious
         for step in steps_of(patch, present):
-            self._write(step)
+            self.has_written |= bool(step)
+            write_step(self.source.url, step)
 
         said = [
             f"{counted(len(patch), 'record')} of accounts, groups, settings and hooks restored",
@@ -291,10 +284,10 @@ class Rights:
                 return True
             if pattern in restored or pattern.endswith("*"):
                 return False
-            found = self._source.named(RepoId(pattern))
+            found = self.source.named(RepoId(pattern))
             if found is None:  # any repository could take the name before the saved one arrives
-                return pattern in self.saved.ids and not pattern.startswith(f"{SYSTEM}/")
-            return not self._source.creation(found).restored_from
+                return pattern in self.saved.ids and not is_system(pattern)
+            return not self.source.creation(found).restored_from
 
         wanted, _ = possible_of(
             hooks.for_new_cluster(self.saved.wanted), restored - self.saved.unsure, without
@@ -306,22 +299,15 @@ class Rights:
             and (record.get("owned") or record.get("by") not in strangers)
         }
 
-    def _write(self, step: Patch) -> None:
-        self.has_written |= bool(step)
-        write_step(self._source.url, step)
-
     def follow_renames(self, restored: Iterable[str], consent: Ask) -> Iterator[tuple[str, str]]:
         """Repeats the renames of owners that were made during the restore, because it has gone on
         using their former names. Yields each former name with the present one."""
-        owners = {name.partition("/")[0] for name in restored}
-        owners = {
-            name for name in owners if self._present.get(name, {}).get("kind") in ("user", "group")
-        }
-        present = records(self._source.url, entries=False) if owners else {}
+        owners = {name.partition("/")[0] for name in restored} & owners_in(self._present)
+        present = records(self.source.url, entries=False) if owners else {}
         for old, new in sorted(renames_in(present).items()):
             kind = present.get(new, {}).get("kind")
             if old in owners and kind in ("user", "group"):
-                deque(renames.steps(self._source.url, kind, old, new, consent), maxlen=0)
+                deque(renames.steps(self.source.url, kind, old, new, consent), maxlen=0)
                 yield old, new
 
     def withdraw(
@@ -331,14 +317,14 @@ class Rights:
         and returns it. Unless that restore used another backup (``is_second``), this can only be
         access that a later backup has closed since. ``spared`` are repositories that come from
         other backups. ``review`` may raise before anything is written."""
-        if self._same or not self.saved.records:
+        if self.same_cluster or not self.saved.records:
             return []
         if not (is_second or (self.continues and self.closed.records != self.closed.saved)):
             return []
-        present = records(self._source.url)
+        present = records(self.source.url)
         history = self._missing(present)
         own = history.own_owners()
-        is_copy = is_second and restoration_at(self._source.url)["awaits_takeover"]
+        is_copy = is_second and restoration_at(self.source.url)["awaits_takeover"]
         closed_since = set[tuple[str, Setting]]() if is_second else self._closed_settings()
 
         def may_change(name: str, setting: Setting) -> bool:
@@ -358,7 +344,7 @@ class Rights:
         if withdrawn:
             review(withdrawn)
         for step, basis in with_bases(steps_of(patch_between(present, closed), present), present):
-            write_step(self._source.url, step, basis)
+            write_step(self.source.url, step, basis)
         return withdrawn
 
     def _closed_settings(self) -> set[tuple[str, Setting]]:
@@ -376,7 +362,7 @@ class Rights:
         An admin that was not restored is the operator's own."""
         if not self.saved.records:
             return []
-        present = records(self._source.url)
+        present = records(self.source.url)
         own = self._missing(present).own_owners()
         admins = {name for name in own if present[name].get("admin")}
         closed = closed_to(present, self.saved.wanted, lambda name, _: name not in admins)
@@ -387,31 +373,31 @@ class Rights:
         closed = self.closed
         if closed.records == closed.saved:
             return []
-        return list(closed.still_closed(records(self._source.url)))
+        return list(closed.still_closed(records(self.source.url)))
 
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
         """Yields the items that were not restored. Call this method last.
         Set ``accounts`` when restoring a whole backup."""
-        if accounts and self._listed and not self._same:
+        if accounts and self.backup.names and not self.same_cluster:
             yield (
                 "the nodes, the regions, and the settings for replicas, "
                 "read replicas and trash days"
             )
         if not self.saved.records:
             return
-        present = records(self._source.url)
+        present = records(self.source.url)
         saved = self.saved.records
         if self.closed.records != self.closed.saved:
             saved = self._translated(deepcopy(self.closed.saved)).records
         if accounts and any(name.startswith(PREFIX) for name in saved):
             saved = saved | hooks.with_present_names(saved, dict(self.comparison.renamed()))
         yield from omissions(as_migrated(saved, present), present, restored, accounts=accounts)
-        if accounts and not self._same and has_keys(self._folder, self._backup):
+        if accounts and not self.same_cluster and has_keys(self.folder, self.backup):
             yield (
                 "the SSH host key and the webhook secrets, "
                 "unless setup --restore has founded this cluster"
             )
-        elif accounts and not self._same:
+        elif accounts and not self.same_cluster:
             yield (
                 "the SSH host key is not in a backup: "
                 "clients report a changed key unless every node has the old ssh.key"

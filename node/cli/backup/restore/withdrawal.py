@@ -42,7 +42,7 @@ def settings_of(name: str, record: Mapping[str, Any]) -> Iterator[tuple[Setting,
 def closed_to(
     present: Mapping[str, ShownRecord],
     saved: Mapping[str, ShownRecord],
-    may_change: Callable[[str, Setting], bool] = lambda name, setting: True,
+    may_change: Callable[[str, Setting], bool],
 ) -> dict[str, ShownRecord]:
     """Returns the present records without the access that the saved ones lack.
     Only the settings that ``may_change`` accepts differ."""

@@ -3,10 +3,8 @@
 from collections import deque
 from collections.abc import Mapping
 
-from node.cli.backup.folder.backup_set import Backup
 from node.cli.backup.restore import hooks
-from node.cli.backup.restore.comparison import Comparison
-from node.cli.backup.restore.rights import write_step
+from node.cli.backup.restore.rights import Rights, write_step
 from node.cli.backup.restore.saved_rights import SavedRights
 from node.cli.client import renames
 from node.cli.client.patches import steps_of
@@ -21,20 +19,14 @@ from node.records.access.hooks.hooks import PREFIX, patterns_of
 from node.records.access.removals import Removal, Review, removed_by_all
 
 
-def write_back(
-    url: str,
-    backup: Backup,
-    saved: SavedRights,
-    comparison: Comparison,
-    review: Review,
-    consent: Ask,
-    *,
-    is_own: bool,
-) -> str:
+def write_back(rights: Rights, review: Review, consent: Ask, *, is_own: bool) -> str:
     """Replaces the cluster's accounts, groups, hooks and repository settings with the saved ones.
     Whatever only the cluster has stays, except for hooks of the saved repositories and the role of
     a cluster admin. The caller keeps its access. ``is_own`` says that the backup is this cluster's.
     Returns a summary. Raises ``Damaged`` and ``CommandError``."""
+    url = rights.source.url
+    saved = rights.saved
+    comparison = rights.comparison
     pending = list(renames.renames_missing_from(saved.present, saved.records))
     # The rest is known only after the renames, and declining must leave everything unchanged.
     if pending:
@@ -80,7 +72,7 @@ def write_back(
     if patch:
         said[0] += (
             f": {some(sorted(patch))}; access that was revoked there after "
-            f"{backup.at} may work again"
+            f"{rights.backup.at} may work again"
         )
     if account in patch:
         said.append(

@@ -48,7 +48,7 @@ from node.cli.backup.folder.proof import saved_value
 from node.cli.backup.prune.prune import Pruned, notices, remove_old
 from node.cli.backup.prune.retention import Keep, Protected
 from node.cli.backup.save.losses import Losses
-from node.cli.backup.save.outcome import BackupOutcome, LackingFile, WhyLacking
+from node.cli.backup.save.outcome import BackupOutcome, Copied, LackingFile, WhyLacking
 from node.cli.backup.save.succession import succession_in
 from node.cli.backup.source import Source
 from node.cli.client.disk_map import DiskMap, TemporaryFileFailed, disk_set
@@ -74,15 +74,6 @@ FILES_SHOWN = 10
 MISSED_IN_A_ROW_MAX = 10
 """This many failures in a row indicate a problem with the node or the cluster rather than with the
 repositories."""
-
-
-@dataclass(slots=True)
-class Copied:
-    """What has been written to the folder."""
-
-    packs: int = 0
-    files: int = 0
-    size_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,9 +114,7 @@ def make_backup(
         destination=folder.destination,
         number=number,
         backup=made,
-        packs_copied=run.copied.packs,
-        large_files_copied=run.copied.files,
-        bytes_copied=run.copied.size_bytes,
+        copied=run.copied,
         pruned=pruned,
         prune_error=prune_error,
         notices=told,
@@ -342,8 +331,7 @@ class BackupRun:
         """Raises ``Damaged``."""
         saved = self._saved.get(ACCESS_REPOSITORY.key)
         if saved and saved.position.version != self._lists_version:
-            access = saved_value(self._folder, ACCESS_REPOSITORY.key, saved, self._source.signers)
-            self._lists = lists_in(self._folder, saved, access)
+            self._lists = lists_in(self._folder, saved, self._source.signers)
             self._lists_version = saved.position.version
 
     def _save_all(self, names: Collection[RepoId]) -> None:
@@ -429,7 +417,7 @@ class BackupRun:
         if before and not copy.lines:
             saved = before
         else:
-            saved = Saved(register.position, self._folder.put(copy.lines, "snapshot"))
+            saved = Saved(register.position, self._folder.stored.put(copy.lines, "snapshot"))
         searched = previous if before and before.pointers_listed else None
         pointers_listed, never_uploaded = self._search_pointers(register, searched, copy.search)
         outline = None

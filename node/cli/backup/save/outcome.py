@@ -23,14 +23,21 @@ class LackingFile:
     reason: WhyLacking
 
 
+@dataclass(slots=True)
+class Copied:
+    """What has been written to the folder."""
+
+    packs: int = 0
+    files: int = 0
+    size_bytes: int = 0
+
+
 @dataclass(frozen=True, slots=True)
 class BackupOutcome:
     destination: Destination
     number: int
     backup: Backup
-    packs_copied: int
-    large_files_copied: int
-    bytes_copied: int
+    copied: Copied
     pruned: Pruned
     only_copies: list[Protected]
     """What earlier backups have, and the cluster lacks."""

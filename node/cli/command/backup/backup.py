@@ -89,9 +89,9 @@ def _as_json(outcome: BackupOutcome) -> dict[str, Any]:
         "encrypted": bool(outcome.destination.secret),
         "cluster_id": outcome.backup.cluster_id,
         "repositories": len(outcome.backup.repositories),
-        "packs_copied": outcome.packs_copied,
-        "large_files_copied": outcome.large_files_copied,
-        "bytes_copied": outcome.bytes_copied,
+        "packs_copied": outcome.copied.packs,
+        "large_files_copied": outcome.copied.files,
+        "bytes_copied": outcome.copied.size_bytes,
         "missed": outcome.backup.missed,
         "unconfirmed_rights": outcome.backup.unconfirmed,
         "removed": outcome.pruned.removed,
@@ -107,10 +107,10 @@ def _as_json(outcome: BackupOutcome) -> dict[str, Any]:
 def _as_text(outcome: BackupOutcome) -> str:
     pruned = outcome.pruned
     told = f"backup {outcome.number} in {outcome.destination}: {outcome.backup.contents}"
-    told += f"; {counted(outcome.packs_copied, 'new pack')}"
-    if outcome.large_files_copied:
-        told += f", {counted(outcome.large_files_copied, 'new large file')}"
-    told += f", {decimal_size(outcome.bytes_copied)}"
+    told += f"; {counted(outcome.copied.packs, 'new pack')}"
+    if outcome.copied.files:
+        told += f", {counted(outcome.copied.files, 'new large file')}"
+    told += f", {decimal_size(outcome.copied.size_bytes)}"
     if pruned.removed:
         told += f"; {counted(len(pruned.removed), 'old backup')} removed"
     if outcome.lacking_files:

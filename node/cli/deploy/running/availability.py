@@ -17,6 +17,7 @@ from node.cli.client.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.cli.deploy.local.home import ClusterNode, Home
 from node.cli.deploy.running.statuses import node_statuses
 from node.common.answers.members import ListedNode, ListedNodes
+from node.common.text.wording import some
 from node.protocol.model.quorum import majority
 from node.records.access.records import ACCESS_REPOSITORY
 from node.service.checks.check import NodeStatus
@@ -150,14 +151,6 @@ class Availability:
         else:
             waited_for = self.stranded if node in self.restoring else []
         if waited_for:
-            return (
-                f"too few voters of {some([each.reference for each in waited_for])} have their data"
-            )
+            names = some([each.reference for each in waited_for], shown=3)
+            return f"too few voters of {names} have their data"
         return ""
-
-
-def some(names: list[str], shown: int = 3) -> str:
-    """Formats the first few names for a message."""
-    return ", ".join(names[:shown]) + (
-        f" and {len(names) - shown:,} more" if len(names) > shown else ""
-    )

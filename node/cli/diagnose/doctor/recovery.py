@@ -21,8 +21,8 @@ from node.cli.client.records import record
 from node.cli.client.rest import NodeSilent
 from node.cli.deploy.local.folders import is_lost
 from node.cli.deploy.local.home import ClusterNode
-from node.cli.deploy.running.availability import Availability, some
-from node.common.text.wording import counted
+from node.cli.deploy.running.availability import Availability
+from node.common.text.wording import counted, some
 from node.protocol.model.quorum import blocking
 from node.protocol.model.reasons import Reason, from_code
 from node.records.access.records import ACCESS_REPOSITORY
@@ -297,7 +297,7 @@ def _stranded(cluster: Availability) -> str:
     found = cluster.stranded
     if not found:
         return ""
-    names = some([each.reference for each in found])
+    names = some([each.reference for each in found], shown=3)
     missing = sorted(
         {node for each in found for node in each.voters if node not in cluster.intact(each)}
     )
