@@ -256,8 +256,7 @@ class Rights:
                 self.namesakes = namesakes - admins
             patch = cautious
         for step in steps_of(patch, present):
-            self.has_written |= bool(step)
-            write_step(self.source.url, step)
+            self._write(step)
 
         said = [
             f"{counted(len(patch), 'record')} of accounts, groups, settings and hooks restored",
@@ -298,6 +297,10 @@ class Rights:
             if not any(map(is_withheld, record.get("repos", ())))
             and (record.get("owned") or record.get("by") not in strangers)
         }
+
+    def _write(self, step: Patch) -> None:
+        self.has_written |= bool(step)
+        write_step(self.source.url, step)
 
     def follow_renames(self, restored: Iterable[str], consent: Ask) -> Iterator[tuple[str, str]]:
         """Repeats the renames of owners that were made during the restore, because it has gone on
