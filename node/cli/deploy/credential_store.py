@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 from node.cli.client import git, store
+from node.cli.client.connection.urls import origin_of
 from node.cli.client.errors import CommandError
 from node.cli.client.git import settings_environment
 from node.cli.client.store import clean_token
@@ -32,9 +33,6 @@ TOKEN_VARIABLE = "GITQUORUM_TOKEN"
 RENEWED_AFTER_S = 240.0
 """An operator's secret is valid for ten minutes.
 Renewing it earlier leaves a margin for clock skew."""
-
-Address = tuple[str, str]
-"""A pair of (scheme, host:port)."""
 
 
 class CredentialStore:
@@ -125,21 +123,19 @@ class CredentialStore:
 
     def _sign(self, to: str) -> str:
         cluster = self._cluster()
-        listed = newest_list(cluster.nodes) if cluster else None
+        if cluster is None:
+            return ""
+        listed = newest_list(cluster.nodes)
         # The cluster refuses the keys of removed nodes.
         removed = listed.having("removed") if listed else ()
-        for node in sorted(cluster.nodes, key=lambda each: each.id in removed) if cluster else ():
+        for node in sorted(cluster.nodes, key=lambda each: each.id in removed):
             if not node.key.resolve().is_relative_to(self._home.folder.resolve()):
                 continue  # an untrusted folder may contain a symlink to another cluster's key
             try:
                 key = read_private(node.key)
             except KeyRefused:
                 continue
-            if cluster:
-                return operators.secret(
-                    cluster.name, NodeId(node.id), int(time.time()), key.sign, to
-                )
-            return ""
+            return operators.secret(cluster.name, NodeId(node.id), int(time.time()), key.sign, to)
         return ""
 
     def _node_at(self, cluster: Cluster, url: str) -> ClusterNode | None:
@@ -151,9 +147,8 @@ class CredentialStore:
             linked = ()
         # After a swap, two nodes match.
         for node in sorted(cluster.nodes, key=lambda each: each.folder != self._home.folder):
-            if _address(url) in map(
-                _address, (node.url, *(regions.url_from(cluster, each, node) for each in linked))
-            ):
+            known = (node.url, *(regions.url_from(cluster, each, node) for each in linked))
+            if origin_of(url) in map(origin_of, known):
                 return node
         return None
 
@@ -165,7 +160,7 @@ class CredentialStore:
 
     def _from_git(self, url: str) -> dict[str, str]:
         """Returns the fields of the credential that git would send."""
-        protocol, host = _address(url)
+        protocol, host = origin_of(url)
         path = urlsplit(url).path.strip("/")
         return self._git_credential("fill", {"protocol": protocol, "host": host, "path": path})
 
@@ -189,13 +184,6 @@ class CredentialStore:
 
 def _is_running(place: ClusterNode) -> bool:
     return processes.running(place) is not None
-
-
-def _address(url: str) -> Address:
-    parts = urlsplit(url)
-    return parts.scheme, parts.netloc.lower().removesuffix(
-        ":443" if parts.scheme == "https" else ":80"
-    )
 
 
 def _is_open(cluster: Cluster) -> bool:

@@ -107,7 +107,26 @@ def write_node(
     write_private_text(
         folder / UNIT_FILE, UNIT.format(url=me.url, place=NODE_FOLDER, program=PROGRAM)
     )
-    write_private_text(folder / "node.toml", _node_toml(me, members, cluster, settings, made_by))
+    complete = {
+        "node_id": me.id,
+        "cluster": cluster,
+        "host": listen_host(me.url),
+        "port": urlsplit(me.url).port or 443,
+        **settings,
+        "data_dir": "data",
+        "private_key": "key.pem",
+        "tls_certificate": "cert.pem",
+        "tls_key": "tls.pem",
+        "mutual_tls": "strict",
+        "access": "tokens",
+        **NEW_CLUSTER,
+        "members": [
+            {"id": each.id, "url": each.url, "public_keys": each.public_keys} for each in members
+        ],
+    }
+    ssh_hint = "ssh_port = 3021  # turns on git over SSH; see: gitquorum manual use/git"
+    remark = "" if "ssh_port" in settings else ssh_hint
+    write_private_text(folder / "node.toml", settings_toml(complete, made_by, remark=remark))
 
 
 def _folders(urls: Sequence[str]) -> list[str]:
@@ -130,30 +149,6 @@ def _folders(urls: Sequence[str]) -> list[str]:
         host if hosts.count(host) == 1 else f"{host}-{part.port or 443}"
         for host, part in zip(hosts, parts, strict=True)
     ]
-
-
-def _node_toml(
-    me: Member, members: Sequence[Member], cluster: str, settings: Mapping[str, Any], made_by: str
-) -> str:
-    complete = {
-        "node_id": me.id,
-        "cluster": cluster,
-        "host": listen_host(me.url),
-        "port": urlsplit(me.url).port or 443,
-        **settings,
-        "data_dir": "data",
-        "private_key": "key.pem",
-        "tls_certificate": "cert.pem",
-        "tls_key": "tls.pem",
-        "mutual_tls": "strict",
-        "access": "tokens",
-        **NEW_CLUSTER,
-        "members": [
-            {"id": each.id, "url": each.url, "public_keys": each.public_keys} for each in members
-        ],
-    }
-    ssh_hint = "ssh_port = 3021  # turns on git over SSH; see: gitquorum manual use/git"
-    return settings_toml(complete, made_by, remark="" if "ssh_port" in settings else ssh_hint)
 
 
 def listen_host(url: str) -> str:

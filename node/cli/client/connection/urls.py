@@ -23,6 +23,13 @@ def node_url(text: str) -> str:
     return f"{parts.scheme}://{url_host(host)}{suffix}{quote(parts.path.rstrip('/'), safe='/%')}"
 
 
+def origin_of(url: str) -> tuple[str, str]:
+    """Returns the scheme, and the host with any port other than the scheme's default."""
+    parts = urlsplit(url)
+    default_port = ":443" if parts.scheme == "https" else ":80"
+    return parts.scheme, parts.netloc.lower().removesuffix(default_port)
+
+
 def is_loopback(url: str) -> bool:
     return is_loopback_host(urlsplit(url).hostname)
 

@@ -78,29 +78,15 @@ def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str)
     """Creates the folders of new nodes, copying the first node's settings.
     The cluster must be running."""
     first = cluster.nodes[0]
-    template = read_toml(first.config)
     members = [_member(each) for each in nodes.survey(first.url)["nodes"]]
-    for name in ("public_url", "public_ssh", "fault_points"):
-        template.pop(name, None)
-    for name in template.keys() & {"pre_receive", "hook_key", "ssh_host_keys"}:
-        template[name] = str(first.folder / template[name])
     for place in places:
         if place.folder.exists():
             shutil.rmtree(place.folder)
-        ports = {"ssh_port": place.port + SSH_ABOVE, "metrics_port": place.metrics_port}
-        own = {
-            "node_id": place.id,
-            "port": place.port,
-            **{name: port for name, port in ports.items() if name in template},
-            "data_dir": place.data.name,
-            "private_key": place.key.name,
-            "existing_cluster": True,
-            "members": [
-                *members,
-                {"id": place.id, "url": place.url, "public_keys": [make_files(place)]},
-            ],
-        }
-        write_private_text(place.config, settings_toml(template | own, MADE_BY))
+        settings = settings_like(first, place)
+        settings["port"] = place.port
+        member = {"id": place.id, "url": place.url, "public_keys": [make_files(place)]}
+        settings["members"] = [*members, member]
+        write_private_text(place.config, settings_toml(settings, MADE_BY))
     grown = replace(cluster, nodes=(*cluster.nodes, *places))
     added = replace(cluster, nodes=tuple(places))
     shared_keys.complete(node.folder for node in grown.nodes)
@@ -111,6 +97,27 @@ def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str)
         git_credentials.store(home, added, token)
     _save(home, cluster, grown)
     return grown
+
+
+def settings_like(model: ClusterNode, node: ClusterNode) -> dict[str, Any]:
+    """Returns the settings of ``model``, adapted for another node that joins its cluster."""
+    settings = read_toml(model.config)
+    for name in ("public_url", "public_ssh", "fault_points"):
+        settings.pop(name, None)
+    for name in settings.keys() & {"pre_receive", "hook_key", "ssh_host_keys"}:
+        settings[name] = str(model.folder / settings[name])
+    ports = {
+        "port": node.port,
+        "ssh_port": node.port + SSH_ABOVE,
+        "metrics_port": node.metrics_port,
+    }
+    settings |= {name: port for name, port in ports.items() if name in settings}
+    return settings | {
+        "node_id": node.id,
+        "data_dir": node.data.name,
+        "private_key": node.key.name,
+        "existing_cluster": True,
+    }
 
 
 def is_new(node: ClusterNode) -> bool:

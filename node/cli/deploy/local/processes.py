@@ -15,7 +15,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -160,13 +159,9 @@ def stop(nodes: Sequence[ClusterNode], timeout_s: float) -> dict[str, str]:
     for process in stubborn:
         _signal(process, signal.SIGKILL)
     wait_gone(stubborn, timeout_s=10)
-    how.update(
-        {
-            name: "killed: it did not stop in time"
-            for name, process in alive.items()
-            if process in stubborn
-        }
-    )
+    for name, process in alive.items():
+        if process in stubborn:
+            how[name] = "killed: it did not stop in time"
     for node in nodes:
         node.process.unlink(missing_ok=True)
     return how
@@ -175,12 +170,8 @@ def stop(nodes: Sequence[ClusterNode], timeout_s: float) -> dict[str, str]:
 def wait_gone(processes: Sequence[psutil.Process], timeout_s: float) -> list[psutil.Process]:
     """Waits up to ``timeout_s``, and returns the processes still running.
     Unlike ``psutil.wait_procs``, it ignores zombies."""
-    give_up_at = time.monotonic() + timeout_s
-    alive = [process for process in processes if not _is_gone(process)]
-    while alive and time.monotonic() < give_up_at:
-        time.sleep(0.02)
-        alive = [process for process in alive if not _is_gone(process)]
-    return alive
+    wait_for(lambda: all(map(_is_gone, processes)), timeout_s, 0.02)
+    return [process for process in processes if not _is_gone(process)]
 
 
 def _is_gone(process: psutil.Process) -> bool:

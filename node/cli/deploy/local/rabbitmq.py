@@ -17,7 +17,6 @@ import os
 import secrets
 import shutil
 import signal
-import socket
 import subprocess
 from collections.abc import Mapping
 from contextlib import suppress
@@ -27,8 +26,10 @@ from typing import Any
 
 import psutil
 
-from node.cli.deploy.local.sockets import free_ports, wait_for
+from node.cli.deploy.local.sockets import connects, free_ports, speaks_amqp, wait_for
+from node.storage.files import write_private_text
 
+HOST = "127.0.0.1"
 START_TIMEOUT_S = 180.0
 """Startup takes 5 to 15 s, or five times as long on a busy machine.
 If the broker exits, that is noticed at once."""
@@ -44,7 +45,6 @@ _SCRIPTS = (
 _PROGRAMS = ("beam.smp", "epmd", "erl_child_setup", "inet_gethost", "erlexec", "erl")
 """The names of Erlang's processes.
 A matching process is signalled only if its HOME variable points to the broker's folder."""
-_PROTOCOL_HEADER = b"AMQP\x00\x00\x09\x01"
 
 _children: list[subprocess.Popen[bytes]] = []
 """The child processes.
@@ -117,9 +117,7 @@ class PrivateRabbitmq:
             return None
         return Endpoints(addresses.amqp_port, addresses.management_port, broker.pid)
 
-    def start(
-        self, definitions: Mapping[str, Any], *, timeout_s: float = START_TIMEOUT_S
-    ) -> Endpoints:
+    def start(self, definitions: Mapping[str, Any]) -> Endpoints:
         """Starts the broker if necessary, and waits until it has loaded the definitions and serves
         clients.
 
@@ -141,8 +139,8 @@ class PrivateRabbitmq:
         self._write_files(addresses, definitions)
         try:
             self._start_epmd(addresses)
-            broker = self._start_broker(script, addresses)
-            self._await_ready(broker, addresses, timeout_s)
+            broker = self._spawn([str(script)], addresses, "console.log", "broker.pid")
+            self._await_ready(broker, addresses)
         except BaseException:
             self.kill()
             raise
@@ -169,23 +167,22 @@ class PrivateRabbitmq:
         known = self._saved_addresses()
         if known is not None:
             return known
-        self.folder.mkdir(parents=True, exist_ok=True)
+        (self.folder / "home").mkdir(parents=True, exist_ok=True)
         amqp, management, distribution, epmd = free_ports(4)
         addresses = _Addresses(
             amqp, management, distribution, epmd, f"gitquorum-{secrets.token_hex(4)}@localhost"
         )
-        _write_private(self.folder / "place.json", json.dumps(asdict(addresses)))
-        _write_private(self.folder / "home" / ".erlang.cookie", secrets.token_hex(20))
-        (self.folder / "home" / ".erlang.cookie").chmod(0o400)
+        write_private_text(self.folder / "place.json", json.dumps(asdict(addresses)))
+        write_private_text(self.folder / "home" / ".erlang.cookie", secrets.token_hex(20), 0o400)
         return addresses
 
     def _write_files(self, addresses: _Addresses, definitions: Mapping[str, Any]) -> None:
         for name in ("log", "mnesia"):
             (self.folder / name).mkdir(exist_ok=True)
-        _write_private(self.folder / "definitions.json", json.dumps(definitions, indent=2))
-        _write_private(self.folder / "rabbitmq.conf", _configuration(addresses, self.folder))
-        _write_private(self.folder / "enabled_plugins", "[rabbitmq_management].\n")
-        _write_private(self.folder / "rabbitmq-env.conf", "")
+        write_private_text(self.folder / "definitions.json", json.dumps(definitions, indent=2))
+        write_private_text(self.folder / "rabbitmq.conf", _configuration(addresses, self.folder))
+        write_private_text(self.folder / "enabled_plugins", "[rabbitmq_management].\n")
+        write_private_text(self.folder / "rabbitmq-env.conf", "")
 
     def _environment(self, addresses: _Addresses) -> dict[str, str]:
         # Remove Erlang's and RabbitMQ's variables, so that settings for a system-wide RabbitMQ
@@ -209,7 +206,7 @@ class PrivateRabbitmq:
             "RABBITMQ_DIST_PORT": str(addresses.distribution_port),
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}",
             "ERL_EPMD_PORT": str(addresses.epmd_port),
-            "ERL_EPMD_ADDRESS": "127.0.0.1",
+            "ERL_EPMD_ADDRESS": HOST,
         }
 
     # ------------------------------------------------------------ processes
@@ -220,23 +217,14 @@ class PrivateRabbitmq:
         if self._running("epmd.pid") is not None:
             return
         epmd = shutil.which("epmd") or _bundled_epmd()
-        process = self._spawn(
-            [epmd, "-port", str(addresses.epmd_port), "-address", "127.0.0.1"],
-            addresses,
-            "epmd.log",
-        )
-        self._remember("epmd.pid", process)
-        wait_for(lambda: _answers(addresses.epmd_port, b"", 0) or process.poll() is not None, 5.0)
+        command = [epmd, "-port", str(addresses.epmd_port), "-address", HOST]
+        process = self._spawn(command, addresses, "epmd.log", "epmd.pid")
+        wait_for(lambda: connects(HOST, addresses.epmd_port) or process.poll() is not None, 5.0)
         if process.poll() is not None:
             raise RabbitmqRefused(f"epmd did not start; see {self.folder / 'log' / 'epmd.log'}")
 
-    def _start_broker(self, script: Path, addresses: _Addresses) -> subprocess.Popen[bytes]:
-        process = self._spawn([str(script)], addresses, "console.log")
-        self._remember("broker.pid", process)
-        return process
-
     def _spawn(
-        self, command: list[str], addresses: _Addresses, log: str
+        self, command: list[str], addresses: _Addresses, log: str, pid_file: str
     ) -> subprocess.Popen[bytes]:
         with (self.folder / "log" / log).open("ab") as output:
             process = subprocess.Popen(
@@ -249,25 +237,23 @@ class PrivateRabbitmq:
                 start_new_session=True,
             )
         _children.append(process)
+        write_private_text(self.folder / pid_file, str(process.pid))
         return process
 
-    def _await_ready(
-        self, broker: subprocess.Popen[bytes], addresses: _Addresses, timeout_s: float
-    ) -> None:
+    def _await_ready(self, broker: subprocess.Popen[bytes], addresses: _Addresses) -> None:
         def settled() -> bool:
             return broker.poll() is not None or (
-                _answers(addresses.amqp_port, _PROTOCOL_HEADER, 1)
-                and _answers(addresses.management_port, b"", 0)
+                speaks_amqp(HOST, addresses.amqp_port) and connects(HOST, addresses.management_port)
             )
 
-        in_time = wait_for(settled, timeout_s)
+        in_time = wait_for(settled, START_TIMEOUT_S)
         if broker.poll() is not None:
             raise RabbitmqRefused(
                 f"rabbitmq-server exited with status {broker.returncode}: {self._log_tail()}"
             )
         if not in_time:
             raise RabbitmqRefused(
-                f"rabbitmq-server was not ready within {timeout_s:.0f} s; see {self.log}"
+                f"rabbitmq-server was not ready within {START_TIMEOUT_S:.0f} s; see {self.log}"
             )
 
     def _log_tail(self) -> str:
@@ -281,9 +267,6 @@ class PrivateRabbitmq:
                 if lines:
                     return f"{lines[-1][:300]} ({path})"
         return f"see {self.folder / 'log'}"
-
-    def _remember(self, name: str, process: subprocess.Popen[bytes]) -> None:
-        _write_private(self.folder / name, str(process.pid))
 
     def _running(self, name: str) -> psutil.Process | None:
         try:
@@ -356,25 +339,6 @@ def _configuration(addresses: _Addresses, folder: Path) -> str:
             "",
         )
     )
-
-
-def _write_private(path: Path, text: str) -> None:
-    """Writes a file that only its owner can read, completely or not at all."""
-    path.parent.mkdir(parents=True, exist_ok=True)
-    draft = path.with_name(path.name + ".new")
-    draft.unlink(missing_ok=True)
-    with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
-        file.write(text)
-    draft.replace(path)
-
-
-def _answers(port: int, question: bytes, answer_bytes: int) -> bool:
-    try:
-        with socket.create_connection(("127.0.0.1", port), timeout=1.0) as connection:
-            connection.sendall(question)
-            return len(connection.recv(answer_bytes)) == answer_bytes if answer_bytes else True
-    except OSError:
-        return False
 
 
 def _bundled_epmd() -> str:

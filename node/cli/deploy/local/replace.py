@@ -16,7 +16,7 @@ from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Reporter
 from node.cli.deploy.local import brokers, grow, processes, regions, shared_keys
 from node.cli.deploy.local.folders import is_lost, newest_list
-from node.cli.deploy.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home
+from node.cli.deploy.local.home import Cluster, ClusterNode, Home
 from node.cli.deploy.local.settings_file import set_members, settings_toml
 from node.cli.deploy.local.start import READY_TIMEOUT_S, check_ports, wait_ready
 from node.common.crypto.keys import public_text, read_private, write_private
@@ -127,23 +127,8 @@ def _configure(
 ) -> None:
     """Copies the settings from a surviving node, preferably one in the same region."""
     model = max(others, key=lambda each: each.region == node.region)
-    settings = read_toml(model.config)
-    for name in ("public_url", "public_ssh", "fault_points", "free_bytes_min"):
-        settings.pop(name, None)
-    for name in settings.keys() & {"pre_receive", "hook_key", "ssh_host_keys"}:
-        settings[name] = str(model.folder / settings[name])
-    ports = {
-        "port": node.port,
-        "ssh_port": node.port + SSH_ABOVE,
-        "metrics_port": node.port + METRICS_ABOVE,
-    }
-    settings |= {name: port for name, port in ports.items() if name in settings}
-    settings |= {
-        "node_id": node.id,
-        "data_dir": node.data.name,
-        "private_key": node.key.name,
-        "existing_cluster": True,
-    }
+    settings = grow.settings_like(model, node)
+    settings.pop("free_bytes_min", None)
     settings["members"] = [_seen_from(cluster, node, each) for each in members]
     write_private_text(node.config, settings_toml(settings, MADE_BY))
 

@@ -6,34 +6,30 @@ reports the error.
 
 import socket
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from contextlib import ExitStack
 
 import psutil
 
 
-def is_free(port: int, host: str = "127.0.0.1") -> bool:
+def is_free(port: int) -> bool:
     """Whether a listener could be opened on this port now."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
-            probe.bind((host, port))
+            probe.bind(("127.0.0.1", port))
         except OSError:
             return False
     return True
 
 
-def free_ports(count: int, avoid: Collection[int] = ()) -> list[int]:
+def free_ports(count: int) -> list[int]:
     """``count`` different free ports, chosen by the kernel."""
-    found: list[int] = []
     with ExitStack() as held:
-        while len(found) < count:
-            probe = held.enter_context(socket.socket())
+        probes = [held.enter_context(socket.socket()) for _ in range(count)]
+        for probe in probes:
             probe.bind(("127.0.0.1", 0))
-            port = int(probe.getsockname()[1])
-            if port not in avoid:
-                found.append(port)
-    return found
+        return [probe.getsockname()[1] for probe in probes]
 
 
 def holder(port: int) -> psutil.Process | None:
@@ -82,23 +78,18 @@ def speaks_amqp(host: str, port: int, timeout_s: float = 1.0) -> bool:
     class 10, method 10)."""
     try:
         with socket.create_connection((host, port), timeout=timeout_s) as peer:
-            peer.settimeout(timeout_s)
             peer.sendall(b"AMQP\x00\x00\x09\x01")
-            greeting = b""
-            while len(greeting) < 11:
-                more = peer.recv(11 - len(greeting))
-                if not more:
-                    break
-                greeting += more
+            with peer.makefile("rb") as answer:
+                greeting = answer.read(11)
     except OSError:
         return False
     return len(greeting) == 11 and greeting[0] == 1 and greeting[7:11] == b"\x00\x0a\x00\x0a"
 
 
-def connects(host: str, port: int, timeout_s: float = 1.0) -> bool:
+def connects(host: str, port: int) -> bool:
     """Whether a process is listening at this address."""
     try:
-        socket.create_connection((host, port), timeout=timeout_s).close()
+        socket.create_connection((host, port), timeout=1.0).close()
     except OSError:
         return False
     return True
