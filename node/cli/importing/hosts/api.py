@@ -20,13 +20,14 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from ssl import SSLCertVerificationError
-from urllib.parse import urljoin, urlsplit
+from urllib.parse import urljoin
 
 import msgspec
 from urllib3 import BaseHTTPResponse, HTTPHeaderDict, PoolManager, ProxyManager
 from urllib3.exceptions import HTTPError, LocationValueError
 
 from node.cli.client.connection.pools import cause_of
+from node.cli.client.connection.urls import origin_of
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Reporter
 from node.cli.client.repositories import next_page
@@ -103,6 +104,12 @@ class Response:
 
     def refusal(self) -> CommandError:
         return CommandError(f"{self.url.partition('?')[0]} returned {self.reason}")
+
+    def require[Item](self, shape: type[Item], what: str) -> Item:
+        """Like ``decoded``, but any status other than 200 is a refusal."""
+        if self.status != 200:
+            raise self.refusal()
+        return self.decoded(shape, what)
 
     def decoded[Item](self, shape: type[Item], what: str) -> Item:
         try:
@@ -269,13 +276,6 @@ def _time_of(date: str) -> float | None:
         return parsedate_to_datetime(date).timestamp()
     except ValueError:
         return None
-
-
-def origin_of(url: str) -> tuple[str, str]:
-    parts = urlsplit(url)
-    return parts.scheme, parts.netloc.lower().removesuffix(
-        ":443" if parts.scheme == "https" else ":80"
-    )
 
 
 def _get_json(url: str, headers: Mapping[str, str], ca: str) -> Response:

@@ -33,9 +33,7 @@ def _at_source(host: Host, api: SourceApi, move: Move) -> list[_Listed]:
     found = api.get(f"{host.api_url(move.hosted.path)}/autolinks")
     if found.status in (403, 404):  # the token is not an admin's, or the plan has no autolinks
         return []
-    if found.status != 200:
-        raise found.refusal()
-    return found.decoded(list[_Listed], "a list of autolinks")
+    return found.require(list[_Listed], "a list of autolinks")
 
 
 def _storable(listed: list[_Listed], move: Move) -> dict[str, Autolink]:

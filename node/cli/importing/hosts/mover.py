@@ -9,7 +9,7 @@ because other people have accounts here than at the source.
 
 import threading
 from contextlib import AbstractContextManager, suppress
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from node.cli.client.errors import CommandError
@@ -22,12 +22,12 @@ from node.cli.importing.hosts import autolinks, states, topics
 from node.cli.importing.hosts.api import AFTER_ERROR, SourceApi
 from node.cli.importing.hosts.listing import Host
 from node.cli.importing.hosts.numbers import last_issue
-from node.cli.importing.hosts.plan import Move
+from node.cli.importing.hosts.plan import Move, tally
 from node.cli.importing.hosts.releases.copier import Copier
 from node.cli.importing.protection.reading import rules_on
 from node.cli.importing.protection.source_rules import SourceRules
 from node.cli.importing.repository import Job, import_repository, pruned_refs
-from node.cli.importing.selection import select
+from node.cli.importing.selection import Selection, select
 from node.cli.importing.settings import visibility_of
 from node.cli.importing.source import Remote
 from node.common.answers.repositories import Repository
@@ -38,36 +38,26 @@ SHOWN_MAX = 3
 GIT_TRIES = 3
 
 
+@dataclass(slots=True)
 class Mover:
     """The methods run in several threads at once. Each thread works on a different ``Move``."""
 
-    def __init__(
-        self,
-        url: str,
-        wanted: Job,
-        host: Host,
-        api: SourceApi,
-        reporter: Reporter,
-        stopping: threading.Event,
-        *,
-        with_settings: bool,
-    ) -> None:
-        self._url = url
-        self._wanted = wanted
-        self._host = host
-        self._api = api
-        self._reporter = reporter
-        self._stopping = stopping
-        self.with_settings = with_settings
-        self._copiers: dict[str, Copier] = {}
-        self.saw_drafts = False
-        """Whether the source has shown the token any draft release."""
+    url: str
+    wanted: Job
+    host: Host
+    api: SourceApi
+    reporter: Reporter
+    stopping: threading.Event
+    with_settings: bool
+    saw_drafts: bool = False
+    """Whether the source has shown the token any draft release."""
+    _copiers: dict[str, Copier] = field(default_factory=dict)
 
     def run(self, move: Move) -> None:
         if move.wiki_of and move.wiki_of.result == "refused":
             move.refuse(f"the name of {move.wiki_of.name} was refused")
             return
-        found = get(self._url, path_of(repository_name(move.name)))
+        found = get(self.url, path_of(repository_name(move.name)))
         if not found.ok and found.status not in (404, 410):
             raise refuse(found, "nothing was imported")
         present = found.body_as(Repository)["repo_id"] if found.ok else move.name
@@ -75,19 +65,13 @@ class Mover:
             move.refuse(f"it is a former name of {present}")
             return
 
-        job = replace(
-            self._wanted,
-            source=move.source,
-            name=move.name,
-            public=None,
-            rules=SourceRules() if move.wiki_of else rules_on(self._api, self._host, move.hosted),
-            retry=partial(self._retry, move),
-        )
-        reporter = _Named(self._reporter, move.name, self._stopping)
-        copier = Copier(self._url, self._host, self._api, move, job, reporter)
+        rules = SourceRules() if move.wiki_of else rules_on(self.api, self.host, move.hosted)
+        job = replace(self._job_for(move), public=None, rules=rules)
+        reporter = _Named(self.reporter, move.name, self.stopping)
+        copier = Copier(self.url, self.host, self.api, move, job, reporter)
         releases = copier.read()
         self.saw_drafts |= any(each.text.draft for each in releases.all)
-        was = visibility_of(self._url, move.name) if self.with_settings and found.ok else "private"
+        was = visibility_of(self.url, move.name) if self.with_settings and found.ok else "private"
         if self.with_settings:
             public = self._visibility(
                 move, exists=found.ok, was=was, restricted=releases.restricted
@@ -99,8 +83,8 @@ class Mover:
                 archived=move.hosted.archived,
             )
 
-        job = replace(job, last_issue=last_issue(self._api, self._host, move))
-        report = import_repository(self._url, job, reporter)
+        job = replace(job, last_issue=last_issue(self.api, self.host, move))
+        report = import_repository(self.url, job, reporter)
         move.report = report
         if report.has_changed or not found.ok:
             move.result = "imported" if report.created else "updated"
@@ -132,17 +116,17 @@ class Mover:
             wrote_topics = False
             if self.with_settings:
                 wrote_topics = topics.copy(
-                    self._url, self._host, self._api, move, reporter, prune=job.prune
+                    self.url, self.host, self.api, move, reporter, prune=job.prune
                 )
             if self.with_settings and report.created:
-                autolinks.copy(self._url, self._host, self._api, move)
+                autolinks.copy(self.url, self.host, self.api, move)
             wrote_releases = copier.copy(releases, may_be_archived=self.with_settings)
             if (wrote_releases or wrote_topics) and move.result == "unchanged":
                 move.result = "updated"
             self._copiers[move.name] = copier
 
     def _note_visibility(self, move: Move) -> None:
-        now = visibility_of(self._url, move.name)
+        now = visibility_of(self.url, move.name)
         if now != "public":
             move.notes.append(
                 f"it is {now} here; to make it public like its source: "
@@ -152,28 +136,35 @@ class Mover:
     def events(self, move: Move) -> list[Events]:
         """Returns the many events that webhooks would get. It lists the source only if a hook
         covers the repository."""
-        hooks = hooks_of(self._url, move.name)
+        hooks = hooks_of(self.url, move.name)
         if not hooks:
             return []
-        job = self._wanted
-        source = Remote(move.source, job.git_settings, job.quiet, partial(self._retry, move))
-        selection = select(source.listing(), skip_invalid=job.skip_invalid_refs)
-        return expected_events(self._url, move.name, hooks, selection, prune=job.prune)
+        return expected_events(
+            self.url, move.name, hooks, self._selection(move), prune=self.wanted.prune
+        )
 
     def losses(self, move: Move) -> list[str]:
         """Describes what ``--prune`` would delete or overwrite, and writes nothing."""
-        if get(self._url, path_of(repository_name(move.name))).status in (404, 410):
+        if get(self.url, path_of(repository_name(move.name))).status in (404, 410):
             return []
-        job = replace(
-            self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move)
-        )
-        reporter = _Named(self._reporter, move.name, self._stopping)
-        found = pruned_refs(self._url, job, reporter)
+        job = self._job_for(move)
+        reporter = _Named(self.reporter, move.name, self.stopping)
+        found = pruned_refs(self.url, job, reporter)
         if move.wiki_of:
             return found
         if self.with_settings:
-            found += topics.losses(self._url, self._host, self._api, move)
-        return found + Copier(self._url, self._host, self._api, move, job, reporter).losses()
+            found += topics.losses(self.url, self.host, self.api, move)
+        return found + Copier(self.url, self.host, self.api, move, job, reporter).losses()
+
+    def _job_for(self, move: Move) -> Job:
+        return replace(
+            self.wanted, source=move.source, name=move.name, retry=partial(self._retry, move)
+        )
+
+    def _selection(self, move: Move) -> Selection:
+        job = self._job_for(move)
+        source = Remote(job.source, job.git_settings, job.quiet, job.retry)
+        return select(source.listing(), skip_invalid=job.skip_invalid_refs)
 
     def _retry(self, move: Move, failures: int) -> bool:
         """Git does not tell why it has failed.
@@ -181,9 +172,9 @@ class Mover:
         with suppress(CommandError):
             if (
                 failures < GIT_TRIES
-                and self._api.begin_clone(move.source, self._host.git_user).is_advertisement
+                and self.api.begin_clone(move.source, self.host.git_user).is_advertisement
             ):
-                self._api.pause(
+                self.api.pause(
                     f"git could not read {move.source}", AFTER_ERROR.after_failures(failures)
                 )
                 return True
@@ -195,17 +186,17 @@ class Mover:
         if (
             move.hosted.may_be_public
             and not restricted
-            and self._api.allows_anonymous_clone(move.source)
+            and self.api.allows_anonymous_clone(move.source)
         ):
             parent = move.wiki_of
             is_hidden = (
-                parent and parent.report and visibility_of(self._url, parent.name) != "public"
+                parent and parent.report and visibility_of(self.url, parent.name) != "public"
             )
-            is_update = exists and self._wanted.update
-            return True if self._wanted.public and not (is_hidden or is_update) else None
+            is_update = exists and self.wanted.update
+            return True if self.wanted.public and not (is_hidden or is_update) else None
         if was == "internal" and move.hosted.is_internal and not restricted:
             return None
-        if was != "private" and not self._wanted.update:
+        if was != "private" and not self.wanted.update:
             raise CommandError(
                 f"the existing repository is {was}, but its source is private; "
                 "use --update to make it private"
@@ -216,23 +207,15 @@ class Mover:
         """Compares refs, topics and releases again.
         The large files were already checked during the import."""
         assert move.report is not None
-        listing = Remote(
-            move.source, self._wanted.git_settings, quiet=True, retry=partial(self._retry, move)
-        ).listing()
-        selected = select(listing, skip_invalid=self._wanted.skip_invalid_refs)
+        selected = self._selection(move)
         there = {str(recovered_ref(ref)): oid for ref, oid in selected.refs.items()}
-        here = refs_of(self._url, move.name)
+        here = refs_of(self.url, move.name)
         differing = sorted(ref for ref, oid in there.items() if here.get(ref) != oid)
         only_here = sorted(here.keys() - there.keys())
         files = move.report.large_files
         missing = move.report.missing_files
         move.comparison = {
-            "refs": {
-                "source": len(there),
-                "equal": len(there) - len(differing),
-                "differing": differing,
-                "only_here": only_here,
-            },
+            "refs": tally(len(there), differing, only_here),
             "large_files": {"source": files, "equal": files - len(missing), "missing": missing},
         }
         if only_here:
@@ -245,7 +228,7 @@ class Mover:
         copier = self._copiers.pop(move.name, None)
         if copier:
             if self.with_settings:
-                move.comparison["topics"] = topics.compare(self._url, self._host, self._api, move)
+                move.comparison["topics"] = topics.compare(self.url, self.host, self.api, move)
             move.comparison |= copier.compare()
 
 

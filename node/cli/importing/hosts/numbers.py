@@ -30,9 +30,7 @@ def last_issue(api: SourceApi, host: Host, move: Move) -> int:
         found = api.get(f"{host.api_url(move.hosted.path)}/issues?{query}")
         if found.status in (404, 410):
             return 0
-        if found.status != 200:
-            raise found.refusal()
-        issues = found.decoded(list[_Issue], "a list of issues")
+        issues = found.require(list[_Issue], "a list of issues")
     except CommandError as error:
         move.notes.append(f"new pull requests may reuse the numbers of its issues: {error}")
         return 0

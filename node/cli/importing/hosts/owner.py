@@ -117,8 +117,7 @@ def _planned(url: str, wanted: Job, reporter: Reporter, jobs: int, exclude: Sequ
     wanted = replace(wanted, git_settings=git_settings(host) if api.token else (), quiet=True)
     naming = Naming(host, owner, exclude)
     mover = Mover(url, wanted, host, api, reporter, stopping, with_settings=not is_open)
-    in_parallel = partial(_in_parallel, jobs=jobs, stopping=stopping)
-    run = _Run(url, naming, api, mover, reporter, in_parallel)
+    run = _Run(url, naming, api, mover, reporter, jobs)
     with reporter.waiting("looking for wikis …"):
         run.plan(repositories)
     return run
@@ -131,7 +130,7 @@ class _Run:
     api: SourceApi
     mover: Mover
     reporter: Reporter
-    in_parallel: Callable[[Callable[[Move], None], list[Move]], Iterator[Move]]
+    jobs: int
     moves: list[Move] = field(default_factory=list)
 
     def plan(self, repositories: Sequence[HostedRepository]) -> None:
@@ -165,7 +164,7 @@ class _Run:
         wikis = [move for move in waiting if move.wiki_of]
         count = 0
         for group in (repositories, wikis):
-            for move in self.in_parallel(self.mover.run, group):
+            for move in self._in_parallel(self.mover.run, group):
                 count += 1
                 self.reporter.progress(f"[{count}/{len(waiting)}] {move.name}: {move.result}")
 
@@ -212,7 +211,29 @@ class _Run:
         ]
 
     def _each(self, step: Callable[[Move], None], moves: list[Move]) -> None:
-        list(self.in_parallel(step, moves))
+        list(self._in_parallel(step, moves))
+
+    def _in_parallel(self, step: Callable[[Move], None], moves: list[Move]) -> Iterator[Move]:
+        """Runs the step for all moves in parallel, and yields each move as it finishes.
+        After Ctrl-C, no new step is started."""
+
+        def attempt(move: Move) -> Move:
+            try:
+                step(move)
+            except (CommandError, NodeSilent, OSError) as error:
+                code = error.code if isinstance(error, CommandError) else Exit.FAILED
+                move.fail(str(error), code=code)
+            return move
+
+        with ThreadPoolExecutor(self.jobs) as pool:
+            try:
+                futures = [pool.submit(attempt, move) for move in moves]
+                for future in as_completed(futures):
+                    yield future.result()
+            except BaseException:
+                self.mover.stopping.set()
+                pool.shutdown(cancel_futures=True)
+                raise
 
 
 def _check_owner(owner: str) -> str:
@@ -224,31 +245,6 @@ def _check_owner(owner: str) -> str:
         raise CommandError(
             f"{owner!r} cannot be an owner here: {reason}; {advice}", Exit.USAGE
         ) from error
-
-
-def _in_parallel(
-    step: Callable[[Move], None], moves: list[Move], jobs: int, stopping: threading.Event
-) -> Iterator[Move]:
-    """Runs the step for all moves in parallel, and yields each move as it finishes.
-    After Ctrl-C, no new step is started."""
-
-    def attempt(move: Move) -> Move:
-        try:
-            step(move)
-        except (CommandError, NodeSilent, OSError) as error:
-            code = error.code if isinstance(error, CommandError) else Exit.FAILED
-            move.fail(str(error), code=code)
-        return move
-
-    with ThreadPoolExecutor(jobs) as pool:
-        try:
-            futures = [pool.submit(attempt, move) for move in moves]
-            for future in as_completed(futures):
-                yield future.result()
-        except BaseException:
-            stopping.set()
-            pool.shutdown(cancel_futures=True)
-            raise
 
 
 def git_settings(host: Host) -> list[tuple[str, str]]:

@@ -112,6 +112,16 @@ class Naming:
         return path[len(self.host.owner) + 1 :]
 
 
+def tally(count: int, differing: list[str], only_here: list[str]) -> dict[str, Any]:
+    """Returns an entry of ``Move.comparison``, for ``count`` items of the source."""
+    return {
+        "source": count,
+        "equal": count - len(differing),
+        "differing": differing,
+        "only_here": only_here,
+    }
+
+
 def check_names(moves: Iterable[Move]) -> None:
     """Refuses invalid names. If several repositories get the same name, all of them are refused,
     because a later update could otherwise use the wrong source. A wiki gives way to a

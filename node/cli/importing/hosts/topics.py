@@ -11,7 +11,7 @@ from node.cli.client.records import record
 from node.cli.client.repositories import repository_name
 from node.cli.importing.hosts.api import SourceApi
 from node.cli.importing.hosts.listing import GITEA, Host
-from node.cli.importing.hosts.plan import Move
+from node.cli.importing.hosts.plan import Move, tally
 from node.cli.importing.report import announce_losses
 from node.cli.importing.settings import set_settings
 
@@ -53,11 +53,10 @@ def copy(
             "replace them with --update --prune",
             "differs",
         )
-    else:
-        announce_losses(_deleting(here - new), reporter)
-        set_settings(url, move.name, {"topics": sorted(new)})
-        return True
-    return False
+        return False
+    announce_losses(_deleting(here - new), reporter)
+    set_settings(url, move.name, {"topics": sorted(new)})
+    return True
 
 
 def losses(url: str, host: Host, api: SourceApi, move: Move) -> list[str]:
@@ -77,12 +76,7 @@ def compare(url: str, host: Host, api: SourceApi, move: Move) -> dict[str, Any]:
     missing = sorted(there - here)
     if missing and not move.problem:
         move.fail("its topics changed during the import; run the command with --update", "differs")
-    return {
-        "source": len(there),
-        "equal": len(there & here),
-        "differing": missing,
-        "only_here": only_here,
-    }
+    return tally(len(there), missing, only_here)
 
 
 def _at_source(host: Host, api: SourceApi, move: Move) -> tuple[str, ...]:
@@ -90,9 +84,9 @@ def _at_source(host: Host, api: SourceApi, move: Move) -> tuple[str, ...]:
         return move.hosted.topics or move.hosted.tag_list or ()
     # Older versions of Gitea omit the topics from the list.
     found = api.get(f"{host.api_url(move.hosted.path)}/topics")
-    if found.status not in (200, 404):
-        raise found.refusal()
-    return (found.status == 200 and found.decoded(_Topics, "a list of topics").topics) or ()
+    if found.status == 404:
+        return ()
+    return found.require(_Topics, "a list of topics").topics or ()
 
 
 def _here(url: str, move: Move) -> set[str]:

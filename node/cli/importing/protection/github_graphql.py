@@ -88,9 +88,7 @@ class Graphql:
             raise CommandError("that needs a token")
         variables |= {"owner": self._owner, "name": self._name}
         answer = self._api.query(self._url, {"query": query, "variables": variables})
-        if answer.status != 200:
-            raise answer.refusal()
-        match answer.decoded(Json, "an answer of GraphQL"):
+        match answer.require(Json, "an answer of GraphQL"):
             case {"data": {"repository": dict(found)}, **rest} if not rest.get("errors"):
                 return found
         raise CommandError(_HIDDEN)

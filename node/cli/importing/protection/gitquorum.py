@@ -41,9 +41,7 @@ class _Repository(Struct):
 
 def withheld_in(answer: Response) -> list[str]:
     """Reads a node's answer to ``GET /repos/…``. Raises ``CommandError``."""
-    if answer.status != 200:
-        raise CommandError(str(answer.refusal()))
-    return list(answer.decoded(_Repository, "a repository").withheld)
+    return list(answer.require(_Repository, "a repository").withheld)
 
 
 def rules_in(answer: Response) -> SourceRules | None:

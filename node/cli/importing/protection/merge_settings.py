@@ -40,9 +40,7 @@ def settings_at(api: SourceApi, repository: str) -> Json:
     answer = api.get_moved(repository)
     if answer.status == 404:
         return {}
-    if answer.status != 200:
-        raise answer.refusal()
-    return answer.decoded(Json, "a repository")
+    return answer.require(Json, "a repository")
 
 
 def with_settings(found: SourceRules, given: Json, shape: type[MergeSettings]) -> SourceRules:

@@ -18,7 +18,7 @@ from node.cli.client.progress import Progress, Reporter
 from node.cli.client.sending.uploads import PROGRESS_S
 from node.cli.importing.hosts.api import SourceApi
 from node.cli.importing.hosts.listing import Host
-from node.cli.importing.hosts.plan import Move
+from node.cli.importing.hosts.plan import Move, tally
 from node.cli.importing.hosts.releases.cluster import Asset, ClusterReleases, Stored
 from node.cli.importing.hosts.releases.download import Download, FileLost
 from node.cli.importing.hosts.releases.model import File, Release, Releases
@@ -177,8 +177,8 @@ class Copier:
             )
             self._move.fail(problem, "differs")
         return {
-            "releases": _tally(len(pairs), releases, tags),
-            "release_files": _tally(count, files, only_here),
+            "releases": tally(len(pairs), releases, tags),
+            "release_files": tally(count, files, only_here),
         }
 
     def _read(self) -> Releases:
@@ -317,15 +317,6 @@ class Copier:
                 if asset.name not in names:
                     found[asset] = f"deletes the release file {release.text.tag_name}/{asset.name}"
         return {each: line for each, line in found.items() if each.imported}
-
-
-def _tally(count: int, differing: list[str], only_here: list[str]) -> dict[str, Any]:
-    return {
-        "source": count,
-        "equal": count - len(differing),
-        "differing": differing,
-        "only_here": only_here,
-    }
 
 
 def paired(

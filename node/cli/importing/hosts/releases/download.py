@@ -12,6 +12,7 @@ from urllib.parse import urljoin, urlsplit
 
 from urllib3 import BaseHTTPResponse
 
+from node.cli.client.connection.urls import origin_of
 from node.cli.client.errors import CommandError
 from node.cli.client.progress import Progress
 from node.cli.importing.hosts.api import (
@@ -20,7 +21,6 @@ from node.cli.importing.hosts.api import (
     Response,
     SourceApi,
     opened,
-    origin_of,
     read,
 )
 from node.cli.importing.hosts.releases.model import File, fingerprint

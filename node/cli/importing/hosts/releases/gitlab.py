@@ -20,7 +20,8 @@ from urllib.parse import quote, unquote, urlencode, urlsplit
 
 from msgspec import Struct, field
 
-from node.cli.importing.hosts.api import Response, SourceApi, origin_of
+from node.cli.client.connection.urls import origin_of
+from node.cli.importing.hosts.api import Response, SourceApi
 from node.cli.importing.hosts.hosted import HostedRepository
 from node.cli.importing.hosts.listing import Host
 from node.cli.importing.hosts.releases.model import File, Release, Text, fingerprint, ms_of

@@ -119,9 +119,8 @@ def _releases(
         found.truncated = True
     if any(not (each.draft or each.prerelease) for each in listed):
         latest = api.get(f"{host.api_url(hosted.path)}/releases/latest")
-        if latest.status not in (200, 404):
-            raise latest.refusal()
-        latest_id = latest.decoded(_Release, "a release").id if latest.status == 200 else None
+        if latest.status != 404:
+            latest_id = latest.require(_Release, "a release").id
     for each in listed:
         tag = each.tag_name or f"untagged-{each.id}"
         files = []
