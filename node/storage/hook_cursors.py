@@ -5,22 +5,20 @@ damaged row is ignored, because a cursor that is too high would suppress events.
 also store the cursors.
 """
 
-import asyncio
 import sqlite3
 import zlib
-from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import closing, suppress
+from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Any, Self
 
 from msgspec import json
 
-from node.common.ports.errors import StorageError
 from node.common.ports.hooks import CursorKey
 from node.common.ports.journal import FeedCursor, Journal
 from node.protocol.messages import HookCursor, MirrorProgress
 from node.protocol.model.ids import RepoId
 from node.protocol.unset import UNSET
+from node.storage.side_database import SideDatabase
 
 FILE = ".hooks.sqlite"
 
@@ -35,7 +33,6 @@ _TABLES = (
     ),
     "CREATE TABLE IF NOT EXISTS checkpoint (timeline, horizon, sequence, sum)",
 )
-_NO_DAMAGE = ("SQLITE_FULL", "SQLITE_BUSY", "SQLITE_CANTOPEN", "SQLITE_READONLY", "SQLITE_IOERR")
 
 
 class SqliteCursors:
@@ -43,7 +40,7 @@ class SqliteCursors:
     The file is open only during a call, and is created by the first call."""
 
     def __init__(self, data_dir: Path) -> None:
-        self._path = data_dir / FILE
+        self._database = SideDatabase(data_dir / FILE, "PRAGMA synchronous = OFF", *_TABLES)
 
     @classmethod
     def beside(cls, data_dir: Path, journal: Journal) -> Self:
@@ -61,7 +58,7 @@ class SqliteCursors:
                 for row in db.execute("SELECT * FROM marks WHERE hook = ? AND repository = ?", key)
             )
 
-        return await self._run(lambda db: [_cursor(db, *row) for row in _intact(rows(db))])
+        return await self._database.run(lambda db: [_cursor(db, *row) for row in _intact(rows(db))])
 
     async def save(self, cursors: Sequence[HookCursor]) -> None:
         rows = (
@@ -79,24 +76,26 @@ class SqliteCursors:
             db.executemany("DELETE FROM progress WHERE hook = ? AND repository = ?", keys)
             db.executemany("REPLACE INTO progress VALUES (?, ?, ?, ?, ?)", reports)
 
-        await self._run(write)
+        await self._database.run(write)
 
     async def hooks(self, after: str, limit: int) -> Sequence[str]:
         query = (
             "SELECT DISTINCT hook FROM marks WHERE hook > ? AND typeof(hook) = 'text' "
             "ORDER BY hook LIMIT ?"
         )
-        return await self._run(lambda db: [hook for (hook,) in db.execute(query, (after, limit))])
+        return await self._database.run(
+            lambda db: [hook for (hook,) in db.execute(query, (after, limit))]
+        )
 
     async def remove(self, hooks: Collection[str]) -> None:
         def delete(db: sqlite3.Connection) -> None:
             db.executemany("DELETE FROM marks WHERE hook = ?", zip(hooks, strict=True))
             db.executemany("DELETE FROM progress WHERE hook = ?", zip(hooks, strict=True))
 
-        await self._run(delete)
+        await self._database.run(delete)
 
     async def checkpoint(self) -> FeedCursor | None:
-        rows = await self._run(lambda db: _intact(db.execute("SELECT * FROM checkpoint")))
+        rows = await self._database.run(lambda db: _intact(db.execute("SELECT * FROM checkpoint")))
         return FeedCursor(*rows[0]) if rows else None
 
     async def save_checkpoint(self, checkpoint: FeedCursor) -> None:
@@ -104,23 +103,7 @@ class SqliteCursors:
             db.execute("DELETE FROM checkpoint")
             db.execute("INSERT INTO checkpoint VALUES (?, ?, ?, ?)", _summed(*checkpoint))
 
-        await self._run(write)
-
-    async def _run[T](self, work: Callable[[sqlite3.Connection], T]) -> T:
-        return await asyncio.to_thread(self._with, work)
-
-    def _with[T](self, work: Callable[[sqlite3.Connection], T]) -> T:
-        try:
-            with closing(sqlite3.connect(self._path)) as db, db:
-                db.execute("PRAGMA synchronous = OFF")
-                for table in _TABLES:
-                    db.execute(table)
-                return work(db)
-        except (sqlite3.Error, UnicodeError) as error:
-            if not getattr(error, "sqlite_errorname", "").startswith(_NO_DAMAGE):
-                with suppress(OSError):  # if this fails, the next call reports the error
-                    self._path.unlink()
-            raise StorageError(f"{self._path}: {error}") from error
+        await self._database.run(write)
 
 
 def _cursor(
