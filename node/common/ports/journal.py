@@ -321,12 +321,6 @@ class Journal(Protocol):
         If a reason is already stored, the harder-to-clear reason wins."""
         ...
 
-    async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        """Records that this journal may have lost writes, so that everything must be relearned from
-        other nodes (R4). The caller must also call ``Membership.lose`` on the node that uses this
-        journal."""
-        ...
-
     async def add_certificate(self, certificate: Certificate) -> None:
         """Stores a certificate that arrived after this node had already learned of the commit."""
         ...

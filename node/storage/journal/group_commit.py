@@ -94,13 +94,12 @@ class GroupCommit:
         connection: sqlite3.Connection,
         deferred: Deferred,
         keep: Callable[[sqlite3.Connection, Notes], None],
-        committed: Callable[[sqlite3.Connection], None] = lambda connection: None,
-        closing: Callable[[sqlite3.Connection], None] = lambda connection: None,
-        moved: Callable[[], str] = lambda: "",
-        copy_back: Callable[[sqlite3.Connection, bool], None] = lambda connection, idle: None,
+        committed: Callable[[sqlite3.Connection], None],
+        closing: Callable[[sqlite3.Connection], None],
+        moved: Callable[[], str],
+        copy_back: Callable[[sqlite3.Connection, bool], None],
         *,
         waiting_max: int = WAITING_MAX,
-        waiting_bytes_max: int = WAITING_BYTES_MAX,
         linger_s: float = LINGER_S,
     ) -> None:
         """``keep`` writes the queued notes inside a transaction. ``committed`` runs in the writer
@@ -125,7 +124,7 @@ class GroupCommit:
         self._moved = moved
         self._copy_back = copy_back
         self._waiting_max = waiting_max
-        self._waiting_bytes_max = waiting_bytes_max
+        self._waiting_bytes_max = WAITING_BYTES_MAX
         self._linger_s = linger_s
         self._patience_s = linger_s
 

@@ -94,7 +94,6 @@ from node.storage.journal.tables.stored_list import StoredList, Totals, write_to
 from node.storage.journal.tables.timelines import Timelines
 from node.storage.journal.tables.tree import SqliteTree
 from node.storage.journal.tables.unrestored import Unrestored
-from node.storage.journal.tables.values import read_refs
 from node.storage.journal.writes import (
     ACCEPTED_MAX,
     OpWrite,
@@ -185,7 +184,7 @@ class SqliteJournal:
             self._list.dropping,
         )
 
-        self._integrity = SqliteIntegrity(
+        self.integrity = SqliteIntegrity(
             self._file,
             self._writer.submit,
             self._submit_renumbering,
@@ -319,7 +318,7 @@ class SqliteJournal:
     @property
     def _is_suspect(self) -> bool:
         """Whether this process has met damaged pages, and no check has since passed the file."""
-        return self._writer.met_damage or bool(self._integrity.verdict)
+        return self._writer.met_damage or bool(self.integrity.verdict)
 
     @property
     def lost(self) -> str:
@@ -328,7 +327,7 @@ class SqliteJournal:
         missing."""
         if self._closed:
             return self.gone
-        if self.gone and self._integrity.verdict:
+        if self.gone and self.integrity.verdict:
             # The failed journal could not record that the damage calls for a rejoin.
             return self.gone
         return self._moved()
@@ -404,9 +403,6 @@ class SqliteJournal:
         with self._noticed():
             await self._writer.submit(lambda db: set_aside(db, repository, aside))
 
-    async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        await self.epochs.mark_rejoining(reason, at_ms)
-
     async def add_certificate(self, certificate: Certificate) -> None:
         to_text(certificate)
         self._deferred.note_certificate(certificate)
@@ -446,8 +442,7 @@ class SqliteJournal:
         computed = list[Totals]()
 
         def refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
-            stored = self._list.refs(db, row, moment, computed.append)
-            return read_refs(db, row) if stored is None else stored
+            return self._list.refs(db, row, moment, computed.append)
 
         def load(db: sqlite3.Connection) -> Loaded:
             loaded = reads.load(db, ACCESS_REPOSITORY.key, members, refs)
@@ -557,10 +552,6 @@ class SqliteJournal:
         return queued or await self._query(lambda db: reads.transaction(db, txn))
 
     @property
-    def integrity(self) -> SqliteIntegrity:
-        return self._integrity
-
-    @property
     def damages(self) -> Sequence[JournalDamaged]:
         return tuple(self._damages.values())
 
@@ -575,7 +566,7 @@ class SqliteJournal:
         if self._closed:
             return
         self._closed = True
-        self._integrity.close()
+        self.integrity.close()
         self._writer.write_last()
         if self._is_suspect:
             mark_suspect(self._file)
@@ -591,7 +582,7 @@ class SqliteJournal:
             self._reads.close()
             self._writer.close()
             after_close(self._file)
-            damaged = self._damages or self._integrity.verdict
+            damaged = self._damages or self.integrity.verdict
             if not (damaged or self.epochs.member_record.state is MemberState.REJOINING):
                 seal(self._file)
         self._lock.release()
@@ -638,7 +629,7 @@ class SqliteJournal:
     def _damaged(self, error: JournalDamaged) -> None:
         """Remembers damage for the scrub, which logs and repairs it."""
         if error.part is DamagedPart.DATABASE:
-            self._integrity.verdict = error.detail
+            self.integrity.verdict = error.detail
         if len(self._damages) < DAMAGES_MAX:
             self._damages[error.repository, error.part, error.version] = error
 

@@ -22,14 +22,14 @@ class ReadPool:
     """Reader threads with a bounded queue.
     Each opens its connection at the start, because the file may be replaced later."""
 
-    def __init__(self, path: Path, *, readers: int = READERS, reads_max: int = READS_MAX) -> None:
+    def __init__(self, path: Path, *, reads_max: int = READS_MAX) -> None:
         """Raises ``sqlite3.Error``."""
         self._reads_max = reads_max
         self._reads = 0
         self._connections: SimpleQueue[sqlite3.Connection] = SimpleQueue()
-        for _ in range(readers):
+        for _ in range(READERS):
             self._connections.put(held_reader(path))
-        self._threads = ThreadPoolExecutor(readers, thread_name_prefix="journal-reader")
+        self._threads = ThreadPoolExecutor(READERS, thread_name_prefix="journal-reader")
         self._closed = False
 
     async def run[T](self, question: Callable[[sqlite3.Connection], T]) -> T:

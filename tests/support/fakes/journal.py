@@ -300,9 +300,6 @@ class MemoryJournal:
         row.aside = harder(row.aside, aside)
         self._written()
 
-    async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        await self.epochs.mark_rejoining(reason, at_ms)
-
     async def add_certificate(self, certificate: Certificate) -> None:
         self._deferred.note_certificate(certificate)
 

@@ -198,12 +198,9 @@ class StoredList:
         row: RegisterRow,
         moment: Moment,
         computed: Callable[[Totals], None],
-    ) -> StoredRefs | None:
-        """Loads all refs except the repository list. Returns ``None`` if the journal has not been
-        converted yet. ``moment`` must not be newer than the snapshot of ``db``. Recomputed totals
-        are passed to ``computed``. Raises ``JournalDamaged``."""
-        if not _has_table(db):
-            return None
+    ) -> StoredRefs:
+        """Loads all refs except the repository list. ``moment`` must not be newer than the snapshot
+        of ``db``. Recomputed totals are passed to ``computed``. Raises ``JournalDamaged``."""
         moment.forget_gap()  # a repair restores rows without starting a new moment
         below, above = (
             db.execute(f"{_ROWS} {side} ?", (ACCESS_REPOSITORY.key, name)).fetchall()
@@ -324,12 +321,6 @@ def _may_be_read(db: sqlite3.Connection) -> bool:
     """Whether a ``StoredRefs`` may depend on the rows.
     A creation or a load stores the totals, even if there are no rows yet."""
     return bool(db.execute("SELECT 1 FROM list_totals").fetchone() or _count(db))
-
-
-def _has_table(db: sqlite3.Connection) -> bool:
-    return (
-        db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'list_totals'").fetchone() is not None
-    )
 
 
 def _count(db: sqlite3.Connection) -> int:

@@ -207,7 +207,7 @@ async def test_replay_moves_a_folder_aside_only_if_it_is_certainly_an_orphan(
         "UPDATE registers SET value_sum = value_sum + 1 WHERE repository IN ('alice/p0', "
         "'alice/p1')",
     )
-    await journal.mark_rejoining("a test says so", 1)
+    await journal.epochs.mark_rejoining("a test says so", 1)
     await replay(CONFIG, journal, store)
     for name in names:
         assert refs_by_git(store.path(str(name))), name

@@ -199,7 +199,7 @@ async def test_dataloss_reads_from_the_journal_whether_a_node_has_lost_data(tmp_
     assert _read(place)[1].endswith("it is new")
     await journal.epochs.found(("a",), 1)
     assert _read(place)[1] == ""
-    await journal.mark_rejoining("its disk was lost", 2)
+    await journal.epochs.mark_rejoining("its disk was lost", 2)
     assert _read(place)[1].endswith("its disk was lost")
     (place.data / ".journal" / "journal.sqlite-wal").rename(tmp_path / "wal")
     with pytest.raises(JournalDamaged, match="is missing"):

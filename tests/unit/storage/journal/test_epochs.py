@@ -88,13 +88,13 @@ async def test_the_rejoin_flag_can_be_set_after_a_cancelled_attempt_to_clear_it(
     """A cancelled write may still clear the mark on disk.
     So the mark is always rewritten, even if it is set in memory."""
     journal = await open_()
-    await journal.mark_rejoining("lost", 6)
+    await journal.epochs.mark_rejoining("lost", 6)
     await journal.epochs.keep_attempt(2)
     clearing = asyncio.create_task(journal.epochs.clear_rejoining(2, (), 8))
     await asyncio.sleep(0)
     clearing.cancel()
     await asyncio.gather(clearing, return_exceptions=True)
-    await journal.mark_rejoining("later", 9)
+    await journal.epochs.mark_rejoining("later", 9)
     journal = await open_()
     record = journal.epochs.member_record
     assert record.state == MemberState.REJOINING
@@ -112,8 +112,8 @@ async def test_a_journal_remembers_the_founders_and_the_first_reason_for_a_rejoi
     journal = await open_()
     assert journal.epochs.member_record.state == MemberState.MEMBER
     assert journal.epochs.member_record.founders == ("a", "b")
-    await journal.mark_rejoining("lost", 6)
-    await journal.mark_rejoining("later", 7)
+    await journal.epochs.mark_rejoining("lost", 6)
+    await journal.epochs.mark_rejoining("later", 7)
     await journal.epochs.keep_attempt(3)
     await journal.epochs.keep_attempt(2)
     journal = await open_()

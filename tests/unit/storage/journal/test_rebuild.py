@@ -74,7 +74,7 @@ async def test_a_rejoin_rebuilds_the_journal_if_reindexing_leaves_damaged_pages(
     repairable(tmp_path)
     await journal.integrity.reindex()
     assert "page" in await journal.integrity.verify_database(0.0)
-    await journal.mark_rejoining("damaged", 1)
+    await journal.epochs.mark_rejoining("damaged", 1)
     await journal.integrity.rebuild()
     assert await journal.integrity.verify_database(0.0) == ""
     assert not journal.failed
@@ -100,7 +100,7 @@ async def test_an_unrepairable_journal_refuses_writes_and_is_moved_aside_at_the_
     """The journal must remember that it is damaged, because the startup check may miss what the
     scrub found."""
     monkeypatch.setattr(journal_rebuild, "verify_database", lambda db, rest_s: "still wrong")
-    await journal.mark_rejoining("damaged", 1)
+    await journal.epochs.mark_rejoining("damaged", 1)
     waiting = asyncio.create_task(journal.integrity.rebuild())
     await asyncio.sleep(0)
     later = journal.write(promise(ballot(9)), at_ms=1)
@@ -124,7 +124,7 @@ async def test_unreadable_pages_make_the_rebuild_fail(
 ) -> None:
     spoil(tmp_path, "registers", 12, b"\x00\x00")  # the first cell pointer of an inner page
     await alone(journal, "PRAGMA shrink_memory")  # drops the cached copy of the page
-    await journal.mark_rejoining("damaged", 1)
+    await journal.epochs.mark_rejoining("damaged", 1)
     with pytest.raises(StorageError):
         await journal.integrity.rebuild()
     assert "restarted" in journal.failed
@@ -212,7 +212,7 @@ async def test_closing_the_journal_cancels_a_queued_rebuild(
         began.set()
         go_on.wait(10)
 
-    await journal.mark_rejoining("damaged", 1)
+    await journal.epochs.mark_rejoining("damaged", 1)
     before = within(journal, slow)
     await asyncio.to_thread(began.wait, 10)
     waiting = asyncio.ensure_future(journal.integrity.rebuild())
@@ -241,7 +241,7 @@ async def test_the_sequence_number_ignores_rows_dropped_by_a_rebuild(
     """Otherwise heartbeats would announce the sequence number of a dropped row, and peers would
     keep requesting that row."""
     assert journal.sequence == 1
-    await journal.mark_rejoining("damaged", 1)
+    await journal.epochs.mark_rejoining("damaged", 1)
     await damage(journal, "UPDATE registers SET sum = sum + 1 WHERE repository = ?", REPO)
     await journal.integrity.rebuild()
     assert len(await journal.integrity.keys("", 1000)) == 300
@@ -249,6 +249,6 @@ async def test_the_sequence_number_ignores_rows_dropped_by_a_rebuild(
 
 
 async def test_the_sequence_number_ignores_rows_dropped_by_a_rejoin(journal: SqliteJournal) -> None:
-    await journal.mark_rejoining("damaged", 1)
+    await journal.epochs.mark_rejoining("damaged", 1)
     await journal.epochs.forget(REPO)
     assert journal.sequence == (await journal.changed(0, 10))[0] == 0
