@@ -10,7 +10,7 @@ are opened.
 """
 
 import sqlite3
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from node.common.ports.errors import DamagedPart, JournalDamaged
 from node.common.ports.journal import LevelState
@@ -95,16 +95,22 @@ def _prepare(db: sqlite3.Connection, level: int) -> None:
 
 def set_format(db: sqlite3.Connection, number: int) -> None:
     """Raises ``JournalDamaged``, because a new checksum would hide the damage."""
-    old, *owner, checksum = db.execute(
-        "SELECT schema, node, cluster, journal, incarnation, sum FROM identity"
-    ).fetchone()
-    if checksum != row_sum("identity", old, *owner):
-        raise JournalDamaged(
-            None, DamagedPart.DATABASE, "the node identity does not match its checksum"
-        )
+    _, *owner = read_identity(db)
     db.execute(
         "UPDATE identity SET schema = ?, sum = ?", (number, row_sum("identity", number, *owner))
     )
+
+
+def read_identity(db: sqlite3.Connection) -> list[Any]:
+    """Returns the format, node, cluster, journal and incarnation. Raises ``JournalDamaged``."""
+    *row, checksum = db.execute(
+        "SELECT schema, node, cluster, journal, incarnation, sum FROM identity"
+    ).fetchone()
+    if checksum != row_sum("identity", *row):
+        raise JournalDamaged(
+            None, DamagedPart.DATABASE, "the node identity does not match its checksum"
+        )
+    return row
 
 
 def active_level(db: sqlite3.Connection) -> int:

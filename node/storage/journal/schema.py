@@ -29,7 +29,7 @@ from node.protocol.model.ids import NodeId
 from node.storage.files import fsync
 from node.storage.journal.errors import DAMAGE, NO_MEMORY, check_pages, primary_code, storage_error
 from node.storage.journal.integrity.live_pages import check_live_pages
-from node.storage.journal.levels import BASE_FORMAT, FORMATS, apply_steps, format_of
+from node.storage.journal.levels import BASE_FORMAT, FORMATS, apply_steps, format_of, read_identity
 from node.storage.journal.startup import file_check
 from node.storage.journal.startup.scope import Scope
 from node.storage.journal.tables import epochs
@@ -371,14 +371,7 @@ def _identity(connection: sqlite3.Connection, node: NodeId, cluster: str) -> Jou
             f"the journal has format {schema}, "
             f"but this program supports only up to {max(FORMATS)}; start a matching version"
         )
-    *row, kept_sum = connection.execute(
-        "SELECT schema, node, cluster, journal, incarnation, sum FROM identity"
-    ).fetchone()
-    if row_sum("identity", *row) != kept_sum:
-        raise JournalDamaged(
-            None, DamagedPart.DATABASE, "the node identity does not match its checksum"
-        )
-    _, owner, home, journal, incarnation = row
+    _, owner, home, journal, incarnation = read_identity(connection)
     if owner != node:
         raise JournalRefused(
             f"the journal belongs to {owner}, not to {node}; check node_id and data_dir"

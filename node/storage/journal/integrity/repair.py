@@ -22,6 +22,7 @@ from node.storage.journal.codec import read_accepted, read_change, to_text
 from node.storage.journal.tables import versions
 from node.storage.journal.tables.departures import SEQUENCE
 from node.storage.journal.tables.rows import (
+    DATA_TABLES,
     RegisterRow,
     certificate_sum,
     history_sum,
@@ -218,7 +219,7 @@ def drop_pack(db: sqlite3.Connection, sha256: str) -> None:
 def drop_obsolete(db: sqlite3.Connection) -> None:
     """Drops rows whose repository key is unknown.
     Repairing the repository that they came from recreates them."""
-    for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
+    for table in DATA_TABLES:
         db.execute(
             f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)"
         )

@@ -21,6 +21,7 @@ from node.storage.journal.integrity.live_pages import HISTORY_PREFIX, check_live
 from node.storage.journal.schema import has_known_tables
 from node.storage.journal.tables import versions
 from node.storage.journal.tables.rows import (
+    DATA_TABLES,
     HistoryRow,
     RegisterRow,
     certificate_sum,
@@ -43,7 +44,6 @@ A repository's history is *old*, except for this many of its newest versions."""
 PROGRESS_OPS = 20_000
 """The number of SQLite VM instructions between pauses while the whole file is checked."""
 
-_KEYED = ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks")
 
 Part = DamagedPart
 
@@ -139,9 +139,9 @@ def verify_database(
     try:
         db.set_progress_handler(rest, PROGRESS_OPS)
         if _size_bytes(db) > whole_bytes_max and has_known_tables(db):
-            live = [table for table in _KEYED if not table.startswith(HISTORY_PREFIX)]
+            live = [table for table in DATA_TABLES if not table.startswith(HISTORY_PREFIX)]
             return check_live_pages(db, "integrity_check") or _unknown_key(db, live)
-        return check_pages(db, "integrity_check") or _unknown_key(db, _KEYED)
+        return check_pages(db, "integrity_check") or _unknown_key(db, DATA_TABLES)
     except sqlite3.Error as error:
         if primary_code(error) in DAMAGE:
             return str(error)

@@ -48,7 +48,7 @@ from node.storage.journal.startup.file_check import CLOSED, abandon, repositorie
 from node.storage.journal.startup.file_check import check as check_files
 from node.storage.journal.startup.scope import Scope
 from node.storage.journal.tables import epochs
-from node.storage.journal.tables.rows import read_record_row
+from node.storage.journal.tables.rows import DATA_TABLES, INDEX_TABLES, read_record_row
 from node.storage.lock import LOCK_NAME, why_unusable
 
 _FILES = (FILE_NAME, f"{FILE_NAME}-wal", f"{FILE_NAME}-shm")
@@ -186,7 +186,7 @@ def drop_damaged(db: sqlite3.Connection) -> None:
     Allowed only while the node is marked as rejoining, so that it relearns them from a majority."""
     for repository in damaged_records(db):
         db.execute("DELETE FROM registers WHERE repository = ?", (repository,))
-    for table in epochs.REPOSITORY_TABLES[1:]:
+    for table in (*DATA_TABLES, *INDEX_TABLES):
         db.execute(
             f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)"
         )

@@ -18,7 +18,7 @@ from node.storage.journal.codec import (
     voters_to_text,
 )
 from node.storage.journal.tables import versions
-from node.storage.journal.tables.rows import RegisterRow, read_row, write_row
+from node.storage.journal.tables.rows import DATA_TABLES, RegisterRow, read_row, write_row
 
 SEQUENCE = """(
     SELECT COALESCE(
@@ -31,18 +31,6 @@ PARSED_MAX = 1000
 SCANNED_PER_PARSED = 200
 """Parsing one change costs about as much as scanning this many rows of ``history_txns``."""
 
-_TABLES = (
-    "accepted",
-    "refs",
-    "packs",
-    "files",
-    "locks",
-    "history",
-    "history_blocks",
-    "history_keys",
-    "pack_uses",
-)
-
 
 def depart(db: sqlite3.Connection, repository: RepoId, moved: Moved) -> bool:
     """Implements ``Journal.depart``."""
@@ -51,7 +39,7 @@ def depart(db: sqlite3.Connection, repository: RepoId, moved: Moved) -> bool:
         return False
     (sequence,) = db.execute(f"SELECT {SEQUENCE} + 1").fetchone()
     _drop_txns(db, row)
-    for table in _TABLES:
+    for table in (*DATA_TABLES, "history_keys", "pack_uses"):
         db.execute(f"DELETE FROM {table} WHERE repository = ?", (repository,))
     db.execute("DELETE FROM inline_packs WHERE sha256 NOT IN (SELECT sha256 FROM pack_uses)")
     promised = max(

@@ -32,7 +32,16 @@ from node.protocol.recovery.incarnations import FIRST, Incarnations, merged
 from node.storage.journal.codec import epoch_from_text, epoch_to_text, read_voters
 from node.storage.journal.tables import timelines, unrestored
 from node.storage.journal.tables.departures import departure
-from node.storage.journal.tables.rows import AMONG, RegisterRow, among, read_row, record_of, row_sum
+from node.storage.journal.tables.rows import (
+    AMONG,
+    DATA_TABLES,
+    INDEX_TABLES,
+    RegisterRow,
+    among,
+    read_row,
+    record_of,
+    row_sum,
+)
 
 Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
 Run = Callable[[Callable[[sqlite3.Connection], Any]], Coroutine[Any, Any, Any]]
@@ -40,21 +49,6 @@ Run = Callable[[Callable[[sqlite3.Connection], Any]], Coroutine[Any, Any, Any]]
 RECORDS_PAGE_BYTES_MAX = 16 * 1024**2
 """The size limit for the accepted changes in one page of records.
 A page always contains at least one record."""
-
-REPOSITORY_TABLES = (
-    "registers",
-    "accepted",
-    "refs",
-    "packs",
-    "files",
-    "locks",
-    "history",
-    "history_blocks",
-    "history_txns",
-    "history_keys",
-    "pack_uses",
-)
-"""The tables that hold the rows of a repository. ``registers`` comes first."""
 
 TABLES = """
 -- how often the journal was opened and by which process last, acceptor records written, now and when that process began, and
@@ -431,7 +425,7 @@ def _clear(
 
 
 def _forget(db: sqlite3.Connection, repository: RepoId) -> None:
-    for table in REPOSITORY_TABLES:
+    for table in ("registers", *DATA_TABLES, *INDEX_TABLES):
         db.execute(f"DELETE FROM {table} WHERE repository = ?", (repository,))
     # The hash tree is rebuilt. It would keep the leaf, and miss changes that reuse the numbers.
     db.execute("DELETE FROM tree")

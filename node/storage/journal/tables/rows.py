@@ -30,6 +30,11 @@ from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.model.ids import ORIGIN, Ballot, Digest, NodeId, Position, RepoId
 from node.storage.journal.codec import read_accepted
 
+DATA_TABLES = ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks")
+"""The tables that hold a repository's data, besides its row in ``registers``."""
+INDEX_TABLES = ("history_txns", "history_keys", "pack_uses")
+"""The tables that a repair can rebuild from that data."""
+
 _encode = msgspec.msgpack.Encoder().encode
 
 

@@ -6,7 +6,7 @@ caller stores it.
 """
 
 import sqlite3
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from node.common.ports.errors import DamagedPart, JournalDamaged
@@ -58,13 +58,13 @@ class _Rows:
         db: sqlite3.Connection,
         repository: str,
         total: int,
-        changes: Mapping[Any, Columns | None],
+        changes: Iterable[tuple[Any, Columns | None]],
     ) -> int:
         """Writes the rows, and deletes each row whose value is ``None``.
         Returns the new value of the checksum ``total``."""
         # If there are no rows yet, skip the lookups, which cost as much as the writes.
         had_rows = bool(total)
-        for name, columns in changes.items():
+        for name, columns in changes:
             if had_rows:
                 known = db.execute(self._sum, (repository, name)).fetchone()
                 if known:
@@ -83,12 +83,7 @@ class _Rows:
         """Replaces all of the repository's rows without reading the old ones.
         Returns the new checksum."""
         db.execute(self._drop_all, (repository,))
-        total = 0
-        for name, columns in rows:
-            own = row_sum(self._table, repository, name, *columns)
-            db.execute(self._store, (repository, name, *columns, own))
-            total ^= own
-        return total
+        return self.change(db, repository, 0, rows)
 
 
 _REFS = _Rows("refs", "oid, peeled")
@@ -189,8 +184,8 @@ def store_change(
         for pack in request.packs:
             packs[pack.name] = _columns(pack, row.version)
 
-    refs_sum = _REFS.change(db, repository, row.refs_sum, refs)
-    packs_sum = _PACKS.change(db, repository, row.packs_sum, packs)
+    refs_sum = _REFS.change(db, repository, row.refs_sum, refs.items())
+    packs_sum = _PACKS.change(db, repository, row.packs_sum, packs.items())
     return row._replace(sequence=sequence, head=head, refs_sum=refs_sum, packs_sum=packs_sum)
 
 
@@ -215,8 +210,8 @@ def _store_lfs(db: sqlite3.Connection, row: RegisterRow, change: Change) -> Regi
             path: _lock_columns(new) if new else None for path, new in update.locks_after().items()
         }
         row = row._replace(
-            files_sum=_FILES.change(db, row.repository, row.files_sum, files),
-            locks_sum=_LOCKS.change(db, row.repository, row.locks_sum, locks),
+            files_sum=_FILES.change(db, row.repository, row.files_sum, files.items()),
+            locks_sum=_LOCKS.change(db, row.repository, row.locks_sum, locks.items()),
             dropped=row.version if update.drops else row.dropped,
         )
     return row
