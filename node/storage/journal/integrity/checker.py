@@ -10,7 +10,6 @@ import os
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 from node.common.ports.errors import DamagedPart, JournalDamaged, StorageError
 from node.common.ports.integrity import HistoryPlace, NamedFiles
@@ -25,12 +24,10 @@ from node.storage.journal.integrity.rebuild import rebuild
 from node.storage.journal.integrity.uncached_reads import FreshReads
 from node.storage.journal.startup.scope import Scope, clear_suspect
 from node.storage.journal.tables import compaction, named_files
+from node.storage.journal.tables.epochs import Submit
 
 FORKS_CHECKED = "forks-checked"
 """An empty file beside the journal. If it is lost, the node only repeats the check."""
-
-
-Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
 
 
 class SqliteIntegrity:
@@ -158,7 +155,7 @@ class SqliteIntegrity:
     async def erase_deleted(self) -> bool:
         # Flush the queued writes first, because they may delete packs.
         await self._submit(lambda _: None)
-        return bool(await self._alone(self._erase))
+        return await self._alone(self._erase)
 
     async def reindex(self) -> None:
         await self._submit_renumbering(repair.reindex)
@@ -172,15 +169,13 @@ class SqliteIntegrity:
         await self._submit_renumbering(lambda db: repair.repair_history(db, entry))
 
     async def repair_value(self, value: Register) -> bool:
-        done: bool = await self._submit_renumbering(lambda db: repair.repair_value(db, value))
-        return done
+        return await self._submit_renumbering(lambda db: repair.repair_value(db, value))
 
     async def repair_index(self, repository: RepoId) -> None:
         await self._submit(lambda db: repair.repair_index(db, repository))
 
     async def waited_for(self, repository: RepoId) -> Sequence[PackRef]:
-        found: list[PackRef] = await self._submit(lambda db: repair.waited_for(db, repository))
-        return found
+        return await self._submit(lambda db: repair.waited_for(db, repository))
 
     async def repair_pack(self, pack: InlinePack) -> None:
         await self._submit(lambda db: repair.repair_pack(db, pack))
@@ -189,7 +184,4 @@ class SqliteIntegrity:
         await self._submit(lambda db: repair.drop_pack(db, sha256))
 
     async def clear_set_aside(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
-        left: SetAside | None = await self._submit(
-            lambda db: repair.clear_set_aside(db, repository, aside)
-        )
-        return left
+        return await self._submit(lambda db: repair.clear_set_aside(db, repository, aside))

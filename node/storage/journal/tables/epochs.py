@@ -14,10 +14,10 @@ import asyncio
 import secrets
 import sqlite3
 import time
-from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any
+from typing import Protocol
 
 import msgspec
 
@@ -43,9 +43,6 @@ from node.storage.journal.tables.rows import (
     row_sum,
 )
 
-Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
-Run = Callable[[Callable[[sqlite3.Connection], Any]], Coroutine[Any, Any, Any]]
-
 RECORDS_PAGE_BYTES_MAX = 16 * 1024**2
 """The size limit for the accepted changes in one page of records.
 A page always contains at least one record."""
@@ -65,6 +62,18 @@ CREATE TABLE seen (node TEXT PRIMARY KEY, life TEXT NOT NULL, sum INTEGER NOT NU
 DAMAGED = "its record of node incarnations is not what was written"
 """The reason shown when damage to these tables forces the node to rejoin.
 Rejoining restores the granted incarnations too."""
+
+
+class Submit(Protocol):
+    """Queues a write for the journal's writer thread."""
+
+    def __call__[T](self, work: Callable[[sqlite3.Connection], T], /) -> asyncio.Future[T]: ...
+
+
+class Run(Protocol):
+    """Runs a query in one of the journal's reader threads."""
+
+    async def __call__[T](self, question: Callable[[sqlite3.Connection], T], /) -> T: ...
 
 
 def create(db: sqlite3.Connection) -> None:
@@ -256,18 +265,12 @@ class SqliteEpochs:
     async def records(
         self, after: str, limit: int, members: VoterSet
     ) -> tuple[Sequence[HeldRecord], bool]:
-        page: tuple[list[HeldRecord], bool] = await self._run(
-            lambda db: read_records(db, after, limit, members)
-        )
-        return page
+        return await self._run(lambda db: read_records(db, after, limit, members))
 
     async def records_of(
         self, repositories: Sequence[RepoId], members: VoterSet
     ) -> Mapping[RepoId, HeldRecord | None]:
-        found: dict[RepoId, HeldRecord | None] = await self._run(
-            lambda db: _read_named(db, repositories, members)
-        )
-        return found
+        return await self._run(lambda db: _read_named(db, repositories, members))
 
     def unrestored_page(self, after: str, limit: int) -> Sequence[RepoId]:
         return self.unrestored.page(after, limit)

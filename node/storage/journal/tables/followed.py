@@ -30,8 +30,7 @@ class SqliteFollowed:
         await self._submit(lambda db: db.execute(_KEEP, (*row, row_sum("followed", *row))).rowcount)
 
     async def lacking(self, summaries: Sequence[Summary]) -> Sequence[Summary]:
-        found: list[Summary] = await self._run(lambda db: _lacking(db, summaries))
-        return found
+        return await self._run(lambda db: _lacking(db, summaries))
 
 
 def _lacking(db: sqlite3.Connection, summaries: Sequence[Summary]) -> list[Summary]:

@@ -11,6 +11,7 @@ keys.
 
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 
 from node.common.ports.errors import StorageError
 from node.common.ports.journal import UnverifiedRow
@@ -31,51 +32,42 @@ class SqliteTree:
         self._damaged = self._behind = self.per_peer = False
 
     async def roots(self) -> Mapping[str, str]:
-        return dict(
-            await self._run(
-                lambda db: {peer: HashTree(cells=_Cells(db, peer)).hash() for peer in _peers(db)}
-            )
+        return await self._run(
+            lambda db: {peer: HashTree(cells=_Cells(db, peer)).hash() for peer in _peers(db)}
         )
 
     async def grow(self, limit: int) -> str | None:
         """A routine update shares the sync of another write. Further pages do not wait for one."""
         anew = self._damaged
         submit = self._submit if self._behind else self._submit_unhurried
-        try:
-            root: str | None = await submit(
-                lambda db: _grow(db, limit, anew=anew, per_peer=self.per_peer)
-            )
-        except ValueError as error:
-            raise self._damage() from error
+        with self._damage_noticed():
+            root = await submit(lambda db: _grow(db, limit, anew=anew, per_peer=self.per_peer))
         self._behind = root is None
         if anew:
             self._damaged = False
         return root
 
     async def subtrees(self, prefixes: Sequence[str], peer: str = "") -> Sequence[Subtree]:
-        try:
-            found: list[Subtree] = await self._run(
+        with self._damage_noticed():
+            return await self._run(
                 lambda db: [HashTree(cells=_Cells(db, peer)).subtree(each) for each in prefixes]
             )
-        except ValueError as error:
-            raise self._damage() from error
-        return found
 
     async def compare(
         self, theirs: Sequence[Subtree], peer: str = ""
     ) -> Sequence[tuple[list[str], list[Difference]]]:
-        try:
-            return list(
-                await self._run(
-                    lambda db: [HashTree(cells=_Cells(db, peer)).compare(each) for each in theirs]
-                )
+        with self._damage_noticed():
+            return await self._run(
+                lambda db: [HashTree(cells=_Cells(db, peer)).compare(each) for each in theirs]
             )
-        except ValueError as error:
-            raise self._damage() from error
 
-    def _damage(self) -> StorageError:
-        self._damaged = True
-        return StorageError("the hash tree is damaged, and will be rebuilt")
+    @contextmanager
+    def _damage_noticed(self) -> Iterator[None]:
+        try:
+            yield
+        except ValueError as error:
+            self._damaged = True
+            raise StorageError("the hash tree is damaged, and will be rebuilt") from error
 
 
 def _grow(db: sqlite3.Connection, limit: int, *, anew: bool, per_peer: bool) -> str | None:
