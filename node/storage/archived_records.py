@@ -23,10 +23,5 @@ def archived_blobs(git: Git, data_dir: Path, wanted: Wanted) -> dict[Oid, bytes]
 
 
 def _tags(git: Git, repository: Path) -> list[str]:
-    environment = git.environment({}, {"GIT_DIR": str(repository)})
-    spawned = git.spawn(["for-each-ref", "--format=%(refname)", PREFIX], environment, repository)
-    try:
-        output, _ = spawned.process.communicate()
-    finally:
-        spawned.end()
+    output = git.output(["for-each-ref", "--format=%(refname)", PREFIX], repository)
     return output.decode(errors="replace").split()

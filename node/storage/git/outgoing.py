@@ -55,8 +55,7 @@ _HTTP_STATUS = re.compile(r"^error: RPC failed; HTTP ([3-5][0-9][0-9])", re.MULT
 class DiskOutgoing:
     """Implements ``ports.Outgoing``."""
 
-    def __init__(self, quarantine: Path, git: Git, repositories: Repositories) -> None:
-        self._quarantine = quarantine
+    def __init__(self, git: Git, repositories: Repositories) -> None:
         self._git = git
         self._find = repositories.locations.need
 
@@ -104,7 +103,7 @@ class DiskOutgoing:
 
     async def size(self, register: Register, tips: Collection[Oid], known: Collection[Oid]) -> int:
         def work(scratch: ScratchRepository) -> int:
-            return _size(scratch, _range(scratch, tips, known))
+            return scratch.disk_usage(_range(scratch, tips, known))
 
         return await self._query(register, work)
 
@@ -115,7 +114,7 @@ class DiskOutgoing:
             excluded = _range(scratch, (), known)
 
             def size(*wanted: Oid) -> int:
-                return _size(scratch, [*wanted, *excluded])
+                return scratch.disk_usage([*wanted, *excluded])
 
             if size(*tips) <= bytes_max:
                 return None
@@ -163,8 +162,7 @@ class DiskOutgoing:
             report = bytearray()
             while piece := await process.read():
                 report += piece[: max(0, REPORT_BYTES_MAX - len(report))]
-            process.release()
-            _, errors = await git.threads.finish(process.spawned.wait)
+            _, errors = await process.wait()
         return _refused(remote, writes, report.decode(errors="replace"), errors)
 
     def _query[T](self, register: Register, work: Callable[[ScratchRepository], T]) -> Awaitable[T]:
@@ -172,16 +170,11 @@ class DiskOutgoing:
             scratch.borrow(self._find(register.name))
             return work(scratch)
 
-        return in_scratch(self._git, self._quarantine, register.object_format, NICE, borrowing)
+        return in_scratch(self._git, register.object_format, NICE, borrowing)
 
 
 def _range(scratch: ScratchRepository, tips: Collection[Oid], known: Collection[Oid]) -> list[str]:
-    listing = scratch.git(["cat-file", "--buffer", "--batch-check=%(objectname)"], known)
-    return [*tips, *(f"^{line}" for line in listing.splitlines() if " " not in line)]
-
-
-def _size(scratch: ScratchRepository, revisions: Sequence[str]) -> int:
-    return int(scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], revisions))
+    return [*tips, *(f"^{oid}" for oid in scratch.present(known))]
 
 
 def _named_objects(listing: Path) -> Iterator[tuple[Oid, str]]:

@@ -41,6 +41,7 @@ from node.common.platform.capacity import machine_bytes
 from node.common.ports.errors import ShortOfMemory, UnsupportedEnvironment
 from node.protocol.model.object_format import ObjectFormat
 from node.storage.errors import refusal
+from node.storage.git.locations import QUARANTINE
 from node.storage.git.memory import MemoryWatch
 from node.storage.threads import Threads, wait_shielded
 
@@ -119,6 +120,8 @@ class Git:
         """The run times of git processes, by command."""
         self.home = home
         """The HOME of every git process. It contains only the folders of ``empty_git_dir``."""
+        self.quarantine = home.parent / QUARANTINE
+        """The folder for the temporary files of git's jobs. It is emptied at the next start."""
         self._running: dict[object, Path] = {}
         """Maps each process that may read objects to its folder.
         Entries are added before the spawn, and removed at exit."""
@@ -215,6 +218,14 @@ class Git:
             spawned.end()
             raise
         return spawned
+
+    def output(self, args: Sequence[str], repository: Path, request: bytes = b"") -> bytes:
+        """Runs git in a repository, and returns its output even if it fails. Blocking."""
+        spawned = self.spawn(args, self.environment({}, {"GIT_DIR": str(repository)}), repository)
+        try:
+            return spawned.process.communicate(request)[0]
+        finally:
+            spawned.end()
 
     def reading(self, repository: Path) -> set[object]:
         """Returns the processes that may be reading the repository (K4).
@@ -408,6 +419,11 @@ class GitProcess:
             return False
         return True
 
+    async def feed_all(self, content: bytes) -> None:
+        """Writes all of git's input, and closes it."""
+        if await self.feed(content):
+            self.end_input()
+
     def end_input(self) -> None:
         """Closes git's input once any buffered input has been written."""
         self._stdin.close()
@@ -438,6 +454,11 @@ class GitProcess:
     def running(self) -> bool:
         """Whether the process still accepts input and has not closed its output."""
         return not self._stdin.transport.is_closing() and not self._reader.at_eof()
+
+    async def wait(self) -> tuple[int, str]:
+        """Releases the pipes, and calls ``Spawned.wait`` in a thread."""
+        self.release()
+        return await self._threads.finish(self.spawned.wait)
 
     async def end(self) -> None:
         """Terminates the process if it is still running, and releases the pipes."""

@@ -75,13 +75,9 @@ class DiskObjects:
         self._git = Git(self._data_dir / HOME, limits, self._threads)
         self._repositories = Repositories(self._data_dir)
         self._stage = DiskStage(self._data_dir / STAGE, self._threads, self._spare_bytes)
-        self._shared = IntakeTurns(
-            self._data_dir / QUARANTINE, self._git, self._stage, self._spare_bytes
-        )
+        self._shared = IntakeTurns(self._git, self._stage, self._spare_bytes)
 
-        self.repacker = DiskRepacker(
-            self._data_dir / QUARANTINE, self._git, self._repositories, self._stage
-        )
+        self.repacker = DiskRepacker(self._git, self._repositories, self._stage)
         self.files = DiskFiles(
             self._data_dir, self._data_dir / RESCUED / "large-files", self._spare_bytes
         )
@@ -89,7 +85,7 @@ class DiskObjects:
         git_version = version_of(f"git version {self._git.version}") or ()
         self.obsolete_packs = self._obsolete_packs if git_version >= GIT_VERSION_MIN else None
         self.reader = DiskReader(self._git, self._repositories, self._stage)
-        self.outgoing = DiskOutgoing(self._data_dir / QUARANTINE, self._git, self._repositories)
+        self.outgoing = DiskOutgoing(self._git, self._repositories)
         self.checker = DiskChecker(self._git, self._repositories, self._obsolete_packs)
         self.cleanup = DiskCleanup(self._threads, self._repositories, self._stage)
         self.repairer = DiskRepairer(self._git, self._repositories, self._stage, self.cleanup)

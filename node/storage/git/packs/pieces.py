@@ -76,8 +76,7 @@ def next_piece(
         return chain(wanted, (f"^{oid}" for oid in chain(known, held)))
 
     def size(*wanted: Oid) -> int:
-        arguments = ["rev-list", "--objects", "--disk-usage", "--stdin"]
-        return int(scratch.git(arguments, revisions(wanted)))
+        return scratch.disk_usage(revisions(wanted))
 
     while True:
         alternates.write_bytes(of_source + of_target)
@@ -88,8 +87,7 @@ def next_piece(
             ["rev-list", "--topo-order", "--reverse", "--stdin"], sampled, revisions(tips)
         )
         alternates.write_bytes(of_target)
-        listing = scratch.git(["cat-file", "--buffer", "--batch-check=%(objectname)"], commits)
-        present = {Oid(line) for line in listing.splitlines() if " " not in line}
+        present = set(scratch.present(commits))
         if not present:
             break
         held |= present

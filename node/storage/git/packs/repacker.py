@@ -50,13 +50,9 @@ NAMES_AT_ONCE = 20_000
 
 
 class DiskRepacker:
-    """Implements ``ports.Repacker``.
-    It works in the ``quarantine`` folder, which is emptied at the next start."""
+    """Implements ``ports.Repacker``."""
 
-    def __init__(
-        self, quarantine: Path, git: Git, repositories: Repositories, stage: DiskStage
-    ) -> None:
-        self._quarantine = quarantine
+    def __init__(self, git: Git, repositories: Repositories, stage: DiskStage) -> None:
         self._git = git
         self._repositories = repositories
         self._stage = stage
@@ -204,7 +200,7 @@ class DiskRepacker:
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
         def measure(scratch: ScratchRepository) -> int:
             scratch.borrow(self._repositories.locations.need(name))
-            return int(scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], roots))
+            return scratch.disk_usage(roots)
 
         if not roots:
             return 0
@@ -216,8 +212,7 @@ class DiskRepacker:
             for pack in packs:
                 scratch.add_pack(Path(pack_base(self._repositories.locations.need(name), pack)))
             found = pointers.in_scratch_packs(scratch)
-            arguments = ["rev-list", "--objects", "--disk-usage", "--stdin"]
-            size_bytes = int(scratch.git(arguments, roots))
+            size_bytes = scratch.disk_usage(roots)
             reachable = pointers.reachable(scratch, found, roots)
             return Reach(size_bytes, reachable, set(found.values()))
 
@@ -246,7 +241,7 @@ class DiskRepacker:
             files = make_bitmap(scratch, folder, packs, tips)
             self._repositories.indexes.adopt_index(register.name, files, packs)
 
-        await in_scratch(self._git, self._quarantine, register.object_format, NICE, make)
+        await in_scratch(self._git, register.object_format, NICE, make)
 
     async def graph_version(self, name: str) -> int | None:
         need = self._repositories.locations.need
@@ -263,7 +258,7 @@ class DiskRepacker:
             files = commit_graph.write_graph(scratch, folder, tips, version, anew=anew)
             self._repositories.indexes.adopt_graph(register.name, files, packs)
 
-        await in_scratch(self._git, self._quarantine, register.object_format, NICE, make)
+        await in_scratch(self._git, register.object_format, NICE, make)
 
     async def is_graph_truthful(self, register: Register) -> bool:
         def compare(scratch: ScratchRepository) -> bool:
@@ -273,20 +268,20 @@ class DiskRepacker:
 
         if await self.graph_version(register.name) is None:
             return True
-        return await in_scratch(self._git, self._quarantine, register.object_format, NICE, compare)
+        return await in_scratch(self._git, register.object_format, NICE, compare)
 
     async def _in_turn[T](
         self, object_format: ObjectFormat, work: Callable[[ScratchRepository], T]
     ) -> T:
         """Runs one job at a time, at the lowest priority, so that pushes need not wait (K8)."""
         async with self._turn:
-            return await in_scratch(self._git, self._quarantine, object_format, NICE, work)
+            return await in_scratch(self._git, object_format, NICE, work)
 
     async def _at_once[T](
         self, object_format: ObjectFormat, work: Callable[[ScratchRepository], T]
     ) -> T:
         """Runs a job for a waiting client. The caller limits the number of such jobs."""
-        return await in_scratch(self._git, self._quarantine, object_format, REPORT_NICE, work)
+        return await in_scratch(self._git, object_format, REPORT_NICE, work)
 
     async def _make(
         self,

@@ -12,6 +12,7 @@ from typing import IO, cast
 
 from node.common.ports.errors import DiskFull, DiskRefused, PackRefused
 from node.protocol.messages import InlinePack
+from node.protocol.model.ids import Oid
 from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.process import Git, Spawned, error_line, pack_bytes_in
 from node.storage.git.receive.index_pack import name_alternate, remove
@@ -25,16 +26,11 @@ _SETTINGS = {
 
 
 async def in_scratch[T](
-    git: Git,
-    quarantine: Path,
-    object_format: ObjectFormat,
-    nice: int,
-    work: Callable[[ScratchRepository], T],
+    git: Git, object_format: ObjectFormat, nice: int, work: Callable[[ScratchRepository], T]
 ) -> T:
     """Runs ``work`` in a thread. Cancelling the call terminates git."""
-    scratch = ScratchRepository(
-        git, quarantine / f".bench-{secrets.token_hex(8)}", object_format, nice
-    )
+    folder = git.quarantine / f".bench-{secrets.token_hex(8)}"
+    scratch = ScratchRepository(git, folder, object_format, nice)
     job = git.threads.finish(scratch.do, work)
     job.hurry = scratch.interrupt
     return await job
@@ -86,6 +82,15 @@ class ScratchRepository:
     def git(self, arguments: Sequence[str], lines: Iterable[str] = ()) -> str:
         """Runs git with ``lines`` as input, and returns its output as text."""
         return self.output(arguments, lines).decode("ascii", "replace").strip()
+
+    def disk_usage(self, revisions: Iterable[str]) -> int:
+        """Returns the size on disk of the objects that the revisions select."""
+        return int(self.git(["rev-list", "--objects", "--disk-usage", "--stdin"], revisions))
+
+    def present(self, oids: Iterable[Oid]) -> list[Oid]:
+        """Returns those of the objects that git finds."""
+        listing = self.git(["cat-file", "--buffer", "--batch-check=%(objectname)"], oids)
+        return [Oid(line) for line in listing.splitlines() if " " not in line]
 
     def output(self, arguments: Sequence[str], lines: Iterable[str]) -> bytes:
         return self._run(

@@ -16,7 +16,6 @@ from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.outpost_refs import is_receipt
 from node.protocol.model.register import Register
 from node.storage.git import layout
-from node.storage.git.locations import QUARANTINE
 from node.storage.git.process import Git, version_of
 from node.storage.git.read import gzip_filter
 from node.storage.git.receive.index_pack import remove
@@ -58,7 +57,7 @@ async def without_hidden_refs(git: Git, register: Register | None) -> AsyncItera
     if register is None or not await git.threads.run(_tracks_home, register):
         yield None
         return
-    folder = git.home.with_name(QUARANTINE) / f".archive-{secrets.token_hex(8)}"
+    folder = git.quarantine / f".archive-{secrets.token_hex(8)}"
     try:
         await git.threads.finish(_write_visible_refs, folder, register)
         yield folder

@@ -30,12 +30,12 @@ def read_blobs(
     return _by_git(git, folder, oids)
 
 
-def blobs_of(pack: bytes, object_format: ObjectFormat) -> Mapping[Oid, bytes]:
-    """Returns the blobs of a very small pack, and none for any other."""
+def blobs_of(pack: bytes, object_format: ObjectFormat) -> Mapping[Oid, bytes] | None:
+    """Returns the blobs of a very small pack, and ``None`` for any other."""
     try:
         objects = SmallPack(pack, object_format).objects
     except MalformedPack:
-        return {}
+        return None
     return {
         Oid(name.hex()): found.content
         for name, found in objects.items()
@@ -48,12 +48,8 @@ def _is(oid: str, content: bytes) -> bool:
 
 
 def _by_git(git: Git, folder: Path, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-    environment = git.environment({}, {"GIT_DIR": str(folder)})
-    spawned = git.spawn(["cat-file", "--batch"], environment, folder)
-    try:
-        output, _ = spawned.process.communicate("".join(f"{oid}\n" for oid in oids).encode())
-    finally:
-        spawned.end()
+    request = "".join(f"{oid}\n" for oid in oids).encode()
+    output = git.output(["cat-file", "--batch"], folder, request)
 
     found: dict[Oid, bytes] = {}
     at = 0

@@ -9,9 +9,8 @@ from node.common.ports.errors import PackRefused
 from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.lfs import SIZES, file_named_by
 from node.protocol.model.object_format import ObjectFormat
-from node.storage.git.packs.packfile import EntryKind, MalformedPack
 from node.storage.git.packs.scratch_repository import ScratchRepository
-from node.storage.git.receive.small_pack import SmallPack
+from node.storage.git.read.blobs import blobs_of
 
 BLOBS_AT_ONCE = 10_000
 
@@ -19,18 +18,10 @@ BLOBS_AT_ONCE = 10_000
 def in_tiny(pack: bytes, object_format: ObjectFormat) -> dict[Oid, Digest] | None:
     """Finds the pointers without starting git.
     Returns ``None`` if the pack is too large for that."""
-    try:
-        objects = SmallPack(pack, object_format).objects
-    except MalformedPack:
+    blobs = blobs_of(pack, object_format)
+    if blobs is None:
         return None
-
-    pointers = {}
-    for name, found in objects.items():
-        if found.kind is EntryKind.BLOB:
-            file = file_named_by(found.content)
-            if file:
-                pointers[Oid(name.hex())] = file
-    return pointers
+    return {oid: file for oid, content in blobs.items() if (file := file_named_by(content))}
 
 
 def in_scratch_packs(scratch: ScratchRepository) -> dict[Oid, Digest]:

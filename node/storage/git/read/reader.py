@@ -13,7 +13,6 @@ from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
-from node.storage.git.locations import QUARANTINE
 from node.storage.git.packs.pack_files import HIDDEN, pack_base
 from node.storage.git.packs.reachability import reached_among
 from node.storage.git.packs.scratch_repository import ScratchRepository, in_scratch
@@ -55,7 +54,8 @@ class DiskReader:
 
     def blobs_in_memory(self, packs: Sequence[PackRef]) -> Mapping[Oid, bytes]:
         held = self._stage.small.get(packs[-1].sha256) if packs else None
-        return blobs_of(held.pack, packs[-1].object_format) if held else {}
+        blobs = blobs_of(held.pack, packs[-1].object_format) if held else None
+        return blobs or {}
 
     async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
         newest = self._repositories.newest_pack.get(name) or ""
@@ -114,8 +114,7 @@ class DiskReader:
             repository = self._repositories.locations.need(register.name)
             return reached_among(scratch, repository, names, roots)
 
-        quarantine = self._git.home.with_name(QUARANTINE)
-        return await in_scratch(self._git, quarantine, register.object_format, NICE, walk)
+        return await in_scratch(self._git, register.object_format, NICE, walk)
 
     async def size_bytes(self, name: str) -> int:
         return await self._threads.run(self._repositories.locations.size_bytes, name)

@@ -222,7 +222,7 @@ async def _streamed(
     git: Git, spawn: Callable[[], Spawned], request: bytes, held_s: float
 ) -> AsyncGenerator[bytes]:
     async with await git.start(spawn) as process:
-        feeding = asyncio.create_task(_feed(process, request), name="upload-pack request")
+        feeding = asyncio.create_task(process.feed_all(request), name="upload-pack request")
         try:
             held, ended = await _beginning(process, held_s)
             if not ended:
@@ -236,8 +236,7 @@ async def _streamed(
             feeding.cancel()
             await asyncio.wait([feeding])
 
-        process.release()
-        code, errors = await git.threads.finish(process.spawned.wait)
+        code, errors = await process.wait()
     if code:
         raise _failure(code, errors, held)
     for piece in _pieces(held):
@@ -279,8 +278,3 @@ async def _beginning(process: GitProcess, held_s: float) -> tuple[bytes, bool]:
                     return bytes(held), True
                 held += piece
     return bytes(held), False
-
-
-async def _feed(process: GitProcess, request: bytes) -> None:
-    if await process.feed(request):
-        process.end_input()

@@ -35,8 +35,7 @@ async def descends(
         process.end_input()
         while await process.read():
             pass
-        process.release()
-        code, _ = await git.threads.finish(process.spawned.wait)
+        code, _ = await process.wait()
     return {0: True, 1: False}.get(code)
 
 
@@ -56,8 +55,7 @@ async def containing(
         while chunk := await process.read():
             *lines, rest = (rest + chunk.decode()).split("\n")
             found += (Oid(line) for line in lines if line in wanted)
-        process.release()
-        code, _ = await git.threads.finish(process.spawned.wait)
+        code, _ = await process.wait()
     return [] if code else found
 
 

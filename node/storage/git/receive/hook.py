@@ -61,8 +61,7 @@ async def run_pre_receive(
         async with asyncio.timeout(HOOK_S), await git.start(spawn) as process:
             lines = "".join(f"{' '.join(update.spelled)} {update.ref}\n" for update in updates)
             said = await _answer(process, lines.encode())
-            process.release()
-            code, _ = await git.threads.finish(process.spawned.wait)
+            code, _ = await process.wait()
     except TimeoutError:
         raise PreReceiveFailed(f"pre-receive hook took more than {HOOK_S:g} s") from None
     say(said.decode("utf-8", "replace"))
@@ -72,7 +71,7 @@ async def run_pre_receive(
 async def _answer(process: GitProcess, lines: bytes) -> bytes:
     """Writes ``lines`` to the hook's stdin, and returns the hook's output.
     The hook may ignore its input."""
-    feeding = asyncio.create_task(_feed(process, lines), name="pre-receive hook's input")
+    feeding = asyncio.create_task(process.feed_all(lines), name="pre-receive hook's input")
     said = b""
     try:
         while piece := await process.read():
@@ -81,8 +80,3 @@ async def _answer(process: GitProcess, lines: bytes) -> bytes:
         feeding.cancel()
         await asyncio.wait([feeding])
     return said
-
-
-async def _feed(process: GitProcess, lines: bytes) -> None:
-    if await process.feed(lines):
-        process.end_input()

@@ -31,11 +31,10 @@ log = structlog.get_logger()
 
 
 class PackValidator:
-    """Validates the small packs of one node, each in a folder below ``quarantine``.
+    """Validates the small packs of one node, each in a folder below the quarantine.
     Call ``close`` to stop it."""
 
-    def __init__(self, quarantine: Path, git: Git) -> None:
-        self._quarantine = quarantine
+    def __init__(self, git: Git) -> None:
         self._git = git
         self._warm: dict[IndexPack, asyncio.TimerHandle] = {}
         """The prestarted processes, each with its expiry timer."""
@@ -54,7 +53,7 @@ class PackValidator:
         if prestarted is not None:
             indexed = await self._by(prestarted, pack, repository)
         if indexed is None:
-            process = IndexPack(self._git, f"{self._quarantine}/{txn}", object_format)
+            process = IndexPack(self._git, f"{self._git.quarantine}/{txn}", object_format)
             indexed = await self._by(process, pack, repository)
         assert indexed is not None
         return indexed
@@ -121,7 +120,7 @@ class PackValidator:
         return replace(indexed, parents=parents)
 
     async def _warm_up(self, object_format: ObjectFormat) -> None:
-        folder = f"{self._quarantine}/.warm-{os.urandom(8).hex()}"
+        folder = f"{self._git.quarantine}/.warm-{os.urandom(8).hex()}"
         process = IndexPack(self._git, folder, object_format)
         try:
             await asyncio.sleep(PREPARE_AFTER_S)

@@ -14,6 +14,7 @@ import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -66,12 +67,9 @@ DISK_CHECK_BYTES = 16 * 1024**2
 class IntakeTurns:
     """The slots and resources shared by all incoming pushes."""
 
-    def __init__(
-        self, quarantine: Path, git: Git, stage: DiskStage, spare_bytes: Callable[[], int]
-    ) -> None:
-        self.quarantine = quarantine
+    def __init__(self, git: Git, stage: DiskStage, spare_bytes: Callable[[], int]) -> None:
         self.git = git
-        self.validator = PackValidator(quarantine, git)
+        self.validator = PackValidator(git)
         self.stage = stage
         self.limits = git.limits
         self.threads = git.threads
@@ -107,38 +105,28 @@ class IntakeTurns:
             limiter.release(ANY, client)
 
 
+@dataclass(eq=False)
 class Intake:
     """Receives one pack for a repository. The repository's folder need not exist."""
 
-    def __init__(
-        self,
-        shared: IntakeTurns,
-        repository: Path,
-        object_format: ObjectFormat,
-        txn: TxnId,
-        shallow: Sequence[Oid],
-        write_out: WriteOut,
-        source_bytes: int,
-        client: str,
-    ) -> None:
-        self.client = client
-        self.shared = shared
-        self.repository = repository
-        self.object_format = object_format
-        self.write_out = write_out
-        self.small = False
-        """Whether the pack was buffered instead of streamed.
-        Only a buffered pack can use a prestarted process."""
-        self._fed_bytes = 0
-        """The size of a large pack, once all of it has been fed to git."""
-        self._txn = txn
-        self._shallow = tuple(shallow)
-        self._source_bytes = source_bytes
+    shared: IntakeTurns
+    repository: Path
+    object_format: ObjectFormat
+    txn: TxnId
+    shallow: Sequence[Oid]
+    write_out: WriteOut
+    source_bytes: int
+    client: str
+    small: bool = False
+    """Whether the pack was buffered instead of streamed.
+    Only a buffered pack can use a prestarted process."""
+    _fed_bytes: int = 0
+    """The size of a large pack, once all of it has been fed to git."""
 
     def check_size(self, size_bytes: int) -> None:
         """Raises ``PackRefused`` if a client's pack is too large."""
         size_bytes_max = self.shared.limits.pack_bytes_max
-        if not self._source_bytes and size_bytes > size_bytes_max:
+        if not self.source_bytes and size_bytes > size_bytes_max:
             raise PackTooLarge(f"pack exceeds maximum allowed size ({size_bytes_max} bytes)")
 
     async def receive(
@@ -160,8 +148,8 @@ class Intake:
                     return await self._buffered(head)
                 return await self._streamed(head, rest)
         except PackRefused as refused:
-            lacks = self._shallow and "did not receive expected object" in str(refused)
-            if lacks and not await self.shared.threads.run(self._has_all, self._shallow):
+            lacks = self.shallow and "did not receive expected object" in str(refused)
+            if lacks and not await self.shared.threads.run(self._has_all, self.shallow):
                 raise PackRefused("shallow update not allowed") from refused
             raise
 
@@ -171,10 +159,10 @@ class Intake:
         self.small = True
         try:
             return await self.shared.validator.validate(
-                pack, self.repository, self.object_format, self._txn
+                pack, self.repository, self.object_format, self.txn
             )
         except PackRefused:
-            if not self._source_bytes:
+            if not self.source_bytes:
                 raise
         self.small = False
         return await self._streamed(b"", _as_stream(pack))
@@ -183,10 +171,10 @@ class Intake:
         """Indexes a large pack.
         If git runs out of memory while using several threads, retries with a single thread."""
         threads = self.shared.threads
-        folder = f"{self.shared.quarantine}/{self._txn}"
+        folder = f"{self.shared.git.quarantine}/{self.txn}"
         index_threads = self.shared.limits.index_threads
         index_pack = IndexPack(
-            self.shared.git, folder, self.object_format, index_threads, self._source_bytes
+            self.shared.git, folder, self.object_format, index_threads, self.source_bytes
         )
         try:
             try:
@@ -204,7 +192,7 @@ class Intake:
             with received:
                 await threads.finish(index_pack.discard)
                 index_pack = IndexPack(
-                    self.shared.git, f"{folder}-again", self.object_format, 1, self._source_bytes
+                    self.shared.git, f"{folder}-again", self.object_format, 1, self.source_bytes
                 )
                 pack = _sealed(received, size_bytes, self.object_format, threads)
                 return await self._index(index_pack, b"", pack)
@@ -391,7 +379,7 @@ class ReceivedObjects:
     async def _in_scratch[T](self, work: Callable[[ScratchRepository], T]) -> T:
         shared = self._shared
         async with shared.turn(self._intake.client, small=not isinstance(self._source, Path)):
-            return await in_scratch(shared.git, shared.quarantine, self._format, 0, work)
+            return await in_scratch(shared.git, self._format, 0, work)
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
         def find() -> set[Oid]:
@@ -409,14 +397,14 @@ class ReceivedObjects:
             raise DiskFull("disk full")
 
         source = self._source
-        folder = f"{shared.quarantine}/.whole-{secrets.token_hex(8)}"
+        folder = f"{shared.git.quarantine}/.whole-{secrets.token_hex(8)}"
         self._folder = folder
         indexed = None
         try:
             async with shared.turn(self._intake.client, small=not isinstance(source, Path)):
                 if tips:
                     work = partial(completed, source, self._repository, tips, refs, folder)
-                    indexed = await in_scratch(shared.git, shared.quarantine, self._format, 0, work)
+                    indexed = await in_scratch(shared.git, self._format, 0, work)
         finally:
             if before is not None:
                 shared.threads.submit(remove, before)
