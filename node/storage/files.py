@@ -85,6 +85,14 @@ def link_or_copy(target: Path, link: Path) -> None:
         link.symlink_to(target.absolute())
 
 
+def remove_entry(path: Path) -> None:
+    """Removes a file or folder, if it exists."""
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)
+
+
 def remove_tree(folder: Path) -> None:
     """Removes as much of a folder as it can."""
     if sys.platform == "win32":  # it does not delete read-only files, such as git's packs

@@ -2,12 +2,11 @@
 All functions do blocking I/O."""
 
 import os
-import shutil
 import stat
 from pathlib import Path
 
 from node.protocol.model.object_format import ObjectFormat
-from node.storage.files import rewrite_all
+from node.storage.files import remove_entry, rewrite_all
 from node.storage.git.refs import Touched
 from node.storage.git.stat_cache import FOREIGN
 
@@ -77,7 +76,7 @@ def remove_obstacles(folder: Path) -> None:
     for name, is_folder in (*files, ("refs", True), ("objects", True), *below):
         path = folder / name
         if path.is_symlink() or (path.exists() and path.is_dir() != is_folder):
-            shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+            remove_entry(path)
         elif is_folder and path.exists():
             path.chmod(0o755)
 
@@ -85,7 +84,7 @@ def remove_obstacles(folder: Path) -> None:
 def remove_foreign(folder: Path, touched: Touched) -> None:
     for path in (folder / name for name in FOREIGN):
         if os.path.lexists(path):
-            shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+            remove_entry(path)
             touched.entry(path)
 
 

@@ -7,7 +7,6 @@ remove commits that it lists. ``node/common/commit_graph.py`` decides whether gi
 """
 
 import os
-import shutil
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -15,7 +14,7 @@ from pathlib import Path
 from node.common.commit_graph import CHAIN, GRAPHS, SINGLE_FILE, is_intact, is_sound, layers_of
 from node.common.ports.errors import PackRefused
 from node.protocol.model.ids import Oid
-from node.storage.files import fsync
+from node.storage.files import fsync, remove_entry
 from node.storage.git.packs.scratch_repository import ScratchRepository
 
 VERSION = f"{GRAPHS}/version"
@@ -127,11 +126,3 @@ def drop_graph(repository: Path) -> bool:
     for name in present:
         remove_entry(repository / name)
     return bool(present)
-
-
-def remove_entry(path: Path) -> None:
-    """Removes a file or folder, if it exists."""
-    if path.is_dir() and not path.is_symlink():
-        shutil.rmtree(path)
-    else:
-        path.unlink(missing_ok=True)

@@ -9,7 +9,7 @@ from pathlib import Path
 from node.common.commit_graph import GRAPHS
 from node.common.ports.object_checker import INDEX_OVER_PACKS
 from node.protocol.model.change import PackRef
-from node.storage.files import fsync
+from node.storage.files import fsync, remove_entry
 from node.storage.git.locations import Locations
 from node.storage.git.packs import commit_graph
 from node.storage.git.packs.multi_pack_index import (
@@ -64,7 +64,7 @@ class PackIndexes:
             if not all(holds(pack_base(folder, pack), pack) for pack in packs):
                 return
             for older in commit_graph.adopt_graph(folder, files):
-                commit_graph.remove_entry(older)
+                remove_entry(older)
         fsync(folder / GRAPHS)
 
     def drop_graph(self, name: str) -> None:

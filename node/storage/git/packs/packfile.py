@@ -24,7 +24,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import IntEnum
-from hashlib import sha256
+from hashlib import file_digest, sha256
 from pathlib import Path
 
 from dulwich.errors import ApplyDeltaError
@@ -262,12 +262,8 @@ def describe_small(name: str, pack: bytes, index: bytes) -> PackRef:
 
 
 def _sha256(path: Path) -> tuple[Digest, int]:
-    digest = sha256()
-    size = 0
-    for piece in _pieces(path):
-        digest.update(piece)
-        size += len(piece)
-    return Digest(digest.hexdigest()), size
+    with path.open("rb", buffering=0) as file:
+        return Digest(file_digest(file, "sha256").hexdigest()), file.tell()
 
 
 def verify_small(ref: PackRef, inline: InlinePack) -> None:
@@ -466,7 +462,7 @@ class Pack:
     def tag_target(self, oid: Oid) -> Oid:
         """Returns the object that this tag points to.
         Raises ``MalformedPack`` if the tag is damaged or far too large."""
-        line = self._text(self.offset(oid)).partition(b"\n")[0]
+        line = self.content(oid).partition(b"\n")[0]
         keyword, _, target = line.partition(b" ")
         if keyword != b"object" or len(target) != self._format.oid_digits:
             raise MalformedPack("no tag")
@@ -474,13 +470,9 @@ class Pack:
 
     def content(self, oid: Oid) -> bytes:
         """Returns the content of an object that is no larger than ``TAG_BYTES_MAX``."""
-        return self._text(self.offset(oid))
-
-    def _text(self, at: int | None) -> bytes:
-        """Returns the content of a small object, with its deltas applied."""
         deltas = list[bytes]()
         left = TAG_BYTES_MAX
-        for entry in self._chain(at):
+        for entry in self._chain(self.offset(oid)):
             if entry.size > left:
                 raise MalformedPack("tag too large")
             left -= entry.size

@@ -25,9 +25,7 @@ def rescue(repositories: Repositories, register: Register, label: str) -> str:
         found = repositories.locations.find(register.name) if register.name else None
         if found is None:
             return ""
-        target = (
-            repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
-        )
+        target = _target(repositories, found, label)
         target.parent.mkdir(exist_ok=True)
         refs = {
             RefName(f"refs/rescued/{label}/{ref.removeprefix('refs/')}"): ref_
@@ -45,11 +43,7 @@ def keep_aside(repositories: Repositories, name: str) -> str:
     Leaves the refs alone, as the true refs are unknown."""
     with repositories.writes.writing(name):
         found = repositories.locations.need(name)
-        target = (
-            repositories.locations.data_dir
-            / RESCUED
-            / f"{found.parent.name}--{found.name}-{time.time_ns() // 1_000_000}"
-        )
+        target = _target(repositories, found, str(time.time_ns() // 1_000_000))
         target.parent.mkdir(exist_ok=True)
         _put_aside(found, target)
         repositories.trash(name)  # the folder is gone; this clears its cached state
@@ -64,9 +58,7 @@ def keep_copy(
     exists."""
     with repositories.writes.lock(name):
         found = repositories.locations.need(name)
-        target = (
-            repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
-        )
+        target = _target(repositories, found, label)
         if target.exists() or all(
             pack.stem in pack_names for pack in found.glob("objects/pack/pack-*.pack")
         ):
@@ -76,6 +68,11 @@ def keep_copy(
         shutil.copytree(found, made, symlinks=True, copy_function=_link)
         _put_aside(made, target)
         return str(target)
+
+
+def _target(repositories: Repositories, folder: Path, label: str) -> Path:
+    name = f"{folder.parent.name}--{folder.name}-{label}"
+    return repositories.locations.data_dir / RESCUED / name
 
 
 def _link(source: str, target: str) -> None:
