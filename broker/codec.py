@@ -265,7 +265,7 @@ class Codec:
         """
         try:
             envelope = self._verified(data)
-            items = _decode(_items_decoder(), envelope.messages, "malformed")
+            items = _decode(list[Item], envelope.messages, "malformed")
             if not 0 < len(items) <= MESSAGES_MAX:
                 raise EnvelopeRefused("malformed", f"{len(items)} messages")
             admitted = self.origins.admits(NodeId(envelope.sender), envelope.epoch)
@@ -322,7 +322,7 @@ class Codec:
     def _verified(self, data: bytes) -> Envelope:
         if len(data) > DECODED_BYTES_MAX:
             raise EnvelopeRefused("oversize", f"{len(data)} bytes")
-        envelope: Envelope = _decode(_envelope_decoder(), data, "malformed")
+        envelope: Envelope = _decode(Envelope, data, "malformed")
         if envelope.v not in _LEVELS:
             raise EnvelopeRefused("wrong version", f"{envelope.v}")
         if envelope.cluster != self.cluster:
@@ -383,7 +383,7 @@ def _tagged(item: Item, *, outdated: bool) -> TaggedMessage:
         raise EnvelopeRefused(
             OUTDATED, f"{kind.word} message is from an older journal epoch of its sender"
         )
-    return TaggedMessage(item.id, _decode(_body_decoder(kind), item.body, "bad body"))
+    return TaggedMessage(item.id, _decode(kind.message, item.body, "bad body"))
 
 
 def _ending(signature: bytes) -> bytes:
@@ -394,28 +394,14 @@ def _ending(signature: bytes) -> bytes:
 
 _UNSIGNED = _ending(b"")
 _encoder = msgspec.json.Encoder(enc_hook=as_text)
+_decoder_of = cache(msgspec.json.Decoder)
 
 
-@cache
-def _envelope_decoder() -> msgspec.json.Decoder[Envelope]:
-    return msgspec.json.Decoder(Envelope)
-
-
-@cache
-def _items_decoder() -> msgspec.json.Decoder[list[Item]]:
-    return msgspec.json.Decoder(list[Item])
-
-
-@cache
-def _body_decoder(kind: Kind) -> msgspec.json.Decoder[Message]:
-    return msgspec.json.Decoder(kind.message)
-
-
-def _decode(decoder: msgspec.json.Decoder[Any], data: bytes | msgspec.Raw, reason: Fault) -> Any:
+def _decode(shape: type[Any], data: bytes | msgspec.Raw, reason: Fault) -> Any:
     """Turns msgspec's three kinds of failure (malformed data, too much nesting, invalid UTF-8) into
     ``EnvelopeRefused``."""
     try:
-        return decoder.decode(data)
+        return _decoder_of(shape).decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise EnvelopeRefused(reason, str(error)) from error
     except RecursionError as error:

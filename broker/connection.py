@@ -7,7 +7,7 @@ turn with a short pause. The pause grows only after all of them have failed.
 pika works with callbacks. This file turns them into futures, and is the only one that uses pika's
 adapter. It handles three of pika's quirks. A connection that is built outside a running loop never
 opens and reports nothing (so ``Link`` builds it inside its task). An exception in a callback aborts
-the connection (so every callback is ``guarded``). No deadline covers the whole connection attempt
+the connection (so every callback is guarded). No deadline covers the whole connection attempt
 (so this file adds one).
 
 ``Link`` knows nothing about the topology: after each connect, its ``set_up`` callback declares and
@@ -67,20 +67,6 @@ class LinkLost(Exception):
         super().__init__(message)
         self.reply_code = reply_code
         """The AMQP code with which the broker closed the channel of a call, or 0."""
-
-
-def guarded(callback: Callable[..., None], count: Callable[[], None]) -> Callable[..., None]:
-    """Logs and counts a callback's exceptions, so that pika does not abort the connection."""
-
-    def call(*arguments: Any) -> None:
-        try:
-            callback(*arguments)
-        except Exception:
-            # Any exception that reached pika would abort the connection and all its other traffic.
-            count()
-            _log.exception("callback failed")
-
-    return call
 
 
 class _Lookup:
@@ -158,10 +144,17 @@ class Session:
         )
 
     def guard(self, callback: Callable[..., None]) -> Callable[..., None]:
-        def count() -> None:
-            self.callback_errors += 1
+        """Logs and counts a callback's exceptions, so that pika does not abort the connection."""
 
-        return guarded(callback, count)
+        def call(*arguments: Any) -> None:
+            try:
+                callback(*arguments)
+            except Exception:
+                # An exception that reached pika would abort the connection and all its traffic.
+                self.callback_errors += 1
+                _log.exception("callback failed")
+
+        return call
 
     @property
     def unsent_bytes(self) -> int:
@@ -245,7 +238,7 @@ class Link:
         name: str,
         set_up: Callable[[Session], Awaitable[None]],
         turned: asyncio.Event,
-        probe: Callable[[Session], Awaitable[None]] | None = None,
+        probe: Callable[[Session], Awaitable[None]],
         tls: ssl.SSLContext | None = None,
     ) -> None:
         """``name`` is shown for the connection in RabbitMQ's management UI. ``url`` is a
@@ -254,14 +247,15 @@ class Link:
         ``amqps://``."""
         self.name = name
         self.reconnects = 0
-        self.callback_errors = 0
         self.session: Session
         """The latest session. It always exists while the link is up."""
         self._brokers = tuple(
             (address_of(each), parameters_of(each, name, tls)) for each in split(url)
         )
         self._turn = 0
-        self._address = self._brokers[0][0]
+        self.address = self._brokers[0][0]
+        """The address of the connected broker.
+        While the link is down, the address of the broker that caused ``problem``."""
         self._set_up = set_up
         self._probe = probe
         self._turned = turned
@@ -280,12 +274,6 @@ class Link:
     def problem(self) -> str:
         """The reason that the link is down, or an empty string."""
         return self._problem or self._blocked
-
-    @property
-    def address(self) -> str:
-        """The address of the connected broker.
-        While the link is down, the address of the broker that caused ``problem``."""
-        return self._address
 
     @property
     def user(self) -> str:
@@ -353,7 +341,6 @@ class Link:
         finally:
             self._set_state(problem=why)
             await session.close()
-            self.callback_errors += session.callback_errors
 
         if since is None:
             _log.info("%s to %s was not made: %s", self.name, self.address, why)
@@ -368,7 +355,7 @@ class Link:
             await asyncio.wait({session.lost}, timeout=PROBE_S)
             if session.lost.done():
                 return session.lost.result()
-            if self._probe is not None and not self._blocked:
+            if not self._blocked:
                 try:
                     await self._probe(session)
                 except LinkLost as error:
@@ -378,7 +365,7 @@ class Link:
     def _set_state(self, *, problem: str | None = None, blocked: str | None = None) -> None:
         if problem is not None:
             self._problem = problem
-            self._address, _ = self._brokers[self._turn]
+            self.address, _ = self._brokers[self._turn]
         if blocked is not None:
             self._blocked = blocked
         self._turned.set()

@@ -202,13 +202,19 @@ async def declare(
                 what=f"binding {binding.queue} to {binding.key}",
                 channel=watched,
             )
-    if spare:
-        _close_spare(channel)
 
 
 async def _declare_on_spare(session: Session, topology: Topology) -> None:
     channel = await session.channel(spare=True)
     await declare(session, channel, topology, spare=True)
+    _close_spare(channel)
+
+
+async def _call_on_spare(session: Session, method: Callable[[Any, Any], None], what: str) -> None:
+    """Calls ``method(channel, callback)`` on a channel of its own, which a refusal closes."""
+    channel = await session.channel(spare=True)
+    await session.call(partial(method, channel), what=what, channel=channel)
+    _close_spare(channel)
 
 
 def _close_spare(channel: Any) -> None:
@@ -218,7 +224,7 @@ def _close_spare(channel: Any) -> None:
         channel.close()
 
 
-async def _make_missing(session: Session, act: Callable[[Any, Any, bool], None], what: str) -> None:
+async def _make_missing(session: Session, act: Callable[..., None], what: str) -> None:
     """Declares an exchange or queue only if it is missing. Uses separate channels, because "not
     found" closes the channel.
 
@@ -226,20 +232,13 @@ async def _make_missing(session: Session, act: Callable[[Any, Any, bool], None],
     permission. That refusal is ignored, because such a user cannot declare anything anyway. A
     missing exchange or queue then causes an error when it is bound."""
     try:
-        channel = await session.channel(spare=True)
-        await session.call(
-            lambda done: act(channel, done, True), what=f"looking for {what}", channel=channel
-        )
+        await _call_on_spare(session, partial(act, passive=True), f"looking for {what}")
     except LinkLost as error:
         if not session.lost.done() and error.reply_code == ACCESS_REFUSED:
             return
         if session.lost.done() or error.reply_code != NOT_FOUND:
             raise
-        channel = await session.channel(spare=True)
-        await session.call(
-            lambda done: act(channel, done, False), what=f"declaring {what}", channel=channel
-        )
-    _close_spare(channel)
+        await _call_on_spare(session, partial(act, passive=False), f"declaring {what}")
 
 
 def _declare_exchange(exchange: Exchange, channel: Any, done: Any, passive: bool) -> None:
@@ -259,13 +258,11 @@ def _bind_queue(binding: Binding, channel: Any, done: Any) -> None:
 
 
 async def _delete(session: Session, queue: str) -> None:
-    channel = await session.channel(spare=True)
-    await session.call(
-        lambda done: channel.queue_delete(queue, callback=done),
-        what=f"deleting queue {queue}",
-        channel=channel,
+    await _call_on_spare(
+        session,
+        lambda channel, done: channel.queue_delete(queue, callback=done),
+        f"deleting queue {queue}",
     )
-    _close_spare(channel)
 
 
 def _settle(how: Callable[[], None]) -> None:
