@@ -9,6 +9,7 @@ from node.protocol.model.object_format import OID_PATTERN, is_zero
 from node.service.workers.charsets import text_of
 from node.service.workers.git_output import SUBMODULE
 
+DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 NO_MODE = "000000"
 _INDEX = re.compile(rf"index ({OID_PATTERN})\.\.({OID_PATTERN})")
 _OF_SUBMODULE = re.compile(rf"^(?:(?:new|deleted) file mode|index \S+) {SUBMODULE}$", re.MULTILINE)

@@ -192,11 +192,6 @@ class Git:
                 f"not a git repository: its {described} cannot be read: {error.strerror}"
             ) from error
 
-    @property
-    def left_s(self) -> float:
-        """The time that is left for walks. Other work gets ``budget.work_left_s``."""
-        return self.budget.left_s
-
     def with_variables(self, **variables: str) -> Git:
         twin = copy(self)
         twin._environment = self._environment | variables
@@ -226,13 +221,14 @@ class Git:
     def output(
         self,
         *words: str,
+        for_s: float = inf,
         bytes_max: int = OUTPUT_BYTES_MAX,
         stdin: bytes = b"",
         may_find_nothing: bool = False,
     ) -> bytes:
         """Returns all of git's output. Raises ``TooMuch``, ``Unreadable``."""
         output, complete = self.limited_output(
-            *words, bytes_max=bytes_max, stdin=stdin, may_find_nothing=may_find_nothing
+            *words, for_s=for_s, bytes_max=bytes_max, stdin=stdin, may_find_nothing=may_find_nothing
         )
         if not complete:
             raise TooMuch

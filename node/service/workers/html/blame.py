@@ -62,7 +62,7 @@ def show(git: Git, job: PageJob) -> PageResult:
         with git.ahead(words):
             # An anonymous caller's time is short, and the commits matter more than the colours.
             highlighted = highlight() if git.budget.limits.signed_in else None
-            output, complete = git.limited_output(*words, for_s=git.left_s - RESERVE_S)
+            output, complete = git.limited_output(*words, for_s=git.budget.left_s - RESERVE_S)
     lines, hurried = highlighted or highlight()
     commits = _commits_by_line(git, output)
     runs = []

@@ -24,12 +24,10 @@ def _command(name: str, oid: str, which: str) -> Words:
 def refs_containing(git: Git, oid: str, for_s: float) -> list[str]:
     """Returns the default branch or, failing that, a few other branches, and then the oldest tag,
     which is the first release. Raises ``TooMuch`` after ``for_s``."""
-    reserve_s = git.left_s - for_s
+    reserve_s = git.budget.left_s - for_s
 
     def listed(words: Words) -> list[str]:
-        output, complete = git.limited_output(*words, for_s=git.left_s - reserve_s)
-        if not complete:
-            raise TooMuch
+        output = git.output(*words, for_s=git.budget.left_s - reserve_s)
         return text_of(output).split("\n")[:-1]
 
     of_head, of_tags = first_commands(git, oid)

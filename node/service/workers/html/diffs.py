@@ -17,7 +17,7 @@ from node.service.workers.charsets import (
     is_binary,
     text_of,
 )
-from node.service.workers.diffs import NO_MODE, ChangedFile, patches_of
+from node.service.workers.diffs import DIFF, NO_MODE, ChangedFile, patches_of
 from node.service.workers.git import Absent, Git, TooMuch
 from node.service.workers.git_output import LINK, SUBMODULE
 from node.service.workers.html.diff_syntax import Side, tokenize
@@ -142,7 +142,7 @@ class Diff:
 def between(git: Git, job: Options, old: str, new: str) -> Diff:
     """Raises ``TooMuch``, ``Absent``."""
     spaces = ("-w",) if job.ignore_spaces else ()
-    words = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv", *spaces, old, new)
+    words = (*DIFF, *spaces, old, new)
     files = File.parse(git.output(*words, "-z", "--raw", "--numstat"))
     shown = _requested(job, files)
 

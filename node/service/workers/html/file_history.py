@@ -67,17 +67,15 @@ def _log(
     """Returns the commits of ``path``, and a (commit, parent) pair for each commit that created it.
     Git may quote the path."""
     options = (f"-n{count}", COMMIT_FORMAT, "--name-status", "--no-renames")
-    output, complete = git.limited_output(
+    output = git.output(
         "log",
         *options,
         *revisions,
         "--",
         path,
-        for_s=git.left_s - reserve_s,
+        for_s=git.budget.left_s - reserve_s,
         bytes_max=LOG_BYTES_MAX,
     )
-    if not complete:
-        raise TooMuch
     # The status of a commit's files stands before the ID of the next commit.
     fields = output.split(b"\0")
     parts = [field.rpartition(b"\n") for field in fields[::COMMIT_FIELDS]]
@@ -93,7 +91,7 @@ def _log(
 
 def _earlier_path(git: Git, history: History, parent: str, commit: str, path: str) -> str:
     words = ("diff-tree", "-r", "-M", "-z", "--name-status", "--diff-filter=R", parent, commit)
-    output, complete = git.limited_output(*words, for_s=git.left_s - RESERVE_S)
+    output, complete = git.limited_output(*words, for_s=git.budget.left_s - RESERVE_S)
     history.hurried |= not complete
     fields = text_of(output).split("\0")[:-1]
     return next(

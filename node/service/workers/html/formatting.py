@@ -60,14 +60,12 @@ def environment(*folders: Path) -> Environment:
         "number": number,
         "counted": counted,
         "duration": duration,
-    }
-    made.filters |= {
         "numbered": numbered,
         "exact": exact,
         "shell": shlex.quote,
         "short_name": short_name,
+        "exact_time": exact_time,
     }
-    made.filters["exact_time"] = exact_time
     made.tests["addressable"] = fits
     return made
 

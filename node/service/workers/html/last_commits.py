@@ -53,7 +53,7 @@ The key identifies the folder and the starting commit."""
 def last_commits(git: Git, job: PageJob, start: str, names: Collection[str]) -> dict[str, Commit]:
     """Maps each entry's name ("" for the folder itself) to its last commit.
     Omits the remaining entries if time runs out."""
-    ends_at = time.monotonic() + min(git.budget.for_walk(WALK_S), git.left_s - RESERVE_S)
+    ends_at = time.monotonic() + min(git.budget.for_walk(WALK_S), git.budget.left_s - RESERVE_S)
     with git.budget.walking(), git.reader() as reader:
         walk = _Walk(git, reader, job, start, ends_at)
         entries = {}

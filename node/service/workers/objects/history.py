@@ -10,7 +10,7 @@ from cachetools import FIFOCache
 from node.service.github.values import Json, escaped
 from node.service.workers.charsets import text_of
 from node.service.workers.comparison import Comparison, merge_bases
-from node.service.workers.diffs import NO_MODE, ChangedFile
+from node.service.workers.diffs import DIFF, NO_MODE, ChangedFile
 from node.service.workers.git import Absent, Git, is_plain
 from node.service.workers.git_output import Entry
 from node.service.workers.jobs import PARTIAL_CACHE_S
@@ -25,7 +25,6 @@ COUNT_S = 0.05
 ONLY_COUNT_S = 3.0
 """An anonymous caller's time with ``per_page=1``, which clients request to learn the total."""
 
-_DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 _CHANGE = re.compile(r"(?:R\d+\0([^\0]*)|[A-Z])\0([^\0]*)\0")
 """Matches one file in the output of ``--name-status -z``. A renamed file has two paths."""
 
@@ -90,7 +89,7 @@ def commit(git: Git, call: Call) -> CallResult:
         return _patches(git, found.one("parent"), oid)
     parent = found.one("parent") or git.object_format.empty_tree
     if call.media == "diff":
-        return result_of(git.output(*_DIFF, "-p", parent, oid))
+        return result_of(git.output(*DIFF, "-p", parent, oid))
 
     files, shown = _diff(git, call, parent, oid, _page_of(call))
     added = sum(file.added for file in files)
@@ -109,7 +108,7 @@ def compare(git: Git, call: Call) -> CallResult:
     if not fork:
         raise Absent(f"No common ancestor between {call.base} and {call.rev}.")
     if call.media == "diff":
-        return result_of(git.output(*_DIFF, "-p", fork, head))
+        return result_of(git.output(*DIFF, "-p", fork, head))
     if call.media == "patch":
         return _patches(git, base, head)
 
@@ -172,7 +171,7 @@ def _page_ahead(git: Git, call: Call, compared: Comparison) -> list[str]:
 
 def _first_files(git: Git, call: Call, old: str, new: str) -> list[Json]:
     """Returns the first changed files as JSON. Git does not count the lines of the others."""
-    listing, _ = git.limited_output(*_DIFF, old, new, "-z", "--name-status")
+    listing, _ = git.limited_output(*DIFF, old, new, "-z", "--name-status")
     changes = list(islice(_CHANGE.finditer(text_of(listing)), FILES_MAX + 1))
     paths = [path for change in changes[:FILES_MAX] for path in change.groups() if path]
     selected = patches.as_arguments(paths) if len(changes) > FILES_MAX else ()
@@ -199,7 +198,7 @@ def _diff(
     git: Git, call: Call, old: str, new: str, page: slice, paths: Sequence[str] = ()
 ) -> tuple[list[ChangedFile], list[Json]]:
     """Returns the changed files among ``paths``, or all of them, and one page of them as JSON."""
-    words = (*_DIFF, old, new)
+    words = (*DIFF, old, new)
     files = ChangedFile.parse(git.output(*words, "-z", "--raw", "--numstat", "--", *paths))
     found = patches.read(git, old, new, files[page])
     return files, [_file(call, old, new, file, found.get(file.patch_key)) for file in files[page]]

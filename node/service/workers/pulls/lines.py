@@ -8,7 +8,7 @@ from typing import NamedTuple
 from node.protocol.model.ids import Oid
 from node.records.pulls.commits import Moved, Place
 from node.records.pulls.records import WHOLE_FILE, Anchor, Side
-from node.service.workers.diffs import NO_MODE, ChangedFile, patches_of
+from node.service.workers.diffs import DIFF, NO_MODE, ChangedFile, patches_of
 from node.service.workers.git import Git, TooMuch, is_plain
 from node.service.workers.git_output import SUBMODULE
 from node.service.workers.objects.calls import Refused
@@ -20,7 +20,6 @@ LINE_LENGTH_MAX = 400
 PRELOADED_NAMES_LENGTH_MAX = 32 * 1024
 """The names are arguments of one process."""
 
-_DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 _HUNK = re.compile(r"@@ -(\d+)(?:,(\d+))? \+(\d+)(?:,(\d+))? @@")
 
 
@@ -44,7 +43,7 @@ class _Diff:
     def __init__(self, git: Git, old: str, new: str) -> None:
         self._git = git
         self._commits = (old, new)
-        listing = git.output(*_DIFF, old, new, "-z", "--raw")
+        listing = git.output(*DIFF, old, new, "-z", "--raw")
         self.files = {file.path: file for file in ChangedFile.parse(listing)}
         self.rows = cache(self._rows)
         self._patches: dict[tuple[int, str, str], str] = {}
@@ -55,7 +54,7 @@ class _Diff:
         names = dict.fromkeys(name for file in files for name in (file.old_path, file.path))
         if len(files) < 2 or sum(map(len, names)) > PRELOADED_NAMES_LENGTH_MAX:
             return
-        words = (*_DIFF, "-p", f"-U{context}", "--full-index", *self._commits, "--", *names)
+        words = (*DIFF, "-p", f"-U{context}", "--full-index", *self._commits, "--", *names)
         output, is_complete = self._git.limited_output(*words)
         if is_complete:
             patches = patches_of(output.decode(errors="replace"))

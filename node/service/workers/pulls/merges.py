@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from node.protocol.model.ids import Oid
 from node.records.pulls.commits import REBASED_MAX, Assessment, CommitOptions, Diff, Landing
 from node.records.pulls.records import Size
+from node.service.workers.diffs import DIFF
 from node.service.workers.git import Git, Unreadable
 from node.service.workers.objects.builder import Builder
 from node.service.workers.objects.calls import Refused
@@ -51,7 +52,7 @@ def size_of(git: Git, head: str, forks: Sequence[str]) -> Size:
     if not forks or head in forks:
         return Size()
     commits = int(git.output("rev-list", "--count", head, "--not", *forks))
-    words = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv", "--shortstat")
+    words = (*DIFF, "--shortstat")
     summary = git.output(*words, forks[0], head)
 
     def count(noun: bytes) -> int:
