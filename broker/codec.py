@@ -397,7 +397,7 @@ _encoder = msgspec.json.Encoder(enc_hook=as_text)
 _decoder_of = cache(msgspec.json.Decoder)
 
 
-def _decode(shape: type[Any], data: bytes | msgspec.Raw, reason: Fault) -> Any:
+def _decode(shape: type, data: bytes | msgspec.Raw, reason: Fault) -> Any:
     """Turns msgspec's three kinds of failure (malformed data, too much nesting, invalid UTF-8) into
     ``EnvelopeRefused``."""
     try:

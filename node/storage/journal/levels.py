@@ -101,7 +101,7 @@ def set_format(db: sqlite3.Connection, number: int) -> None:
     )
 
 
-def read_identity(db: sqlite3.Connection) -> list[Any]:
+def read_identity(db: sqlite3.Connection) -> tuple[Any, ...]:
     """Returns the format, node, cluster, journal and incarnation. Raises ``JournalDamaged``."""
     *row, checksum = db.execute(
         "SELECT schema, node, cluster, journal, incarnation, sum FROM identity"
@@ -110,7 +110,7 @@ def read_identity(db: sqlite3.Connection) -> list[Any]:
         raise JournalDamaged(
             None, DamagedPart.DATABASE, "the node identity does not match its checksum"
         )
-    return row
+    return tuple(row)
 
 
 def active_level(db: sqlite3.Connection) -> int:

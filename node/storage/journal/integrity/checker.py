@@ -146,11 +146,10 @@ class SqliteIntegrity:
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
         piece = await self._fresh.query(lambda db: compaction.piece(db, repository, before_ms))
-        return (
-            piece.saved_bytes
-            if piece and await self._submit(lambda db: compaction.store(db, piece))
-            else None
-        )
+        if piece is None:
+            return None
+        is_stored = await self._submit(lambda db: compaction.store(db, piece))
+        return piece.saved_bytes if is_stored else None
 
     async def erase_deleted(self) -> bool:
         # Flush the queued writes first, because they may delete packs.
