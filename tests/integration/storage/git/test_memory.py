@@ -13,7 +13,7 @@ import pytest
 from node.common.ports.errors import ShortOfMemory
 from node.protocol.model.ids import TxnId
 from node.storage.git import memory
-from node.storage.git.process import Git, GitLimits, Spawned
+from node.storage.git.process import Git, GitLimits, GitProcess, Spawned
 from node.storage.git.store import DiskObjects
 from node.storage.threads import Threads
 from tests.support.values.git import NAME, blob, filled, pack_of
@@ -91,7 +91,7 @@ async def test_a_push_or_fetch_killed_at_the_memory_limit_reports_why(
     assert not list((tmp_path / ".quarantine").iterdir())
     with pytest.MonkeyPatch.context() as patch:
         # git waits for its request.
-        patch.setattr("node.storage.git.read.upload_pack._feed", lambda *_: asyncio.sleep(60))
+        patch.setattr(GitProcess, "feed_all", lambda *_: asyncio.sleep(60))
         with pytest.raises(ShortOfMemory):
             await anext(store.reader.upload_pack(value.name, protocol="", request=b"0000"))
     await store.close()
