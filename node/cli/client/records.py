@@ -2,7 +2,7 @@
 (``node/records/access/edit.py``)."""
 
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple, cast
 from urllib.parse import quote
 
@@ -232,33 +232,6 @@ def renames_in(records: Mapping[str, ShownRecord]) -> dict[str, str]:
     }
 
 
-def change(
-    url: str,
-    patch: Mapping[str, Any],
-    failed: str,
-    *,
-    check_with: str,
-    wikis: bool = True,
-    basis: str = "",
-    key: str = "",
-    consent: Ask | None = None,
-) -> bool:
-    """Applies a patch and returns whether anything changed. ``failed`` and ``check_with`` are texts
-    for error messages. Without ``wikis``, the wikis of the patched repositories do not follow. A
-    patch that was computed from a record needs a ``basis``: see ``change_record``."""
-    answer = applied(
-        url,
-        patch,
-        failed,
-        check_with=check_with,
-        wikis=wikis,
-        basis=basis,
-        key=key,
-        consent=consent,
-    )
-    return bool(answer.get("changed"))
-
-
 @linearizable_reads()
 def change_record(
     url: str,
@@ -278,13 +251,13 @@ def change_record(
         found = read()
         patch = {name: patch_of(found)}
         basis = basis_of(patch, lambda _: found)
-        answer = applied(url, patch, failed, check_with=check_with, basis=basis, choice=choice)
+        answer = change(url, patch, failed, check_with=check_with, basis=basis, choice=choice)
         return found, answer
 
     return redone(attempt)
 
 
-def applied(
+def change(
     url: str,
     patch: Mapping[str, Any],
     failed: str,
@@ -297,9 +270,13 @@ def applied(
     choice: str = "",
     consent: Ask | None = None,
 ) -> AccessChanged:
-    """Like ``change``, but returns the answer. With ``settles_later``, an account is disabled or
-    removed although others may depend on what it has created. ``choice`` is the parameter that
-    revokes or hands over what was made with the tokens, logins and roles that the patch ends.
+    """Applies a patch. ``failed`` and ``check_with`` are texts for error messages. Without
+    ``wikis``, the wikis of the patched repositories do not follow. A patch that was computed from a
+    record needs a ``basis``: see ``change_record``.
+
+    With ``settles_later``, an account is disabled or removed although others may depend on what it
+    has created. ``choice`` is the parameter that revokes or hands over what was made with the
+    tokens, logins and roles that the patch ends.
 
     The answer lacks ``changes`` if the outcome had to be looked up."""
     options = [] if wikis else ["wikis=false"]
@@ -311,7 +288,7 @@ def applied(
         answer = write(
             url,
             "PATCH",
-            _with_query(options),
+            f"/access?{'&'.join(options)}" if options else "/access",
             body=dict(patch),
             check_with=check_with,
             if_committed={"changed": True},
@@ -326,10 +303,6 @@ def applied(
             f"{failed}: there is no such repository, or you may not read it", Exit.NOT_FOUND
         )
     return settled(answer, failed, AccessChanged)
-
-
-def _with_query(options: Sequence[str]) -> str:
-    return f"/access?{'&'.join(options)}" if options else "/access"
 
 
 def check_kind(url: str, name: str, kind: str) -> None:

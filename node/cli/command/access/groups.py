@@ -12,7 +12,6 @@ import typer
 
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.records import (
-    applied,
     change,
     check_kind,
     followed,
@@ -45,13 +44,14 @@ Role = Annotated[
 def add(url: NodeUrl, name: Name, output: Output, consent: Consent = never_ask) -> None:
     """Add a group. Asks for confirmation if the name already owns repositories."""
     group = owner_name(name)
-    if not change(
+    answer = change(
         url,
         {group: {"kind": "group"}},
         f"{group} was not added",
         check_with=LIST_COMMAND,
         consent=consent,
-    ):
+    )
+    if not answer.get("changed"):
         raise CommandError(f"{group} exists already; see: {LIST_COMMAND}")
     older = owned_by(url, group)
     lines = [f"{group} is now a group; add members with: gitquorum group set {group} NAME write"]
@@ -126,12 +126,13 @@ def edit(
     """Change a group's settings."""
     group = owner_name(name)
     check_kind(url, group, "group")
-    changed = change(
+    answer = change(
         url,
         {group: {"writers_create": writers_create}},
         f"{group} is unchanged",
         check_with=LIST_COMMAND,
     )
+    changed = bool(answer.get("changed"))
     output.result({"group": group, "writers_create": writers_create, "changed": changed})
 
 
@@ -140,7 +141,7 @@ def set_member(url: NodeUrl, name: Name, account: Account, role: Role, output: O
     group = owner_name(name)
     account = owner_name(account)
     wanted = None if role == "none" else role
-    answer = applied(
+    answer = change(
         url,
         {group: {"members": {account: wanted}}},
         f"{group} is unchanged",

@@ -195,12 +195,13 @@ def remove(
     """Remove a key immediately, even for open connections."""
     confirm(f"Remove the SSH key {name} of {holder.name}?")
     check_with = f"gitquorum key list{holder.option}"
-    if not change(
+    answer = change(
         url,
         {holder.name: {"keys": {name: None}}},
         f"{holder.name}'s key {name} still works",
         check_with=check_with,
-    ):
+    )
+    if not answer.get("changed"):
         raise CommandError(f"{holder.name} has no key {name}; see: {check_with}", Exit.NOT_FOUND)
     output.result({"removed": f"{holder.name}/{name}"}, f"{holder.name}'s key {name} is removed")
 

@@ -11,7 +11,7 @@ import typer
 from node.cli.client.departures import CREDENTIAL_KINDS, Choices, costs_of, effect_lines, exposures
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Progress
-from node.cli.client.records import Patch, applied, owned_by, owner_name
+from node.cli.client.records import Patch, change, owned_by, owner_name
 from node.cli.client.rest import NodeSilent, get, linearizable_reads
 from node.cli.client.writes import settled, write
 from node.cli.command.options import Confirm, Consent, From, NodeUrl
@@ -263,7 +263,7 @@ class _Departure:
 
     def change(self, fields: Patch | None, failed: str) -> bool:
         """Disables or removes, and returns whether that has changed anything."""
-        answer = applied(
+        answer = change(
             self.url,
             {self.name: fields},
             failed,

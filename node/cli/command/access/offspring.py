@@ -15,7 +15,7 @@ from node.cli.client.departures import (
     exposures,
 )
 from node.cli.client.errors import CommandError, Exit
-from node.cli.client.records import Kept, Patch, applied, owner_name
+from node.cli.client.records import Kept, Patch, change, owner_name
 from node.cli.client.rest import request
 from node.cli.command.options import Consent, From
 from node.cli.command.output import Output
@@ -134,10 +134,10 @@ class Offspring:
     ) -> AccessChanged:
         """With ``settles``, revoking is the default."""
         query = self._settling if settles and self._is_supported else self.query
-        answer = applied(self._url, patch, failed, check_with=check_with, choice=query)
+        answer = change(self._url, patch, failed, check_with=check_with, choice=query)
         if self._effects and "changes" not in answer:
             # The outcome had to be looked up, so the node has stopped after its first write.
-            applied(self._url, patch, failed, check_with=check_with, choice=query)
+            change(self._url, patch, failed, check_with=check_with, choice=query)
         self.record(answer)
         return answer
 

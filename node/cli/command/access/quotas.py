@@ -9,7 +9,7 @@ import typer
 from rich.table import Table
 
 from node.cli.client.errors import CommandError, Exit
-from node.cli.client.records import applied, owner_name, records, repository_key
+from node.cli.client.records import change, owner_name, records, repository_key
 from node.cli.client.rest import get
 from node.cli.command.options import NodeUrl
 from node.cli.command.output import Output, table
@@ -35,7 +35,7 @@ def set_(url: NodeUrl, name: Name, size: Size, output: Output) -> None:
     """Set or remove a quota. Requires a cluster admin."""
     key = _key(name)
     limit = _bytes_of(size)
-    answer = applied(
+    answer = change(
         url,
         {key: {"quota_bytes": limit}},
         f"the quota of {name} is unchanged",

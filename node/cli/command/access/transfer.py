@@ -18,7 +18,7 @@ import typer
 
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.patches import as_stored, difference, possible_of, steps_of
-from node.cli.client.records import Patch, applied, records, renames_in
+from node.cli.client.records import Patch, change, records, renames_in
 from node.cli.client.renames import in_present_names, renames_missing_from
 from node.cli.client.repositories import each_listed, present_name
 from node.cli.client.rest import get, linearizable_reads
@@ -109,7 +109,7 @@ def import_(
     for number, (portion, basis) in enumerate(with_bases(steps, before), start=1):
         failed = f"stopped before step {number} of {len(steps)}; run it again to resume"
         show_notes(
-            applied(
+            change(
                 url,
                 portion,
                 failed,

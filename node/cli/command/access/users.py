@@ -12,7 +12,6 @@ from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import request_reporter
 from node.cli.client.records import (
     Patch,
-    applied,
     change,
     owned_by,
     owner_name,
@@ -65,11 +64,11 @@ def add(
     account = owner_name(name)
     _check_email(email)
     failed = f"{account} was not added"
-    added = change(
+    answer = change(
         url, {account: {"kind": "user"}}, failed, check_with=LIST_COMMAND, consent=consent
     )
     # If an earlier run stopped before it created the token, this run finishes the job.
-    if not added and not _is_blank(url, account, admin):
+    if not answer.get("changed") and not _is_blank(url, account, admin):
         advice = (
             f"; to make it a cluster admin: gitquorum user edit {account} --admin" if admin else ""
         )
@@ -142,7 +141,7 @@ def set_admin(url: str, account: str, admin: bool) -> bool:
 def _change(url: str, account: str, patch: Patch, options: str) -> bool:
     """Completes a new account. ``options`` are those with which ``user edit`` does the same."""
     failed = f"{account} exists, but is not complete; run: gitquorum user edit {account} {options}"
-    answer = applied(url, {account: patch}, failed, check_with=LIST_COMMAND)
+    answer = change(url, {account: patch}, failed, check_with=LIST_COMMAND)
     show_notes(answer, request_reporter())
     return bool(answer.get("changed"))
 

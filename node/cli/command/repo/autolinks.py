@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from node.cli.client.errors import CommandError, Exit
-from node.cli.client.records import applied, owner_name, record, repository_key
+from node.cli.client.records import change, owner_name, record, repository_key
 from node.cli.command.options import NodeUrl
 from node.cli.command.output import Output, table
 from node.cli.command.previews import show_replaced
@@ -86,7 +86,7 @@ def _remove(url: str, key: str, prefix: str, output: Output) -> None:
 
 
 def _set(url: str, key: str, prefix: str, entry: dict[str, object] | None, output: Output) -> None:
-    answer = applied(
+    answer = change(
         url,
         {key: {"autolinks": {prefix: entry}}},
         f"the autolinks of {key} are unchanged",

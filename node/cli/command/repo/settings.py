@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 import typer
 
 from node.cli.client.errors import CommandError, Exit
-from node.cli.client.records import applied, has_record, owner_name, record, repository_key, roles
+from node.cli.client.records import change, has_record, owner_name, record, repository_key, roles
 from node.cli.client.repositories import path_of, repository_name
 from node.cli.client.rest import NodeSilent, get, linearizable_reads
 from node.cli.client.writes import settled, show_notes, write
@@ -34,7 +34,7 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
     wanted = None if role == "none" else role
     # Then the edit creates a record, which is a change.
     had_no_settings = wanted is None and not has_record(url, repository)
-    body = applied(
+    body = change(
         url,
         {repository: {"grants": {holder: wanted}}},
         f"{who}'s access to {name} is unchanged",
@@ -224,7 +224,7 @@ def edit(
         wanted_head = {"head": head}
     if wanted:
         failed = f"{', '.join(wanted)}: {name} is unchanged"
-        body = applied(url, {repository.key: wanted}, failed, check_with=_show_command(name))
+        body = change(url, {repository.key: wanted}, failed, check_with=_show_command(name))
         changed = bool(body.get("changed")) or changed
         notes = show_notes(body, output)
     output.result(

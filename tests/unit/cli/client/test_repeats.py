@@ -115,7 +115,7 @@ def test_an_unknown_edit_is_repeated_only_if_it_was_aborted(
 ) -> None:
     server.answer(f"GET {LOOKUP}", 200, {"outcome": outcome})
     asked = script(server, UNKNOWN, DONE)
-    assert change(server.url, {"ada": {"kind": "user"}}, "failed", check_with="")
+    assert change(server.url, {"ada": {"kind": "user"}}, "failed", check_with="")["changed"]
     assert len(asked) == attempts
 
 

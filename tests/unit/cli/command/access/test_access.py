@@ -335,11 +335,11 @@ def test_a_token_created_during_a_mass_revocation_is_reported(
     again."""
 
     def made_meanwhile(url: str, portion: dict[str, Any], failed: str, **options: Any) -> Any:
-        answer = records.applied(url, portion, failed, **options)
-        records.applied(url, {"bob": user("bob")}, failed, **options)
+        answer = records.change(url, portion, failed, **options)
+        records.change(url, {"bob": user("bob")}, failed, **options)
         return answer
 
-    monkeypatch.setattr(offspring, "applied", made_meanwhile)
+    monkeypatch.setattr(offspring, "change", made_meanwhile)
     with refused(
         Exit.FAILED, "new credentials were created in the meantime for bob: run the command again"
     ):
