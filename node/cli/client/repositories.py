@@ -39,8 +39,12 @@ def each_listed(url: str, owner: str = "", cursor: str = "") -> Iterator[Listed]
         yield from page["repositories"]
 
 
+def trash_pages(url: str, owner: str = "") -> Iterator[TrashPage]:
+    return get_pages(url, f"{TRASH}?{_query(owner)}", "the trash cannot be listed", TrashPage)
+
+
 def trashed(url: str, owner: str = "") -> Iterator[Trashed]:
-    for page in get_pages(url, f"{TRASH}?{_query(owner)}", "the trash cannot be listed", TrashPage):
+    for page in trash_pages(url, owner):
         yield from page["repositories"]
 
 

@@ -443,15 +443,14 @@ def get_pages[Paged: Page](
     path: str,
     what: str,
     shape: type[Paged],
-    cursor_query: str = "&cursor=",
     *,
     after: str = "",
 ) -> Iterator[Paged]:
-    """Yields the pages of a listing, from its start or ``after`` a cursor.
-    A cursor is sent with ``cursor_query`` at the end of ``path``."""
+    """Yields the pages of a listing, from its start or ``after`` a cursor."""
+    separator = "&" if "?" in path else "?"
     cursor: str | None = after
     while cursor is not None:
-        following = cursor_query + quote(cursor) if cursor else ""
+        following = f"{separator}cursor={quote(cursor)}" if cursor else ""
         page = get(base_url, path + following).require(what, shape)
         yield page
         cursor = page["next"]
@@ -465,7 +464,7 @@ def at_once[Item, Result](
     return in_threads(call, items, threads_max)
 
 
-def first_alive(urls: Iterable[str], timeout_s: float = PROBE_S, *, local: bool = True) -> str:
+def first_alive(urls: Iterable[str], *, local: bool = True) -> str:
     """Returns the first node that answers. ``local`` is true if the nodes belong to a cluster
     started by ``gitquorum up``. If DNS is too slow for a probe, it gets until ``TIMEOUT_S``.
 
@@ -484,7 +483,7 @@ def first_alive(urls: Iterable[str], timeout_s: float = PROBE_S, *, local: bool 
     while waiting:
         url = waiting.popleft()
         try:
-            if request(url, "GET", "/livez", timeout_s=timeout_s, unknown=True).ok:
+            if request(url, "GET", "/livez", timeout_s=PROBE_S, unknown=True).ok:
                 return url
         except NodeSilent as error:
             if error.tls_failed:

@@ -32,16 +32,15 @@ def stored(url: str, repository: str) -> Stored:
     return msgspec.convert(answer.require(f"--id {repository}"), Stored)
 
 
-def stranded(url: str, voter: str = "") -> list[Stored]:
-    """Returns the repositories that have lost their majority or have ``voter`` as a voter.
-    The list is in recovery order."""
-    return in_order(stranded_pages(url, voter))
+def stranded(url: str) -> list[Stored]:
+    """Returns the repositories that have lost their majority, in recovery order."""
+    return in_order(stranded_pages(url))
 
 
-def stranded_pages(url: str, voter: str = "") -> Iterator[StoredPage]:
+def stranded_pages(url: str) -> Iterator[StoredPage]:
     after: str | None = ""
     while after is not None:
-        answer = get(url, f"/-/stranded?{urlencode({'after': after, 'voter': voter})}", TIMEOUT_S)
+        answer = get(url, f"/-/stranded?{urlencode({'after': after})}", TIMEOUT_S)
         body = answer.require("cannot list the repositories that have lost their majority")
         page = msgspec.convert(body, StoredPage)
         yield page

@@ -4,7 +4,6 @@ affects, as the node computes it (``/-/departures``), and can revoke or hand ove
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Annotated, Any
-from urllib.parse import quote
 
 import typer
 
@@ -12,7 +11,7 @@ from node.cli.client.departures import CREDENTIAL_KINDS, Choices, costs_of, effe
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Progress
 from node.cli.client.records import Patch, change, owned_by, owner_name
-from node.cli.client.rest import NodeSilent, get, linearizable_reads
+from node.cli.client.rest import NodeSilent, get, get_pages, linearizable_reads
 from node.cli.client.writes import settled, write
 from node.cli.command.options import Confirm, Consent, From, NodeUrl
 from node.cli.command.output import Output
@@ -196,13 +195,7 @@ class _Departure:
         path = f"{self._path}?action={self._action}&hand_over={self.choices.successor}&limit={PAGE}"
         if self.choices.revoke:
             path += "&revoke=true"
-        failed = f"cannot list what depends on {self.name}"
-        page = get(self.url, path).require(failed, DeparturePage)
-        yield page
-        while page["next"] is not None:
-            answer = get(self.url, f"{path}&cursor={quote(page['next'])}")
-            page = answer.require(failed, DeparturePage)
-            yield page
+        return get_pages(self.url, path, f"cannot list what depends on {self.name}", DeparturePage)
 
     def show(self, pages: Sequence[DeparturePage]) -> None:
         effects = [effect for page in pages for effect in page["effects"]]

@@ -1,6 +1,5 @@
 """``gitquorum repo rename | trash | undelete | purge``."""
 
-from collections.abc import Iterator
 from typing import Annotated
 
 import typer
@@ -14,9 +13,9 @@ from node.cli.client.repositories import (
     path_of,
     present_name,
     repository_name,
+    trash_pages,
     trashed,
 )
-from node.cli.client.rest import get_pages
 from node.cli.client.writes import settled, show_notes, write
 from node.cli.command.options import (
     ById,
@@ -29,13 +28,12 @@ from node.cli.command.options import (
 )
 from node.cli.command.output import Output, table
 from node.cli.command.previews import DryRun, review, show_dry_run
-from node.common.answers.names import Named, Trashed, TrashPage, TrashSettings
+from node.common.answers.names import Named, Trashed, TrashSettings
 from node.common.text.printable import printable
 from node.common.text.wording import counted
 from node.records.access.removals import Removal, removed_by
 
 LIST_COMMAND = "gitquorum repo trash"
-PAGE = 1000
 SHOWN_MAX = 10
 WRITE_S = 60.0
 """This timeout is long because a cluster's first rename or similar write also builds the whole
@@ -140,7 +138,7 @@ def trash(
 ) -> None:
     """List the deleted repositories that you may undelete."""
     if days is not None:
-        before = next(_trash_pages(url))["days"]
+        before = next(trash_pages(url))["days"]
         if days < before:
             text = f"stop keeping newly deleted repositories for {counted(before, 'day')}"
             review([Removal(text)], output, confirm)
@@ -153,7 +151,7 @@ def trash(
         )
         return
     if output.as_json:
-        found = list(_trash_pages(url))
+        found = list(trash_pages(url))
         output.result(
             {
                 "days": found[-1]["days"],
@@ -162,7 +160,7 @@ def trash(
         )
         return
     is_empty = True
-    for page in _trash_pages(url):
+    for page in trash_pages(url):
         rows = [_trash_row(each) for each in page["repositories"]]
         if rows:
             shown = table(("repository", "id", "deleted (UTC)", "by", "kept until"), rows)
@@ -274,10 +272,6 @@ def _find(url: str, name: str, *, by_id: bool) -> Trashed:
             Exit.USAGE,
         )
     return found[0]
-
-
-def _trash_pages(url: str) -> Iterator[TrashPage]:
-    return get_pages(url, f"{TRASH}?limit={PAGE}", "the trash cannot be listed", TrashPage)
 
 
 def _trash_row(each: Trashed) -> tuple[str, ...]:

@@ -24,7 +24,7 @@ def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
     with suppress(NodeSilent, CommandError):
         pages = []
         if url:
-            all_pages = get_pages(url, "/-/departures", "", LeftoverPage, "?cursor=")
+            all_pages = get_pages(url, "/-/departures", "", LeftoverPage)
             pages = list(islice(all_pages, None if every else PAGES_MAX))
         removed = [each for page in pages for each in page["removed"]]
         disabled = [each for page in pages for each in page.get("disabled", ())]
