@@ -16,7 +16,7 @@ from node.cli.client.progress import Reporter
 from node.cli.client.repositories import path_of, repository_name
 from node.cli.client.rest import get, get_pages
 from node.cli.client.sending.local import LocalRepository
-from node.cli.client.sending.push import MEGABYTE
+from node.cli.client.sending.push import MEGABYTE, PushOptions
 from node.cli.client.sending.ref_batches import may_be_split, portions, written
 from node.cli.client.sending.splitter import Splitter
 from node.common.answers.repositories import RefPage, Repository
@@ -157,19 +157,10 @@ class Sender:
     def _push(self, refs: Mapping[str, str], pack: Path | None, head: str | None = None) -> None:
         if any(self._is_marker(ref) and not is_zero(oid) for ref, oid in refs.items()):
             self._before_marking()
+        options = PushOptions(self.refs, missing_files=self.missing_files, restores=self._restores)
         done = 0
         for portion in portions(refs, head):
-            pushes = written(
-                self._url,
-                self._name,
-                portion,
-                pack,
-                self._reporter,
-                old=self.refs,
-                missing_files=self.missing_files,
-                restores=self._restores,
-                imports=not self._restores,
-            )
+            pushes = written(self._url, self._name, portion, pack, self._reporter, options=options)
             for _ in pushes:
                 self.changes += 1
                 pack = None

@@ -6,6 +6,7 @@ Reference: gitprotocol-pack(5).
 """
 
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 
 from api.git.pkt import FLUSH_PKT, pkt
@@ -33,6 +34,17 @@ MEGABYTE = 1024**2
 PROGRESS_BYTES = 64 * MEGABYTE
 
 
+@dataclass(frozen=True, slots=True)
+class PushOptions:
+    old: Mapping[str, str]
+    """The current values of the existing refs."""
+    missing_files: bool = False
+    """Acts like ``git push -o missing-files``."""
+    restores: bool = False
+    """Tells the node that the refs are not new, so that neither webhooks nor the policy for pushes
+    apply. Otherwise the node is told that others have written them on another server."""
+
+
 def push(
     url: str,
     name: str,
@@ -40,18 +52,10 @@ def push(
     pack: Path | None,
     reporter: Reporter,
     *,
-    old: Mapping[str, str] | None = None,
-    missing_files: bool = False,
-    restores: bool = False,
-    imports: bool = False,
+    options: PushOptions,
 ) -> None:
     """Pushes the refs, and returns once a quorum has stored the push. ``pack`` is ``None`` if no
-    new objects are needed.
-
-    ``old`` maps existing refs to their current values. An all-zero new value deletes a ref.
-    ``missing_files`` acts like ``git push -o missing-files``. ``restores`` tells the node that the
-    refs are not new, so that neither webhooks nor the policy for pushes apply. ``imports`` tells it
-    that others have written them on another server.
+    new objects are needed. An all-zero new value deletes a ref.
 
     Raises:
         CommandError: code UNKNOWN if the refs may still be written. Any other code means that they
@@ -59,14 +63,7 @@ def push(
     """
     connection = Connection(url, SILENCE_S)
     object_format = ObjectFormat.of(next(iter(refs.values())))
-    head = _commands(
-        refs,
-        old or {},
-        object_format,
-        missing_files=missing_files,
-        restores=restores,
-        imports=imports,
-    )
+    head = _commands(refs, object_format, options)
     head += b"" if pack or all(map(is_zero, refs.values())) else object_format.empty_pack
     size = len(head) + (pack.stat().st_size if pack else 0)
     headers = {
@@ -75,7 +72,7 @@ def push(
         "Content-Length": str(size),
         **authorization(url),
     }
-    if restores:
+    if options.restores:
         headers[RESTORE_HEADER] = "1"
     repeats = Repeats(lambda: has_quorum(url))
     try:
@@ -138,31 +135,15 @@ class _Body:
                     )
 
 
-def _commands(
-    refs: Mapping[str, str],
-    old: Mapping[str, str],
-    object_format: ObjectFormat,
-    *,
-    missing_files: bool,
-    restores: bool,
-    imports: bool,
-) -> bytes:
+def _commands(refs: Mapping[str, str], object_format: ObjectFormat, options: PushOptions) -> bytes:
     zero = object_format.zero
-    lines = [f"{old.get(ref, zero)} {oid} {ref}".encode() for ref, oid in refs.items()]
-    options = b""
-    if missing_files:
-        options += pkt(b"missing-files")
-    if restores:
-        options += pkt(RESTORED_REFS_OPTION)
-    if imports:
-        options += pkt(IMPORTED_REFS_OPTION)
+    lines = [f"{options.old.get(ref, zero)} {oid} {ref}".encode() for ref, oid in refs.items()]
+    lines[0] += f"\0{CAPABILITIES} object-format={object_format.value} push-options".encode()
+    words = [b"missing-files"] if options.missing_files else []
+    words.append(RESTORED_REFS_OPTION if options.restores else IMPORTED_REFS_OPTION)
     if all(map(is_metadata, refs)):
-        options += pkt(RESTORE_OPTION)
-    capabilities = f"{CAPABILITIES} object-format={object_format.value}"
-    if options:
-        capabilities += " push-options"
-    lines[0] += f"\0{capabilities}".encode()
-    return b"".join(map(pkt, lines)) + FLUSH_PKT + (options and options + FLUSH_PKT)
+        words.append(RESTORE_OPTION)
+    return b"".join((*map(pkt, lines), FLUSH_PKT, *map(pkt, words), FLUSH_PKT))
 
 
 def _finish(answer: Response, reporter: Reporter) -> None:

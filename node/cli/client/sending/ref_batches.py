@@ -9,7 +9,7 @@ from pathlib import Path
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Reporter
 from node.cli.client.repeats import Repeats
-from node.cli.client.sending.push import push
+from node.cli.client.sending.push import PushOptions, push
 from node.cli.client.sending.push_report import PushFailed
 from node.cli.client.writes import outcome_at
 from node.protocol.model.change import UPDATES_PER_REQUEST_MAX
@@ -65,29 +65,15 @@ def written(
     pack: Path | None,
     reporter: Reporter,
     *,
-    old: Mapping[str, str] | None = None,
-    missing_files: bool = False,
-    restores: bool = False,
-    imports: bool = False,
+    options: PushOptions,
 ) -> Iterator[None]:
     """Writes one batch of refs, and yields after each committed change. If the nodes are too slow,
     it splits the batch in half.
 
     See ``push`` for the arguments."""
-    attempt = partial(
-        push,
-        url,
-        name,
-        refs,
-        pack,
-        reporter,
-        old=old,
-        missing_files=missing_files,
-        restores=restores,
-        imports=imports,
-    )
+    attempt = partial(push, url, name, refs, pack, reporter, options=options)
     repeats = Repeats()
-    while not _push(url, attempt, reporter, builds_on_earlier=pack is None or bool(old)):
+    while not _push(url, attempt, reporter, builds_on_earlier=pack is None or bool(options.old)):
         if len(refs) > SPLIT_MIN:
             break
         if not repeats.again(f"the push to {name} was aborted"):
@@ -102,17 +88,8 @@ def written(
     names = list(refs)
     half = len(names) // 2
     for part, its_pack in ((names[:half], pack), (names[half:], None)):
-        yield from written(
-            url,
-            name,
-            {ref: refs[ref] for ref in part},
-            its_pack,
-            reporter,
-            old=old,
-            missing_files=missing_files,
-            restores=restores,
-            imports=imports,
-        )
+        its_refs = {ref: refs[ref] for ref in part}
+        yield from written(url, name, its_refs, its_pack, reporter, options=options)
 
 
 def _push(

@@ -146,18 +146,15 @@ class Splitter:
     def _indivisible(self, tip: str, what: str) -> Piece:
         pack = self._pack([tip], limited=not self._may_exceed)
         if not pack:
-            raise self._refusal(what)
+            raise CommandError(
+                f"{what} does not fit into one push, and the limit is {self._bytes_max:,} bytes; "
+                "raise pack_bytes_max on the nodes"
+            )
         return self._piece(pack, {tip})
 
     def _piece(self, pack: Path, tips: set[str]) -> Piece:
         self._held |= tips
         return Piece(pack, tips)
-
-    def _refusal(self, what: str) -> CommandError:
-        return CommandError(
-            f"{what} does not fit into one push, and the limit is {self._bytes_max:,} bytes; "
-            "raise pack_bytes_max on the nodes"
-        )
 
     def _commits(self, tips: set[str]) -> list[_Commit]:
         """Returns the commits that the destination lacks, parents first."""

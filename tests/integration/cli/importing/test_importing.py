@@ -12,6 +12,7 @@ from node.cli.client import repeats
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.rest import get
 from node.cli.client.sending import ref_batches
+from node.cli.client.sending.push import PushOptions
 from node.cli.client.sending.push_report import PushFailed
 from node.cli.command.repo.imports import import_
 from node.cli.importing import repository
@@ -266,7 +267,12 @@ def test_a_push_that_waited_too_long_is_tried_again(monkeypatch: pytest.MonkeyPa
     with answering(Answers(otherwise=lambda asked: (200, next(reports), {}))) as busy:
         list(
             ref_batches.written(
-                busy.url, "team/web", {"refs/heads/main": "1" * 40}, None, Recorder()
+                busy.url,
+                "team/web",
+                {"refs/heads/main": "1" * 40},
+                None,
+                Recorder(),
+                options=PushOptions({}),
             )
         )
     assert len(busy.asked) == 2

@@ -10,6 +10,7 @@ import pytest
 
 from node.cli.client.errors import CommandError
 from node.cli.client.sending import ref_batches
+from node.cli.client.sending.push import PushOptions
 from node.cli.client.sending.push_report import PushFailed
 from node.common.ports.errors import PeerUnreachable, ReadUnavailable, StorageError
 from node.protocol.model.ids import NodeId
@@ -26,13 +27,29 @@ def test_a_ref_push_is_retried_if_the_node_reports_missing_objects(
     monkeypatch.setattr(ref_batches, "PAUSE_S", 0)
     monkeypatch.setattr(ref_batches, "push", Mock(side_effect=[missing, missing, None, missing]))
     assert (
-        len(list(ref_batches.written("", "acme/web", {"refs/tags/v1": "1" * 40}, None, Recorder())))
+        len(
+            list(
+                ref_batches.written(
+                    "",
+                    "acme/web",
+                    {"refs/tags/v1": "1" * 40},
+                    None,
+                    Recorder(),
+                    options=PushOptions({}),
+                )
+            )
+        )
         == 1
     )
     with pytest.raises(CommandError, match="missing"):
         list(
             ref_batches.written(
-                "", "acme/web", {"refs/tags/v1": "1" * 40}, Path("too-small.pack"), Recorder()
+                "",
+                "acme/web",
+                {"refs/tags/v1": "1" * 40},
+                Path("too-small.pack"),
+                Recorder(),
+                options=PushOptions({}),
             )
         )
 

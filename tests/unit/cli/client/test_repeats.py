@@ -13,7 +13,7 @@ from node.cli.client.errors import Exit
 from node.cli.client.progress import reporting_requests_to
 from node.cli.client.records import change
 from node.cli.client.rest import NodeSilent, request
-from node.cli.client.sending.push import push
+from node.cli.client.sending.push import PushOptions, push
 from node.cli.command.output import Output
 from node.cli.command.repo import repositories as repos
 from node.protocol.timing import Timing
@@ -149,13 +149,22 @@ def test_a_refused_repeat_leaves_the_first_outcome_unknown(server: Server) -> No
 def test_a_push_that_a_proxy_answers_with_503_has_an_unknown_outcome(server: Server) -> None:
     script(server, (503, b"upstream connect error or disconnect/reset before headers", {}))
     with refused(Exit.UNKNOWN, "outcome unknown"):
-        push(server.url, "a/b", {"refs/heads/main": "1" * 40}, None, Recorder())
+        push(
+            server.url,
+            "a/b",
+            {"refs/heads/main": "1" * 40},
+            None,
+            Recorder(),
+            options=PushOptions({}),
+        )
 
 
 def test_a_push_to_a_busy_node_is_repeated(server: Server) -> None:
     report = pkt(b"\x01" + pkt(b"unpack ok") + pkt(b"ok refs/heads/main") + FLUSH_PKT) + FLUSH_PKT
     asked = script(server, refusal("busy"), (200, report, {}))
-    push(server.url, "a/b", {"refs/heads/main": "1" * 40}, None, Recorder())
+    push(
+        server.url, "a/b", {"refs/heads/main": "1" * 40}, None, Recorder(), options=PushOptions({})
+    )
     assert asked[0].body == asked[1].body
 
 
