@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from node.cli.client.records import Kept
 from node.common.answers.effects import Effect
 from node.common.text.printable import printable
 from node.records.access.offboarding.effects import HEADINGS, revocation_costs
@@ -51,3 +52,11 @@ def costs_of(heading: str, effects: Iterable[Effect]) -> list[str]:
         ends_backups=any(each["kind"] == "setting" for each in revocable),
     )
     return [heading, *(f"  {each}" for each in costs)] if costs else []
+
+
+def credentials_in(effects: Iterable[Effect]) -> list[dict[str, str]]:
+    return [
+        Kept(each["record"], f"{each['kind']}s", each["name"]).shown
+        for each in effects
+        if each["kind"] in CREDENTIAL_KINDS
+    ]

@@ -44,6 +44,11 @@ def repository_key(text: str) -> RepoId:
     return repository_name(text).key
 
 
+def record_key(text: str) -> str:
+    """Parses the name of a repository, an account or a group. Raises ``CommandError`` (USAGE)."""
+    return repository_key(text) if "/" in text else owner_name(text)
+
+
 def records(url: str, only: str = "", *, entries: bool = True) -> dict[str, ShownRecord]:
     """Returns all records that the caller may edit, by name. ``only`` selects one of them.
     Without ``entries``, the members, grants and tokens are left out."""

@@ -35,7 +35,7 @@ class Login:
 
     @property
     def credential_file(self) -> Path:
-        return folder() / f"{sha256(self.urls[0].encode()).hexdigest()[:16]}.credential"
+        return config_folder() / f"{sha256(self.urls[0].encode()).hexdigest()[:16]}.credential"
 
     @property
     def ca_file(self) -> Path:
@@ -49,12 +49,8 @@ class Login:
             return ""
 
 
-def folder() -> Path:
-    return config_folder()
-
-
 def logins() -> list[Login]:
-    file = folder() / "logins.json"
+    file = config_folder() / "logins.json"
     try:
         return [_parsed(each) for each in read_json(file) if each["urls"]]
     except OSError:  # a service account's home directory may be missing or belong to another user
@@ -85,8 +81,8 @@ def find(url: str | None = None) -> Login | None:
 def save(login: Login, user: str, token: str, ca: str) -> None:
     """Saves the login and makes it the default.
     Any existing login with one of the same URLs is replaced."""
-    folder().mkdir(mode=0o700, parents=True, exist_ok=True)
-    ignore_folder(folder())  # many people keep their home folder's settings in git
+    config_folder().mkdir(mode=0o700, parents=True, exist_ok=True)
+    ignore_folder(config_folder())  # many people keep their home folder's settings in git
     write_private_text(login.credential_file, f"username={user}\npassword={token}\n")
     if ca:
         write_private_text(login.ca_file, ca)
@@ -110,7 +106,7 @@ def remove(login: Login) -> None:
 def configure_git() -> str:
     """Makes the global git configuration include ``gitconfig`` only while a login exists.
     Returns any error message."""
-    path = (folder() / "gitconfig").as_posix()
+    path = (config_folder() / "gitconfig").as_posix()
     action = (
         ["--replace-all", "include.path", path] if logins() else ["--unset-all", "include.path"]
     )
@@ -127,9 +123,9 @@ def _keep(kept: Sequence[Login]) -> None:
             old.credential_file.unlink(missing_ok=True)
             old.ca_file.unlink(missing_ok=True)
     settings = "# Written by gitquorum login.\n" + "".join(map(_git_settings, kept))
-    write_private_text(folder() / "gitconfig", os.fsencode(settings))
+    write_private_text(config_folder() / "gitconfig", os.fsencode(settings))
     write_private_text(
-        folder() / "logins.json",
+        config_folder() / "logins.json",
         json.dumps(list(map(_saved, kept)), indent=2) + "\n",
     )
 

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Literal, TextIO
+lazy from getpass import getpass
 
 import typer
 
@@ -21,6 +22,7 @@ from node.cli.deploy.credential_store import CredentialStore
 from node.cli.deploy.local.home import Home, NoCluster
 from node.cli.deploy.machine_node import MachineNode, as_owner_of
 from node.cli.deploy.remote_home import RemoteHome
+from node.common.text.files import read_first_line
 from node.common.text.printable import printable_lines
 lazy from node.cli.deploy.public_url import public_url_of
 
@@ -35,6 +37,15 @@ NodeName = Annotated[
 ]
 RepoName = Annotated[
     str, typer.Argument(description="The repository, such as acme/web.", metavar="OWNER/REPO")
+]
+RepoOrOwner = Annotated[
+    str,
+    typer.Argument(
+        description=(
+            "A repository (acme/web), or an account or a group for all of its repositories."
+        ),
+        metavar="NAME",
+    ),
 ]
 ById = Annotated[
     bool,
@@ -294,6 +305,13 @@ def _ask(question: str) -> None:
         agrees = False
     if not agrees:
         raise CommandError("canceled; nothing was changed")
+
+
+def read_secret(prompt: str, bytes_max: int) -> str:
+    """Asks without an echo on a terminal, and otherwise reads one line of standard input."""
+    if sys.stdin.isatty():
+        return getpass(prompt)
+    return read_first_line(sys.stdin.buffer, "standard input", bytes_max)
 
 
 def _are_terminals(*streams: TextIO | None) -> bool:

@@ -18,7 +18,7 @@ from node.common.net.tls import machine_folder, shared_context
 from node.common.text.files import decode, read_limited
 from node.common.text.shell import quoted
 
-_CERTIFICATE = re.compile(
+CERTIFICATE = re.compile(
     r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", re.ASCII
 )
 _chosen: list[Path | None] = []
@@ -123,7 +123,7 @@ def read_ca(path: Path) -> str:
         content = read_limited(file, path)
     if content.startswith(b"\x30\x82"):
         return ssl.DER_cert_to_PEM_cert(content)
-    found = _CERTIFICATE.findall(decode(content, path, errors="replace"))
+    found = CERTIFICATE.findall(decode(content, path, errors="replace"))
     if found:
         return "\n".join(found) + "\n"
     # Dropping its trust settings could trust a CA that the file rejects.

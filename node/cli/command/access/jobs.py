@@ -59,27 +59,22 @@ def job(
     if add and (off or job is None):
         raise CommandError("--add needs a job, and cannot be used with --off", Exit.USAGE)
     if job is None:
-        show(url, name, output)
-    elif off:
-        _set(url, name, job, None, output, confirm, consent)
-    else:
-        admit(
-            url,
-            name,
-            job,
-            output,
-            issuer=issuer,
-            subject=subject,
-            claims=claim or (),
-            may="read" if read else "write",
-            add=add,
-            confirm=confirm,
-            consent=consent,
-        )
+        _show(url, name, output)
+        return
+    wanted = None
+    if not off:
+        if issuer is None or subject is None:
+            raise CommandError(
+                f"missing issuer or subject; usage: gitquorum repo job {name} {job} ISSUER SUBJECT",
+                Exit.USAGE,
+            )
+        may = "read" if read else "write"
+        wanted = {"issuer": issuer, "sub": subject, "claims": _claims(claim or ()), "may": may}
+    _set(url, name, job, wanted, output, confirm, consent, add=add)
 
 
-def show(url: str, name: str, output: Output) -> None:
-    found = _jobs(url, name)
+def _show(url: str, name: str, output: Output) -> None:
+    found = record(url, repository_key(name), entries=False).get("jobs", {})
     rows = [
         (
             job,
@@ -93,33 +88,13 @@ def show(url: str, name: str, output: Output) -> None:
     output.result(found, table(("job", "may", "issuer", "subject", "claims"), rows))
 
 
-def admit(
-    url: str,
-    name: str,
-    job: str,
-    output: Output,
-    *,
-    issuer: str | None,
-    subject: str | None,
-    claims: Sequence[str],
-    may: str,
-    add: bool = False,
-    confirm: Confirm = never_ask,
-    consent: Consent = never_ask,
-) -> None:
-    """Lets a CI job access a repository."""
-    if issuer is None or subject is None:
-        raise CommandError(
-            f"missing issuer or subject; usage: gitquorum repo job {name} {job} ISSUER SUBJECT",
-            Exit.USAGE,
-        )
+def _claims(claims: Sequence[str]) -> dict[str, str]:
     wanted = dict(claim.partition("=")[::2] for claim in claims)
     if not all(wanted.values()):
         raise CommandError(
             "--claim needs a name and a value: --claim repository_id=456", Exit.USAGE
         )
-    entry = {"issuer": issuer, "sub": subject, "claims": wanted, "may": may}
-    _set(url, name, job, entry, output, confirm, consent, add=add)
+    return wanted
 
 
 def _set(
@@ -131,7 +106,7 @@ def _set(
     confirm: Confirm,
     consent: Consent,
     *,
-    add: bool = False,
+    add: bool,
 ) -> None:
     def patch_of(found: ShownRecord) -> Patch:
         present = found.get("jobs", {}).get(job)
@@ -163,7 +138,3 @@ def _entry(present: ShownJob | None, wanted: Patch | None, *, add: bool) -> Patc
         return wanted
     # Null deletes the old claims.
     return wanted | {"claims": dict.fromkeys(present.get("claims", {})) | wanted["claims"]}
-
-
-def _jobs(url: str, name: str) -> dict[str, ShownJob]:
-    return record(url, repository_key(name), entries=False).get("jobs", {})

@@ -7,7 +7,14 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.client.departures import CREDENTIAL_KINDS, Choices, costs_of, effect_lines, exposures
+from node.cli.client.departures import (
+    CREDENTIAL_KINDS,
+    Choices,
+    costs_of,
+    credentials_in,
+    effect_lines,
+    exposures,
+)
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Progress
 from node.cli.client.records import Patch, change, owned_by, owner_name
@@ -312,16 +319,9 @@ class _Departure:
     def report(self, result: dict[str, object], outcome: str) -> None:
         effects = list(self._effects.values())
         lines = [*self._listed("Changed:", self._made), outcome]
-        known: list[dict[str, str]] = [
-            {
-                effect["kind"]: effect["name"],
-                "repository" if "/" in effect["record"] else "account": effect["record"],
-            }
-            for effect in effects
-            if effect["kind"] in CREDENTIAL_KINDS
-            and effect["record"] != self.name
-            and effect["done"] != "revoked"
-        ]
+        known = credentials_in(
+            each for each in effects if each["record"] != self.name and each["done"] != "revoked"
+        )
         for done, words in (
             ("revoked", "revoked"),
             ("handed over", f"handed over to {self.choices.successor or 'you'}"),

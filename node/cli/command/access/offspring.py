@@ -7,7 +7,6 @@ from typing import Annotated
 import typer
 
 from node.cli.client.departures import (
-    CREDENTIAL_KINDS,
     NO_CHOICES,
     Choices,
     costs_of,
@@ -15,7 +14,7 @@ from node.cli.client.departures import (
     exposures,
 )
 from node.cli.client.errors import CommandError, Exit
-from node.cli.client.records import Kept, Patch, change, owner_name
+from node.cli.client.records import Patch, change, owner_name
 from node.cli.client.rest import request
 from node.cli.command.options import Consent, From
 from node.cli.command.output import Output
@@ -167,11 +166,3 @@ class Offspring:
 
     def _add(self, effects: Iterable[Effect]) -> None:
         self._effects |= {each["text"]: each for each in effects}
-
-
-def credentials_in(effects: Iterable[Effect]) -> list[dict[str, str]]:
-    return [
-        Kept(each["record"], f"{each['kind']}s", each["name"]).shown
-        for each in effects
-        if each["kind"] in CREDENTIAL_KINDS
-    ]

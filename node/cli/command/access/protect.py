@@ -11,7 +11,12 @@ from typing import Annotated
 import typer
 
 from node.cli.client.errors import CommandError, Exit
-from node.cli.client.records import Patch, change_record, owner_name, record, repository_key
+from node.cli.client.records import (
+    Patch,
+    change_record,
+    record,
+    record_key,
+)
 from node.cli.client.repositories import each_listed, path_of, repository_name
 from node.cli.client.rest import NodeSilent, get
 from node.cli.command.access.rule_options import NO_APPROVALS, NO_STATUSES, RuleOptions, option_of
@@ -85,7 +90,7 @@ def protect(
     When you change an existing rule, the settings that you omit stay as they are. A list that you
     give replaces the present one, unless you use --add."""
     name = name.removesuffix("/*")
-    key = repository_key(name) if "/" in name else owner_name(name)
+    key = record_key(name)
     rule = options.patch(adds=add)
     if off and rule:
         raise CommandError(

@@ -9,7 +9,7 @@ import typer
 from rich.table import Table
 
 from node.cli.client.errors import CommandError, Exit
-from node.cli.client.records import change, owner_name, records, repository_key
+from node.cli.client.records import change, record_key, records
 from node.cli.client.rest import get
 from node.cli.command.options import NodeUrl
 from node.cli.command.output import Output, table
@@ -33,7 +33,7 @@ Size = Annotated[
 
 def set_(url: NodeUrl, name: Name, size: Size, output: Output) -> None:
     """Set or remove a quota. Requires a cluster admin."""
-    key = _key(name)
+    key = record_key(name)
     limit = _bytes_of(size)
     answer = change(
         url,
@@ -55,7 +55,7 @@ def set_(url: NodeUrl, name: Name, size: Size, output: Output) -> None:
 
 def show(url: NodeUrl, name: Name, output: Output) -> Quota:
     """Show the storage in use, and the quota."""
-    found = _usage(url, _key(name))
+    found = _usage(url, record_key(name))
     output.result(found, _table([found]))
     return found
 
@@ -68,10 +68,6 @@ def show_list(url: NodeUrl, output: Output) -> None:
         if "quota_bytes" in record
     ]
     output.result(found, _table(found) if found else "nothing that you administer has a quota")
-
-
-def _key(name: str) -> str:
-    return repository_key(name) if "/" in name else owner_name(name)
 
 
 def _bytes_of(size: str) -> int | None:

@@ -6,14 +6,14 @@ The caller's own credentials are revoked last, because the command uses one of t
 from collections.abc import Mapping
 
 from node.cli.client.connection import token_warning
-from node.cli.client.departures import NO_CHOICES, Choices, costs_of
+from node.cli.client.departures import NO_CHOICES, Choices, costs_of, credentials_in
 from node.cli.client.errors import CommandError
 from node.cli.client.records import Kept, Patch, created_by, portions, record, records
 from node.cli.client.rest import get, linearizable_reads
 from node.cli.client.restoration import record_revocation
 from node.cli.client.tokens import Holder
 from node.cli.client.writes import settled, write
-from node.cli.command.access.offspring import Offspring, credentials_in
+from node.cli.command.access.offspring import Offspring
 from node.cli.command.options import Consent
 from node.cli.command.output import Output
 from node.common.answers.access import WhoAmI

@@ -13,14 +13,14 @@ from typing import Annotated, Literal
 import typer
 
 from node.cli.client.connection import token_warning
-from node.cli.client.departures import NO_CHOICES, Choices
+from node.cli.client.departures import NO_CHOICES, Choices, credentials_in
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.records import owner_name, record, repository_key
 from node.cli.client.rest import NodeSilent, authorization, request
 from node.cli.client.tokens import ACCOUNT_DAYS, Holder, issue
 from node.cli.client.writes import redone
 from node.cli.command.access.last_use import described, last_uses
-from node.cli.command.access.offspring import Chosen, Offspring, credentials_in
+from node.cli.command.access.offspring import Chosen, Offspring
 from node.cli.command.access.revocations import revoke_all, revoke_everybodys
 from node.cli.command.options import At, Confirm, Consent, From, NodeUrl, never_ask, url_of
 from node.cli.command.output import Output, table

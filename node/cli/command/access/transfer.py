@@ -94,7 +94,7 @@ def import_(
     rows = [
         (name, setting, _short(value))
         for name, each in patch.items()
-        for setting, value in _leaves(name, each)
+        for setting, value in _leaves(each)
     ]
     review(removed_by_all(before, patch), output, never_ask)
     for name in listed:
@@ -223,13 +223,13 @@ def _check_admin(url: str) -> None:
         )
 
 
-def _leaves(name: str, patch: Any, path: str = "") -> Iterator[tuple[str, Any]]:
+def _leaves(patch: Any, path: str = "") -> Iterator[tuple[str, Any]]:
     """Yields (setting, new value) for each change in one record's patch."""
     if not isinstance(patch, dict) or not patch or "sha256" in patch:
         yield path, patch
         return
     for key, value in patch.items():
-        yield from _leaves(name, value, f"{path}.{key}" if path else key)
+        yield from _leaves(value, f"{path}.{key}" if path else key)
 
 
 def _short(value: Any) -> str:

@@ -9,18 +9,14 @@ from urllib.parse import urlsplit
 import typer
 
 from node.cli.backup import DEFAULT_REGION, CredentialSource, Destination, is_url, secret_in
+from node.cli.client.connection.trust import CERTIFICATE
 from node.cli.client.errors import CommandError, Exit
-from node.cli.command.options import From
-from node.cli.command.options import StoreOptions as StoreOptions
+from node.cli.command.options import From, StoreOptions
 from node.common.text.files import InvalidFile, read_text
 
 SECRET_VARIABLE = "GITQUORUM_BACKUP_SECRET"
 CA_BYTES_MAX = 8 * 1024
 """About four certificates. A schedule stores them, and is written again with each of its runs."""
-
-_CERTIFICATE = re.compile(
-    r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", re.ASCII
-)
 
 
 def destination_of(text: str, store: StoreOptions) -> Destination:
@@ -129,7 +125,7 @@ def _private_ca() -> str:
         text = read_text(Path(_variable("SSL_CERT_FILE")), errors="replace")
     except OSError, InvalidFile:
         return ""
-    certificates = "\n".join(_CERTIFICATE.findall(text))
+    certificates = "\n".join(CERTIFICATE.findall(text))
     return certificates if len(certificates) <= CA_BYTES_MAX else ""
 
 

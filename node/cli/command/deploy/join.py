@@ -6,15 +6,14 @@ the same invitation. A complete folder is left unchanged, and the command report
 as the node has never been started.
 """
 
-import getpass
 import os
-import sys
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from node.cli.client.errors import CommandError, Exit
+from node.cli.command.options import read_secret
 from node.cli.command.output import Output
 from node.cli.deploy.join import is_invited, redeem
 from node.cli.deploy.local import processes
@@ -23,7 +22,6 @@ from node.cli.deploy.machines import make_node_folder, start_commands
 from node.common.crypto.invitations import InvitationText
 from node.common.crypto.keys import KeyRefused
 from node.common.platform.installation import NODE_FOLDER
-from node.common.text.files import read_first_line
 from node.storage.gitignore import ignore_folder
 
 
@@ -71,11 +69,7 @@ def read_invitation(text: str) -> InvitationText:
     """Parses an invitation, or with ``-`` a line from stdin.
     That may be the whole command that ``node add`` has printed."""
     if text == "-":
-        asks = sys.stdin.isatty()
-        if asks:
-            line = getpass.getpass("Invitation: ")
-        else:
-            line = read_first_line(sys.stdin.buffer, "standard input", 4096)
+        line = read_secret("Invitation: ", 4096)
         text = line.strip().rpartition(" ")[2]
     try:
         return InvitationText.parse(text)

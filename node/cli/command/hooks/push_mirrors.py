@@ -4,8 +4,6 @@ After a change, a command waits for a while, and reports the state that it has s
 mirror does.
 """
 
-import getpass
-import sys
 import time
 from typing import Annotated, Any
 
@@ -19,11 +17,10 @@ from node.cli.client.rest import NodeSilent, get
 from node.cli.client.writes import settled, write
 from node.cli.command.hooks.patterns import warn_of_unmatched
 from node.cli.command.hooks.webhooks import checked_name
-from node.cli.command.options import At, Confirm, NodeUrl, url_of
+from node.cli.command.options import At, Confirm, NodeUrl, read_secret, url_of
 from node.cli.command.output import Output, table
 from node.common.answers.access import AccessChanged
 from node.common.answers.mirrors import MirrorMade, MirrorShown
-from node.common.text.files import read_first_line
 from node.common.text.wording import counted, duration, some
 from node.records.access.hooks.hooks import OVERWRITES_MAX
 from node.records.access.hooks.mirrors import TOKEN_BYTES_MAX, check_address
@@ -135,7 +132,7 @@ def set_token(url: NodeUrl, name: Name, output: Output) -> None:
 
 
 def overwrite(
-    context: typer.Context,
+    url: NodeUrl,
     name: Name,
     repository: Annotated[
         str, typer.Argument(description="The repository here.", metavar="OWNER/REPO")
@@ -146,11 +143,9 @@ def overwrite(
         list[str] | None,
         typer.Argument(description="Default: all that are reported.", metavar="REF"),
     ] = None,
-    node: At = None,
 ) -> None:
     """Overwrite the refs that somebody else has moved at a mirror's target. Their commits may be
     lost there."""
-    url = url_of(context, node)
     key = repository_name(repository).key
     problems = (each for each in _shown(url, name)["problems"] if each["repository"].lower() == key)
     conflicts = [conflict for each in problems for conflict in each["conflicts"]]
@@ -201,10 +196,7 @@ def remove(
 
 def _token() -> str:
     """A token is never an argument, because other users of a machine can read those."""
-    if sys.stdin.isatty():
-        token = getpass.getpass("Token of the other host: ")
-    else:
-        token = read_first_line(sys.stdin.buffer, "standard input", 8 * TOKEN_BYTES_MAX)
+    token = read_secret("Token of the other host: ", 8 * TOKEN_BYTES_MAX)
     if not token.strip():
         raise CommandError("the other host's token is missing: pass it on stdin", Exit.USAGE)
     return token.strip()

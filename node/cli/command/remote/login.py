@@ -37,6 +37,7 @@ from node.cli.deploy.machine_node import MachineNode
 from node.common.answers.access import WhoAmI
 from node.common.answers.nodes import Alive, Authorities
 from node.common.net.tls import trusting_only
+from node.common.platform.users import config_folder
 from node.common.text.files import decode, read_limited
 from node.common.text.shell import quoted
 
@@ -133,7 +134,7 @@ def login(
     if problem:
         output.warning(
             f"git is not signed in: {problem}; "
-            f"add {store.folder() / 'gitconfig'} to git's include.path"
+            f"add {config_folder() / 'gitconfig'} to git's include.path"
         )
     else:
         lines.append(f"git is signed in too: git clone {urls[0]}/OWNER/REPO.git")

@@ -6,8 +6,8 @@ from typing import Annotated
 import typer
 
 from node.cli.client.errors import CommandError, Exit
-from node.cli.client.records import change, owner_name, record, repository_key
-from node.cli.command.options import NodeUrl
+from node.cli.client.records import change, record, record_key
+from node.cli.command.options import NodeUrl, RepoOrOwner
 from node.cli.command.output import Output, table
 from node.cli.command.previews import show_replaced
 from node.records.access.autolinks import check_prefix, check_url
@@ -15,15 +15,7 @@ from node.records.access.autolinks import check_prefix, check_url
 
 def autolink(
     url: NodeUrl,
-    name: Annotated[
-        str,
-        typer.Argument(
-            description=(
-                "A repository (acme/web), or an account or a group for all of its repositories."
-            ),
-            metavar="NAME",
-        ),
-    ],
+    name: RepoOrOwner,
     output: Output,
     prefix: Annotated[
         str | None, typer.Argument(description="For example JIRA-. Omit it to list the autolinks.")
@@ -46,7 +38,7 @@ def autolink(
     """Turn words such as JIRA-123 into links in pull requests and commit messages.
 
     An owner's autolinks apply only for readers who have a role in the repository."""
-    key = repository_key(name) if "/" in name else owner_name(name)
+    key = record_key(name)
     if prefix is None and not (off or numeric):
         _show(url, key, output)
     elif prefix is not None and off and target is None and not numeric:

@@ -7,23 +7,15 @@ import typer
 
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.merge_settings import of_owner, of_repository
-from node.cli.client.records import Patch, change, owner_name, repository_key
-from node.cli.command.options import NodeUrl
+from node.cli.client.records import Patch, change, record_key
+from node.cli.command.options import NodeUrl, RepoOrOwner
 from node.cli.command.output import Output, facts
 from node.records.access.merge_methods import METHODS, other_than
 
 
 def merging(
     url: NodeUrl,
-    name: Annotated[
-        str,
-        typer.Argument(
-            description=(
-                "A repository (acme/web), or an account or a group for all of its repositories."
-            ),
-            metavar="NAME",
-        ),
-    ],
+    name: RepoOrOwner,
     output: Output,
     methods: Annotated[
         str | None,
@@ -44,7 +36,7 @@ def merging(
     """Show or choose the merge methods, and whether merged branches are deleted.
 
     A repository can allow fewer methods than its owner, but cannot undo the owner's choice."""
-    key = repository_key(name) if "/" in name else owner_name(name)
+    key = record_key(name)
     patch: Patch = {}
     if methods is not None:
         patch["forbidden_methods"] = other_than(_parsed(methods))

@@ -6,7 +6,7 @@ from urllib.parse import urlencode
 import typer
 
 from node.cli.client.repositories import path_of, repository_name
-from node.cli.client.rest import request
+from node.cli.client.rest import get
 from node.cli.command.options import NodeUrl, RepoName
 from node.cli.command.output import Output
 from node.common.answers.repositories import SearchResult
@@ -47,9 +47,7 @@ def search(
         "limit": limit,
     }
     query = urlencode(options, errors="surrogateescape")
-    answer = request(
-        url, "GET", f"{path_of(repository_name(name))}/search?{query}", timeout_s=SEARCH_S
-    )
+    answer = get(url, f"{path_of(repository_name(name))}/search?{query}", SEARCH_S)
     found = answer.require(f"{name} was not searched", SearchResult)
     lines = [
         printable(f"{each['path']}:{each['line']}:{each['text'].expandtabs(4)}")

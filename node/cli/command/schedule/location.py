@@ -4,7 +4,8 @@ schedule does. The environment comes last, because it may be meant for another b
 from dataclasses import replace
 
 from node.cli.backup import Destination
-from node.cli.command.backup.destination import StoreOptions, destination_of
+from node.cli.command.backup.destination import destination_of
+from node.cli.command.options import StoreOptions
 from node.common.answers.backups import BucketLocation
 
 

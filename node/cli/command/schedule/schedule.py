@@ -32,8 +32,8 @@ from node.cli.client.schedules import (
     set_schedule,
 )
 from node.cli.client.writes import redone
-from node.cli.command.backup.destination import StoreOptions, destination_of
-from node.cli.command.options import Confirm, Consent, From
+from node.cli.command.backup.destination import destination_of
+from node.cli.command.options import Confirm, Consent, From, StoreOptions
 from node.cli.command.output import Output, facts
 from node.cli.command.schedule.folder import check_folder, hand_over, open_to_service
 from node.cli.command.schedule.location import updated_destination

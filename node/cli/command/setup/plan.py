@@ -1,8 +1,6 @@
 """Turns the options of ``gitquorum setup`` into a plan: to found a cluster, or to join one."""
 
-import getpass
 import os
-import sys
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated
@@ -18,7 +16,7 @@ from node.cli.client.errors import CommandError, Exit
 from node.cli.client.records import owner_name
 from node.cli.client.times import HELP
 from node.cli.command.deploy.join import read_invitation
-from node.cli.command.options import From, StoreOptions
+from node.cli.command.options import From, StoreOptions, read_secret
 from node.cli.deploy.local.init import check_name
 from node.cli.deploy.setup.plan import (
     FOUNDER,
@@ -33,7 +31,6 @@ from node.cli.deploy.setup.saved_settings import Service, for_restore
 from node.common.crypto.broker_tls import broker_ca
 from node.common.crypto.invitations import Welcome
 from node.common.crypto.keys import KeyRefused
-from node.common.text.files import read_first_line
 from node.records.access.records import RESERVED
 
 SSH_PORT = 3021
@@ -257,10 +254,7 @@ def with_broker_password(broker: str) -> str:
         return broker
     password = os.environ.get(PASSWORD_VARIABLE, "")
     if not password:
-        if sys.stdin.isatty():
-            password = getpass.getpass("Password at the broker: ")
-        else:
-            password = read_first_line(sys.stdin.buffer, "standard input", PASSWORD_LENGTH_MAX)
+        password = read_secret("Password at the broker: ", PASSWORD_LENGTH_MAX)
     if not password:
         raise CommandError(
             f"the broker's password is missing: pass it on stdin, or in {PASSWORD_VARIABLE}",

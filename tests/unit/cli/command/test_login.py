@@ -11,6 +11,7 @@ from node.__main__ import main
 from node.cli.client import store
 from node.cli.client.connection.urls import may_share_token, node_url
 from node.cli.client.errors import Exit
+from node.common.platform.users import config_folder
 from tests.support.fakes.canned_server import Server, answering
 
 ADA = {
@@ -89,7 +90,7 @@ def test_git_gets_the_token_only_for_the_logged_in_cluster(node, login, tmp_path
     assert json.loads(capsys.readouterr().out) == {"url": node.url, **ADA}
     assert main(["logout"]) == main(["logout"]) == Exit.OK
     assert (tmp_path / ".gitconfig").read_text() == settings
-    assert not any("gqt_good" in path.read_text() for path in store.folder().iterdir())
+    assert not any("gqt_good" in path.read_text() for path in config_folder().iterdir())
     assert main(["repo", "list"]) == Exit.NOT_FOUND
     assert "gitquorum login URL" in capsys.readouterr().err
 

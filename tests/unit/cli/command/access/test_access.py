@@ -3,6 +3,7 @@ rules for edits."""
 
 import json
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -408,19 +409,10 @@ def test_authorizing_a_ci_job_again_replaces_its_required_claims(
 ) -> None:
     name = "alice/project"
     job = {"issuer": "github", "subject": "repo:octo/web"}
-    jobs.admit(
-        node.url,
-        name,
-        "deploy",
-        Recorder(),
-        **job,
-        claims=["repository_id=456", "event_name=push"],
-        may="write",
-    )
-    jobs.admit(
-        node.url, name, "deploy", Recorder(), **job, claims=["repository_id=457"], may="read"
-    )
-    jobs.show(node.url, name, Output())
+    deploy = partial(jobs.job, node.url, name, Recorder(), "deploy", **job)
+    deploy(claim=["repository_id=456", "event_name=push"])
+    deploy(claim=["repository_id=457"], read=True)
+    jobs.job(node.url, name, Output())
     assert capsys.readouterr().out.splitlines()[1].split() == [
         "deploy",
         "read",
@@ -429,13 +421,9 @@ def test_authorizing_a_ci_job_again_replaces_its_required_claims(
         "repository_id=457",
     ]
     with refused(Exit.USAGE, "--claim needs a name and a value"):
-        jobs.admit(
-            node.url, name, "deploy", Recorder(), **job, claims=["repository_id"], may="read"
-        )
+        deploy(claim=["repository_id"], read=True)
     with refused(Exit.USAGE, "gitquorum repo job alice/project ci ISSUER SUBJECT"):
-        jobs.admit(
-            node.url, name, "ci", Recorder(), issuer=None, subject=None, claims=(), may="read"
-        )
+        jobs.job(node.url, name, Recorder(), "ci", read=True)
     jobs.job(node.url, name, Recorder(), "deploy", off=True)
     assert "jobs" not in node.record(name)
 

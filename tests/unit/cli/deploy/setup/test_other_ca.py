@@ -23,6 +23,7 @@ from node.cli.diagnose.doctor.certificates import same_authority
 from node.cluster.membership.welcome import welcome
 from node.common.crypto.certificates import OTHER_CA
 from node.common.net.tls import trusting_only
+from node.common.platform.users import config_folder
 from node.config import Config
 
 HOST = "127.0.0.1"
@@ -177,7 +178,7 @@ def test_a_second_login_keeps_the_saved_ca_only_if_the_cluster_still_uses_it(tmp
         with serving(node) as served:
             store.save(store.Login((served.url,)), "ada", "old", trust.read_ca(node / authority.CA))
             login.login([served.url], None, Output())
-            settings = (store.folder() / "gitconfig").read_text()
+            settings = (config_folder() / "gitconfig").read_text()
             return f'[http "{served.url}"]\n\tsslCAInfo' in settings
 
     assert git_has_ca_after_login()
