@@ -256,60 +256,44 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
     common = _line(
         request.at_ms, request.actor, request.node, change.repository, change.position.version
     )
+    for what, how in _effects(change, request):
+        yield {**common, "what": what, "change": how}
+
+
+def _effects(change: Change, request: Request) -> Iterator[tuple[str, str]]:
+    """Yields what the request has changed, and how."""
     if change.kind is ChangeKind.PACK:
-        yield {**common, "what": "packs", "change": f"{len(request.replaces)} joined"}
+        yield "packs", f"{len(request.replaces)} joined"
     elif change.kind is ChangeKind.MARK:
-        yield {
-            **common,
-            "what": "packs",
-            "change": f"marked for a sweep that keeps version {request.keeps_from} and later",
-        }
+        yield "packs", f"marked for a sweep that keeps version {request.keeps_from} and later"
     elif change.kind is ChangeKind.SWEEP:
-        yield {**common, "what": "packs", "change": f"{len(request.replaces)} swept"}
+        yield "packs", f"{len(request.replaces)} swept"
     elif handover := request.handover:
-        yield {
-            **common,
-            "what": "voters",
-            "change": f"{' '.join(handover.old.nodes)} → {' '.join(handover.new.nodes)}",
-        }
+        yield "voters", f"{' '.join(handover.old.nodes)} → {' '.join(handover.new.nodes)}"
     elif request.label:
         event = Event.of(request.label.text)
-        yield {
-            **common,
-            "what": "repository",
-            "change": f"{event.action}: {' → '.join(dict.fromkeys((event.previous, event.name)))}",
-        }
+        names = dict.fromkeys((event.previous, event.name))
+        yield "repository", f"{event.action}: {' → '.join(names)}"
     elif lfs := request.lfs:
-        yield from (
-            {**common, "what": f"file {file.sha256}", "change": f"{file.size_bytes} bytes"}
-            for file in lfs.adds
-        )
+        yield from ((f"file {file.sha256}", f"{file.size_bytes} bytes") for file in lfs.adds)
         is_archive = change.repository == ACCESS_REPOSITORY.key
         how = "dropped: the loss of this archive was accepted" if is_archive else "dropped"
-        yield from ({**common, "what": f"file {name}", "change": how} for name in lfs.drops)
+        yield from ((f"file {name}", how) for name in lfs.drops)
         lock = lfs.locks or lfs.unlocks
         if lock:
-            yield {
-                **common,
-                "what": f"lock {lock.path}",
-                "change": "locked" if lfs.locks else f"unlocked; it was {lock.holder}'s",
-            }
+            how = "locked" if lfs.locks else f"unlocked; it was {lock.holder}'s"
+            yield f"lock {lock.path}", how
     elif change.kind is not ChangeKind.UPDATE:
         created = f"created as a fork of {request.parent}" if request.parent else "created"
-        yield {
-            **common,
-            "what": "repository",
-            "change": created if change.kind is ChangeKind.CREATE else "deleted",
-        }
+        yield "repository", created if change.kind is ChangeKind.CREATE else "deleted"
     elif request.head is not None:
-        yield {**common, "what": "HEAD", "change": request.head}
+        yield "HEAD", request.head
     elif request.packs and not request.updates:
         root = root_of(request)
-        what = f"object {root}" if root else "objects"
-        yield {**common, "what": what, "change": "stored without a ref"}
+        yield f"object {root}" if root else "objects", "stored without a ref"
     for update in request.updates:
         old, new = ("none" if oid == ZERO_OID else oid for oid in (update.old, update.new))
-        yield {**common, "what": update.ref, "change": f"{old} → {new}"}
+        yield update.ref, f"{old} → {new}"
 
 
 def _of_record(change: RecordChange) -> Line:

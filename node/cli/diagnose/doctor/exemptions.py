@@ -6,7 +6,7 @@ from itertools import islice
 
 from node.cli.client.errors import CommandError
 from node.cli.client.rest import NodeSilent, get_pages
-from node.cli.diagnose.doctor.statuses import Statuses
+from node.cli.diagnose.doctor.statuses import Statuses, ready_url
 from node.cli.importing import left_exempt
 from node.common.answers.access import AccessPage
 from node.common.answers.records import ShownRecord
@@ -16,7 +16,7 @@ PAGES_MAX = 10
 
 
 def left_by_imports(statuses: Statuses, *, every: bool) -> list[Check]:
-    url = next((node.url for node, state in statuses.items() if state["ready"]), "")
+    url = ready_url(statuses)
     if not url:
         return []
     found = list[Check]()

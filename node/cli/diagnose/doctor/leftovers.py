@@ -7,7 +7,7 @@ from itertools import islice
 from node.cli.client.departures import costs_of
 from node.cli.client.errors import CommandError
 from node.cli.client.rest import NodeSilent, get_pages
-from node.cli.diagnose.doctor.statuses import Statuses
+from node.cli.diagnose.doctor.statuses import Statuses, ready_url
 from node.common.answers.effects import Effect
 from node.common.answers.names import RenamePage
 from node.common.answers.offboarding import Leftover, LeftoverPage
@@ -19,7 +19,7 @@ EFFECTS_SHOWN = 3
 
 
 def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
-    url = next((node.url for node, state in statuses.items() if state["ready"]), "")
+    url = ready_url(statuses)
     # Other checks report a node that does not answer.
     with suppress(NodeSilent, CommandError):
         pages = []
@@ -128,7 +128,7 @@ def _check(left: Leftover) -> Check:
 
 
 def unfinished_renames(statuses: Statuses) -> list[Check]:
-    url = next((node.url for node, state in statuses.items() if state["ready"]), "")
+    url = ready_url(statuses)
     if not url:
         return []
     found = list[Check]()

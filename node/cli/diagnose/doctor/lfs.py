@@ -16,7 +16,7 @@ from node.cli.client.rest import Connection, NodeSilent, at_once, get
 from node.cli.deploy.local.home import Cluster, Home
 from node.cli.deploy.public_url import public_url_of
 from node.cli.deploy.remote_home import RemoteHome
-from node.cli.diagnose.doctor.statuses import Statuses
+from node.cli.diagnose.doctor.statuses import Statuses, ready_url
 from node.common.answers.repositories import MissingFilePage
 from node.common.text.wording import counted
 from node.service.checks.check import Check
@@ -32,10 +32,8 @@ def never_uploaded(statuses: Statuses) -> list[Check]:
     """Reports repositories whose commits point to large files that were never uploaded (L4). If any
     node is not ready, the search is skipped, because it would delay the recovery advice and add
     load to the other nodes."""
-    url = next((node.url for node, state in statuses.items() if state["ready"]), None)
-    if url is None or not all(
-        state["ready"] or state.get("seen_by") for state in statuses.values()
-    ):
+    url = ready_url(statuses)
+    if not url or not all(state["ready"] or state.get("seen_by") for state in statuses.values()):
         return []
     try:
         listed, more = list_repos(url, LIST_MAX)

@@ -26,7 +26,7 @@ def outposts_reconciled(statuses: Statuses) -> list[Check]:
     serving = [node for node, state in statuses.items() if state["serving"]]
     regions = {node: (statuses[node]["health"] or {}).get("region") for node in serving}
     views: dict[str, dict[ClusterNode, OutpostInfo]] = {}
-    answers = at_once(_listed, serving) if serving else ()
+    answers = at_once(_listed, serving)
     for node, outposts in zip(serving, answers, strict=True):
         for outpost in outposts:
             views.setdefault(outpost["id"], {})[node] = outpost

@@ -7,6 +7,7 @@ import os
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from node.cli.client.errors import CommandError
@@ -73,7 +74,7 @@ _NODES: tuple[Callable[[Statuses], list[Check]], ...] = (
     ssh.ssh_works,
     settings.same_program,
     webhooks.same_hooks,
-    mirrors.same_targets,
+    partial(settings.same_targets, setting="mirror_targets"),
     outposts.outposts_reconciled,
 )
 

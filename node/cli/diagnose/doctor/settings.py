@@ -11,7 +11,7 @@ from node.common.crypto.keys import KeyRefused, read_hook_key, read_private
 from node.common.crypto.tls import CertificateRefused, ServerCertificate
 from node.config import Config, StoredConfig, plain
 from node.config.access import LONG_ACCESS_AGE_S
-from node.service.checks.check import Check, by_answer
+from node.service.checks.check import Check, Compared, by_answer
 
 
 def configurations(home: Home, cluster: Cluster) -> list[Check]:
@@ -124,6 +124,16 @@ def cached_rights(cluster: Cluster) -> list[Check]:
                     )
                 )
     return checks
+
+
+def same_targets(statuses: Statuses, setting: Compared) -> list[Check]:
+    """Checks that all nodes allow the same targets for webhooks, or for push mirrors."""
+    targets = by_answer(statuses, setting)
+    if len(targets) < 2:
+        return []
+    differing = (f"{nodes}: {' '.join(each) or 'none'}" for each, nodes in targets.items())
+    fix = "set the same targets in each node.toml, and restart the nodes"
+    return [Check(setting, "problem", "; ".join(differing), fix)]
 
 
 def same_program(statuses: Statuses) -> list[Check]:

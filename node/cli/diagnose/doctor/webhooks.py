@@ -6,7 +6,8 @@ from contextlib import suppress
 from node.cli.client.errors import CommandError
 from node.cli.client.hooks import listed_hooks
 from node.cli.client.rest import NodeSilent
-from node.cli.diagnose.doctor.statuses import Statuses
+from node.cli.diagnose.doctor.settings import same_targets
+from node.cli.diagnose.doctor.statuses import Statuses, ready_url
 from node.common.crypto.hook_keys import fingerprint
 from node.common.crypto.keys import read_hook_key
 from node.common.text.files import decode
@@ -21,20 +22,9 @@ _COPY = (
 
 
 def same_hooks(statuses: Statuses) -> list[Check]:
-    targets = by_answer(statuses, "hook_targets")
+    if differing_targets := same_targets(statuses, "hook_targets"):
+        return differing_targets
     running = by_answer(statuses, "hook_key")
-    if len(targets) > 1:
-        differing = "; ".join(
-            f"{nodes}: {' '.join(listed) or 'none'}" for listed, nodes in targets.items()
-        )
-        return [
-            Check(
-                "hook_targets",
-                "problem",
-                differing,
-                "set the same targets in each node.toml, and restart the nodes",
-            )
-        ]
     files = {}
     for node in statuses:
         # The file is on another machine, or the configuration check reports it.
@@ -84,12 +74,7 @@ def same_hooks(statuses: Statuses) -> list[Check]:
 
 def hooks_run(statuses: Statuses) -> list[Check]:
     """Reports the hooks that send nothing until a person acts."""
-    url = ""
-    for node, state in statuses.items():
-        if state["ready"] and (state["health"] or {}).get("hook_key"):
-            url = node.url
-            break
-
+    url = ready_url(statuses, reporting="hook_key")
     with suppress(NodeSilent, CommandError):  # other checks report a node that does not answer
         return of_webhooks(listed_hooks(url) if url else ())
     return []

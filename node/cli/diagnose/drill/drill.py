@@ -17,9 +17,8 @@ import os
 import secrets
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass, field
-from itertools import count
 from typing import Any
 
 from node.cli.client.errors import CommandError, Exit
@@ -111,20 +110,9 @@ def drill(
         f"{', '.join(kinds)}: {rounds} times each, one node of {names} at a time, "
         f"for about {about_s:.0f} s. Continue?"
     )
-    with ExitStack() as stack:
-        stack.enter_context(_alone(home))
-        interrupts = stack.enter_context(Interrupts())
+    with _alone(home), Interrupts() as interrupts:
         try:
-            return _run(
-                home,
-                targets,
-                plan,
-                kinds=kinds,
-                skipped=skipped,
-                rounds=rounds,
-                reporter=reporter,
-                interrupts=interrupts,
-            )
+            return _run(home, targets, plan, kinds, skipped, rounds, reporter, interrupts)
         except KeyboardInterrupt:
             raise CommandError("interrupted; the fault was undone") from None
 
@@ -146,12 +134,11 @@ def _run(
     proof: dict[str, Any] = {"problems": []}
     pushed: list[Pushed] = []
     try:
-        numbers = count(1)
         for each in range(rounds):
             for shift, kind in enumerate(kinds):
                 hit = targets[(each + shift) % len(targets)]
                 others = [target for target in targets if target is not hit]
-                branch = f"round-{next(numbers)}"
+                branch = f"round-{len(done) + 1}"
                 fault = _fault(kind, home, hit, plan.hold_s, reporter)
                 reporter.progress(f"{branch}: {kind} {hit.id}")
                 seen = run_round(

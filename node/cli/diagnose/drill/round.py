@@ -254,9 +254,7 @@ def version_of(target: Target, repository: str) -> int | None:
     return None
 
 
-def all_equal(
-    targets: Sequence[Target], repository: str, timeout_s: float = EQUAL_TIMEOUT_S
-) -> bool:
+def all_equal(targets: Sequence[Target], repository: str) -> bool:
     """Whether all replicas catch up in time, have the same digest, and have no change in doubt."""
 
     def equal() -> bool:
@@ -271,4 +269,4 @@ def all_equal(
             and next(iter(states))[0] == "current"
         )
 
-    return wait_for(equal, timeout_s, POLL_S)
+    return wait_for(equal, EQUAL_TIMEOUT_S, POLL_S)
