@@ -131,7 +131,10 @@ _FIXES = (
         rewritten(
             users,
             "add",
-            ("token = issue(", "admin and set_admin(url, account, True)\n    token = issue("),
+            (
+                "token = issue(",
+                'admin and _change(url, account, {"admin": True}, "")\n    token = issue(',
+            ),
         ),
     ),
     _fix(

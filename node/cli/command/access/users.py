@@ -83,7 +83,7 @@ def add(
     failure = None
     try:
         if admin:
-            set_admin(url, account, True)
+            _change(url, account, {"admin": True}, "--admin")
     except CommandError as error:  # the token must still be shown
         admin = False
         failure = error
@@ -134,16 +134,11 @@ def _owned_by(url: str, account: str) -> list[str]:
         return []
 
 
-def set_admin(url: str, account: str, admin: bool) -> bool:
-    return _change(url, account, {"admin": admin}, "--admin" if admin else "--no-admin")
-
-
-def _change(url: str, account: str, patch: Patch, options: str) -> bool:
+def _change(url: str, account: str, patch: Patch, options: str) -> None:
     """Completes a new account. ``options`` are those with which ``user edit`` does the same."""
     failed = f"{account} exists, but is not complete; run: gitquorum user edit {account} {options}"
     answer = change(url, {account: patch}, failed, check_with=LIST_COMMAND)
     show_notes(answer, request_reporter())
-    return bool(answer.get("changed"))
 
 
 def edit(
