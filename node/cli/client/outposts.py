@@ -7,7 +7,7 @@ from node.cli.client.rest import NodeSilent, get, get_pages
 from node.common.answers.nodes import Health
 from node.common.answers.outposts import OutpostInfo, OutpostPage
 
-PAGE = 1000
+LATER_PAGES = "limit=1000&cursor="
 
 
 def survey(reports: Mapping[str, Health], count_max: int) -> list[OutpostInfo]:
@@ -17,7 +17,7 @@ def survey(reports: Mapping[str, Health], count_max: int) -> list[OutpostInfo]:
     found: dict[str, OutpostInfo] = {}
     for region, url in urls.items():
         with suppress(NodeSilent):
-            answer = get(url, f"/-/outposts?limit={max(1, min(count_max, PAGE))}")
+            answer = get(url, f"/-/outposts?limit={max(1, min(count_max, 1000))}")
             known = answer.body_as(OutpostPage)["outposts"] if answer.ok else ()
             found |= {
                 each["id"]: each
@@ -28,5 +28,5 @@ def survey(reports: Mapping[str, Health], count_max: int) -> list[OutpostInfo]:
 
 
 def listed(url: str, path: str, failed: str) -> list[OutpostInfo]:
-    pages = get_pages(url, f"{path}?limit={PAGE}", failed, OutpostPage)
+    pages = get_pages(url, path, failed, OutpostPage, LATER_PAGES)
     return [each for page in pages for each in page["outposts"]]

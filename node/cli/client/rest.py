@@ -443,14 +443,16 @@ def get_pages[Paged: Page](
     path: str,
     what: str,
     shape: type[Paged],
+    cursor_query: str = "cursor=",
     *,
     after: str = "",
 ) -> Iterator[Paged]:
-    """Yields the pages of a listing, from its start or ``after`` a cursor."""
+    """Yields the pages of a listing, from its start or ``after`` a cursor.
+    A cursor is sent with ``cursor_query`` at the end of the query."""
     separator = "&" if "?" in path else "?"
     cursor: str | None = after
     while cursor is not None:
-        following = f"{separator}cursor={quote(cursor)}" if cursor else ""
+        following = separator + cursor_query + quote(cursor) if cursor else ""
         page = get(base_url, path + following).require(what, shape)
         yield page
         cursor = page["next"]

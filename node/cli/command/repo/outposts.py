@@ -8,7 +8,7 @@ from urllib.parse import quote
 from rich.table import Table
 
 from node.cli.client.errors import CommandError, Exit
-from node.cli.client.outposts import PAGE, listed
+from node.cli.client.outposts import LATER_PAGES, listed
 from node.cli.client.repositories import path_of, repository_name
 from node.cli.client.rest import get_pages
 from node.cli.client.writes import settled, write
@@ -122,9 +122,9 @@ def table_of(outposts: Sequence[OutpostInfo]) -> Table:
 def conflicts(url: NodeUrl, name: RepoName, output: Output) -> None:
     """List the conflicts between a repository and its outposts, and show the commands that merge
     the losing side."""
-    path = f"{path_of(repository_name(name))}/conflicts?limit={PAGE}"
+    path = f"{path_of(repository_name(name))}/conflicts"
     failed = f"the conflicts of {name} cannot be listed"
-    pages = get_pages(url, path, failed, ConflictPage)
+    pages = get_pages(url, path, failed, ConflictPage, LATER_PAGES)
     found = [each for page in pages for each in page["conflicts"]]
     # The second command deletes the conflict ref, so it must not run after a failed merge.
     lines = [f"{each['name']}\n  {' && '.join(_commands(each))}" for each in found]
