@@ -145,8 +145,7 @@ class _Verification:
     def all_files(self) -> None:
         """Checks all files that have not been read yet.
         Unreferenced files are included, because the next backup may reuse them."""
-        for entry in self._folder.stored.entries():
-            file = entry.name
+        for file in self._folder.files():
             if file in self._read:
                 continue
             self._progress.report(f"{self.files} files read, {decimal_size(self.size_bytes)}")

@@ -437,6 +437,10 @@ class BackupSet:
         rows = (msgspec.json.encode(row) + b"\n" for row in table.items())
         return self.stored.put(rows, "table")
 
+    def files(self) -> Iterator[str]:
+        """Yields the stored names of all files that could belong to a backup."""
+        return (each.name for each in self.stored.entries())
+
     def has(self, wanted: PackRef | LargeFile) -> bool:
         """Whether the files exist with the expected sizes. Only suspected ones are read."""
         return all(self.stored.has(file, size) for file, size in _sizes(wanted).items())

@@ -73,7 +73,7 @@ def test_a_file_never_has_more_parts_than_s3_allows(server, monkeypatch):
 def test_content_with_an_unexpected_checksum_leaves_no_object_and_no_parts(server):
     with writing(destination(server)) as folder:
         folder.stored.put([random.randbytes(3 * PART_BYTES)], "pack", "0" * 64, 3 * PART_BYTES)
-        assert not list(folder.stored.entries())
+        assert not list(folder.files())
     assert not server.uploads
 
 

@@ -30,7 +30,7 @@ from tests.support.values.backup import NAME, SIGNERS, snapshot
 
 def add(folder: BackupSet, made: Snapshot) -> Saved:
     saved = Saved(
-        made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot")
+        made.register.position, folder.stored.put([msgspec.json.encode(made.page(0))], "snapshot")
     )
     folder.add(Backup("now", SIGNERS, {NAME: saved}, {}, ()))
     return saved
@@ -88,7 +88,7 @@ def test_a_full_disk_at_any_sync_leaves_only_complete_files(
 
 def test_content_with_an_unexpected_checksum_is_not_stored(tmp_path: Path) -> None:
     with writing(tmp_path) as folder:
-        folder.put([b"half a pa"], "pack", "0" * 64)
+        folder.stored.put([b"half a pa"], "pack", "0" * 64)
         assert not list(folder.files())
 
 

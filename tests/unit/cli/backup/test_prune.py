@@ -42,7 +42,8 @@ def fill(path, *changes):
         for number, fields in enumerate(changes, len(folder.numbers())):
             made = snapshot(at_ms=number)
             saved = Saved(
-                made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot")
+                made.register.position,
+                folder.stored.put([msgspec.json.encode(made.page(0))], "snapshot"),
             )
             folder.add(
                 replace(
@@ -63,7 +64,7 @@ def sizes(path):
 def test_a_dry_run_changes_nothing_and_predicts_what_is_freed(tmp_path):
     fill(tmp_path, {}, {}, {"repositories": {}})
     with writing(tmp_path) as folder:
-        folder.put([b"left by a backup that ran out of space"], "pack")
+        folder.stored.put([b"left by a backup that ran out of space"], "pack")
     before = sizes(tmp_path)
     planned = prune(tmp_path, 1, Recorder(), dry_run=True)
     assert sizes(tmp_path) == before

@@ -72,7 +72,7 @@ def test_pruning_removes_nothing_if_the_temporary_folder_is_full(tmp_path, monke
         raise TemporaryFileFailed(OSError("the disk is full"))
 
     with writing(tmp_path) as folder:
-        unneeded = file_of(folder.put([b"old"], "pack"), "pack")
+        unneeded = file_of(folder.stored.put([b"old"], "pack"), "pack")
         for _ in range(2):
             folder.add(Backup("now", SIGNERS, {}, {}, ()))
         monkeypatch.setattr(DiskMap, "__setitem__", fail)
@@ -116,7 +116,8 @@ def test_a_large_backup_uses_separate_table_files(tmp_path, monkeypatch, capsys)
     made = snapshot()
     with writing(tmp_path) as folder:
         saved = Saved(
-            made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot")
+            made.register.position,
+            folder.stored.put([msgspec.json.encode(made.page(0))], "snapshot"),
         )
         folder.add(Backup("now", SIGNERS, {NAME: saved}, {}, (), {NAME: "acme/Web"}))
         monkeypatch.setattr("node.cli.backup.folder.backup_set.INLINE_MAX", 0)
