@@ -34,11 +34,12 @@ from node.service.disk import Disk
 
 
 class Base:
-    """The four groups of ``replica/parts.py``, the disk, and the owner of the background tasks."""
+    """The adapters, the four groups of ``replica/parts.py``, the disk, and the tasks' owner."""
 
     def __init__(self, config: Config, adapters: Adapters) -> None:
         journal = adapters.journal
         store = adapters.store
+        self.adapters = adapters
         self.tasks = Tasks()
         self.supervisor = Supervisor()
         cluster = _cluster_view(config, adapters, self.supervisor)

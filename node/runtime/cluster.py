@@ -19,8 +19,6 @@ from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.transactions.lookup import TransactionLookup
 from node.cluster.replica.transfer.distribute import Distributor
 from node.cluster.replica.transfer.relay import Relays
-from node.common.ports.identity import ShowVoucher
-from node.runtime.adapters import Adapters
 from node.runtime.base import Base
 from node.service.access.authorizer import Access
 from node.service.access.expiries import Expiries
@@ -39,7 +37,7 @@ from node.service.slow_disk import SlowDisk
 class Replication:
     """The replicas, the transfers between them, and the membership that allows them to vote."""
 
-    def __init__(self, base: Base, show_voucher: ShowVoucher | None, grace_s: float) -> None:
+    def __init__(self, base: Base, grace_s: float) -> None:
         env, storage, cluster, activity = base.parts
         self.replicas = Replicas(env, storage, cluster, activity)
         self.records = TransactionLookup(storage.journal, cluster.peers, activity.transactions)
@@ -54,7 +52,7 @@ class Replication:
             activity=activity,
             replicas=self.replicas,
             tasks=base.tasks,
-            show=show_voucher,
+            show=base.adapters.show_voucher,
             grace_s=grace_s,
         )
 
@@ -99,9 +97,7 @@ class Placement:
     """The components that move repositories between nodes, after the access rights and webhooks
     that a move depends on."""
 
-    def __init__(
-        self, base: Base, replication: Replication, repairs: Repairs, adapters: Adapters
-    ) -> None:
+    def __init__(self, base: Base, replication: Replication, repairs: Repairs) -> None:
         env, storage, cluster, activity = base.parts
         replicas = replication.replicas
         followed = storage.journal.followed
@@ -111,10 +107,10 @@ class Placement:
             cluster=cluster,
             replicas=replicas,
             read_repair=repairs.read_repair,
-            stamp=adapters.access_stamp,
-            index_folder=adapters.index_folder,
+            stamp=base.adapters.access_stamp,
+            index_folder=base.adapters.index_folder,
         )
-        self.last_uses = LastUses(self.access, cluster.peers, storage.journal, adapters.uses)
+        self.last_uses = LastUses(self.access, cluster.peers, storage.journal, base.adapters.uses)
         self.expiries = Expiries(self.access, self.last_uses)
         self.hooks = Sender(
             env=env,
@@ -123,9 +119,8 @@ class Placement:
             replicas=replicas,
             access=self.access,
             records_changed=self.access.changed,
-            edges=adapters.hooks,
+            edges=base.adapters.hooks,
         )
-        self.data_stamp = adapters.hooks.mirrors.stamp
         self.copies = IncomingCopies(
             env, storage, activity, replicas, self.hooks.copy_cursors, base.tasks
         )
@@ -142,26 +137,21 @@ class Health:
     """What the node reports about itself."""
 
     def __init__(
-        self,
-        base: Base,
-        replication: Replication,
-        repairs: Repairs,
-        placement: Placement,
-        adapters: Adapters,
+        self, base: Base, replication: Replication, repairs: Repairs, placement: Placement
     ) -> None:
         env, storage, cluster, activity = base.parts
         disk = base.disk
         membership = replication.membership
         access = placement.access
-        bucket = adapters.bucket
+        bucket = base.adapters.bucket
         self.slow_disk = SlowDisk(env.clock, storage.journal, cluster.peers, base.tasks)
-        self.links = LinkSurvey(cluster.peers, adapters.direct, adapters.sockets)
-        self.network = SickNetwork(env.config.me, cluster.peers, adapters.direct, base.tasks)
+        self.links = LinkSurvey(cluster.peers, base.adapters.direct, base.adapters.sockets)
+        self.network = SickNetwork(env.config.me, cluster.peers, base.adapters.direct, base.tasks)
         lag_detector = placement.lag_detector
-        self.degradation = degradation = Degradation(
+        self.degradation = Degradation(
             cluster.peers, disk, self.slow_disk, self.network, access, lag_detector
         )
-        readiness = NodeReadiness(
+        self.readiness = NodeReadiness(
             config=env.config,
             fence=storage.fence,
             cluster=cluster,
@@ -169,7 +159,7 @@ class Health:
             disk=disk,
             access=access,
             lag=lag_detector,
-            degradation=degradation,
+            degradation=self.degradation,
         )
         problems = NodeProblems(
             storage=storage,
@@ -178,13 +168,12 @@ class Health:
             disk=disk,
             membership=membership,
             access=access,
-            readiness=readiness,
+            readiness=self.readiness,
             supervisor=base.supervisor,
-            certificate=adapters.certificate,
+            certificate=base.adapters.certificate,
             bucket=bucket,
         )
 
-        self.readiness = readiness
         self.data = DataStatus(disk, repairs.scrub, repairs.backfill, repairs.large_files, bucket)
         self.status = NodeStatus(
             env=env,
@@ -192,10 +181,10 @@ class Health:
             cluster=cluster,
             activity=activity,
             membership=membership,
-            readiness=readiness,
+            readiness=self.readiness,
             problems=problems,
             data=self.data,
             hooks=placement.hooks,
-            host_keys=adapters.host_keys,
+            host_keys=base.adapters.host_keys,
             ignored_settings=IgnoredSettings(env.config, cluster),
         )

@@ -7,7 +7,6 @@ from node.runtime.cluster import Replication
 from node.runtime.services import GitServices
 from node.service.access.authorizer import Access
 from node.service.access.record_history import RecordHistory
-from node.service.metadata.required import RequiredStatuses
 from node.service.pulls.advice import Advice
 from node.service.pulls.approvals.former_bases import FormerBases
 from node.service.pulls.approvals.makers import CredentialMakers
@@ -33,19 +32,14 @@ from node.service.pulls.report import ReviewReport
 from node.service.pulls.requests import Requests
 from node.service.pulls.reviews import Reviews
 from node.service.pulls.rule_history import RuleHistory
-from node.service.pulls.service import CommitsAdapter, PullService
+from node.service.pulls.service import PullService
 from node.service.pulls.turns import RefTurns
 from node.service.pulls.writes import PullWriter
 from node.service.write.client_pushes import ClientPushes
 
 
 def pull_service(
-    base: Base,
-    replication: Replication,
-    git: GitServices,
-    pushes: ClientPushes,
-    access: Access,
-    commits: CommitsAdapter,
+    base: Base, replication: Replication, git: GitServices, pushes: ClientPushes, access: Access
 ) -> PullService:
     env, storage, cluster, _ = base.parts
     replicas = replication.replicas
@@ -53,12 +47,12 @@ def pull_service(
     reads = git.reads
     metadata = git.metadata
     store = git.pulls
-    commits_for = partial(commits, git.contents, git.published)
+    commits_for = partial(base.adapters.commits, git.contents, git.published)
 
     pushers = Pushers(history, store)
     records = RecordHistory(history, replicas, replication.old_records, client="pull requests")
     makers = CredentialMakers(records, access)
-    statuses = RequiredStatuses(reads, metadata, access)
+    statuses = git.statuses
     identity = cluster.peers.identity
     reader = PullReader(
         store,

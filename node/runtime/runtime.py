@@ -40,15 +40,13 @@ class Runtime:
         self.adapters = adapters
         self.base = base = Base(config, adapters)
         self.env, self.storage, self.cluster, self.activity = base.parts
-        self.replication = replication = Replication(base, adapters.show_voucher, grace_s)
+        self.replication = replication = Replication(base, grace_s)
         self.repairs = repairs = Repairs(base, replication)
-        self.placement = placement = Placement(base, replication, repairs, adapters)
-        self.health = health = Health(base, replication, repairs, placement, adapters)
-        self.git = git = GitServices(base, replication, repairs, placement.access, adapters.bucket)
-        self.admin = admin = Administration(base, replication, placement, git, adapters.probe)
-        self.housekeeping = housekeeping = Housekeeping(
-            base, replication, git, placement.access, admin.writer
-        )
+        self.placement = placement = Placement(base, replication, repairs)
+        self.health = health = Health(base, replication, repairs, placement)
+        self.git = git = GitServices(base, replication, repairs, placement.access)
+        self.admin = admin = Administration(base, replication, placement, git)
+        self.housekeeping = Housekeeping(base, replication, git, placement.access, admin.writer)
 
         self.list_builder = ListBuilder(
             env=self.env,
@@ -60,29 +58,8 @@ class Runtime:
             gate=health.readiness.lists,
         )
 
-        self.service = client_service(
-            base=base,
-            replication=replication,
-            repairs=repairs,
-            placement=placement,
-            health=health,
-            git=git,
-            admin=admin,
-            housekeeping=housekeeping,
-            backup_runner=adapters.backups,
-            commits=adapters.commits,
-        )
-        self.serving = peer_service(
-            base=base,
-            replication=replication,
-            repairs=repairs,
-            placement=placement,
-            health=health,
-            git=git,
-            housekeeping=housekeeping,
-            host_keys=adapters.host_keys,
-            open_pulls=self.service.pulls.inbox.local,
-        )
+        self.service = client_service(self)
+        self.serving = peer_service(self)
         self.messages = PeerMessages(
             self.cluster.peers.outbox,
             self.storage.fence,

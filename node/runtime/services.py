@@ -4,11 +4,9 @@ from node.cluster.housekeeping.history_compaction import HistoryCompaction
 from node.cluster.housekeeping.pack_replacement import PackReplacement
 from node.cluster.housekeeping.pack_scheduler import PackScheduler
 from node.cluster.housekeeping.usage import Usage
-from node.cluster.membership.addresses import AddressFinder, Probe
+from node.cluster.membership.addresses import AddressFinder
 from node.cluster.membership.node_list import NodeListKeeper
-from node.cluster.replica.history import HistoryReader
 from node.common.platform.capacity import Capacity
-from node.common.ports.large_files import Bucket
 from node.migrations.hooks import migrated
 from node.protocol.messages import Ping
 from node.runtime.base import Base
@@ -23,7 +21,6 @@ from node.service.hooks.mirror_rollbacks import MirrorRollbacks
 from node.service.hooks.upkeep import HookUpkeep
 from node.service.lfs.borrowed import BorrowedFiles
 from node.service.lfs.files import LargeFileService
-from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.missing import MissingFiles
 from node.service.lfs.relatives import Relatives
 from node.service.metadata.required import RequiredStatuses
@@ -56,12 +53,7 @@ class GitServices:
     """The reads and writes of repositories, on which all other services are built."""
 
     def __init__(
-        self,
-        base: Base,
-        replication: Replication,
-        repairs: Repairs,
-        access: Access,
-        bucket: Bucket | None,
+        self, base: Base, replication: Replication, repairs: Repairs, access: Access
     ) -> None:
         env, storage, cluster, activity = base.parts
         disk = base.disk
@@ -114,7 +106,7 @@ class GitServices:
             storage=storage,
             files=activity.files,
             relays=replication.relays,
-            bucket=bucket,
+            bucket=base.adapters.bucket,
             disk=disk,
             writes=writes,
             access=access,
@@ -122,7 +114,6 @@ class GitServices:
             relatives=relatives,
             availability=base.availability,
         )
-        self.bucket = BucketUpkeep(env, storage, cluster, bucket)
 
         self.locked_files = LockedFiles(storage.store, replicas, access, replication.history)
         self.pushes = Pushes(
@@ -138,21 +129,18 @@ class GitServices:
             files=self.lfs,
             locks=self.locked_files,
         )
-        statuses = RequiredStatuses(reads, self.metadata, access)
+        self.statuses = RequiredStatuses(reads, self.metadata, access)
         merges = ReviewedMerges(reads, self.pulls)
-        self.protector = Protector(env.config, storage.journal, replicas, access, statuses, merges)
+        self.protector = Protector(
+            env.config, storage.journal, replicas, access, self.statuses, merges
+        )
 
 
 class Administration:
     """The components that write ``gitquorum/access``: rights, names, outposts and nodes."""
 
     def __init__(
-        self,
-        base: Base,
-        replication: Replication,
-        placement: Placement,
-        git: GitServices,
-        probe: Probe | None,
+        self, base: Base, replication: Replication, placement: Placement, git: GitServices
     ) -> None:
         env, storage, cluster, activity = base.parts
         config = env.config
@@ -186,7 +174,7 @@ class Administration:
         self.names = NameService(
             env=env,
             cluster=cluster,
-            history=HistoryReader(storage.journal, cluster.peers),
+            history=replication.history,
             access=access,
             reads=reads,
             writes=writes,
@@ -227,14 +215,14 @@ class Administration:
             access=access,
             writer=writer,
             delivery=placement.hooks.mirrors,
-            file=placement.data_stamp,
+            file=base.adapters.hooks.mirrors.stamp,
         )
 
         self.backups = BackupSchedules(env, levels, cluster, writer)
 
         self.node_list = NodeListKeeper(env, storage.fence, cluster, writer)
         self.shared_keys = SharedKeyService(config, cluster.nodes, env.signer, self.node_list)
-        self.probe = probe or (
+        self.probe = base.adapters.probe or (
             lambda node, _: cluster.peers.request(node, Ping(), timeout_s=config.suspect_after_s)
         )
         self.addresses = AddressFinder(cluster, self.node_list, self.probe)

@@ -1,4 +1,4 @@
-"""The services that a node offers to its front ends. ``runtime.py`` builds them."""
+"""The services that a node offers to its front ends. ``node/runtime`` builds them."""
 
 from dataclasses import dataclass
 
