@@ -32,7 +32,7 @@ from node.service.access.authorizer import Access
 from node.service.archives.archiver import IDLE_S, READ_BLOBS, Archiver
 from node.service.read.reads import Consistency, Reads
 from node.service.records.writer import NotWritten
-from node.service.write.request import WriteRequest
+from node.service.write.request import WriteRequest, new_header
 from node.service.write.writes import Writes
 
 TRIES = 20
@@ -202,10 +202,7 @@ class ArchiveRepair:
     async def _submit_drop(self, name: Digest, actor: str, by: Credential) -> Outcome:
         register = await self._reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
         request = Request(
-            self._env.entropy.txn_id(),
-            actor,
-            self._env.config.me,
-            self._env.clock.wall_ms(),
+            *new_header(self._env, actor),
             marked=register.marked,
             lfs=LfsUpdate(drops=(name,), searched=register.position.version),
         )

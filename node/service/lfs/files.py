@@ -42,7 +42,7 @@ from node.service.lfs.relatives import Relatives
 from node.service.lfs.small_uploads import SmallUploads, is_small
 from node.service.read.checked_ranges import CheckedRanges
 from node.service.write.quotas import QuotaService
-from node.service.write.request import WriteRequest
+from node.service.write.request import WriteRequest, aborted, new_header
 from node.service.write.writes import Writes
 
 UPLOADS_MAX = 128
@@ -90,24 +90,8 @@ class LargeFileService:
         self._writes = writes
         self._access = access
         self._small = SmallUploads(env, storage, relays, writes, access)
-        self.limiter = ConcurrencyLimiter[str](
-            "uploads",
-            at_once=UPLOADS_MAX,
-            at_once_each=UPLOADS_EACH_MAX,
-            waiting=UPLOADS_WAITING_MAX,
-            wait_s=UPLOAD_WAIT_S,
-            each="account",
-            charged=str,
-        )
-        self._spools = ConcurrencyLimiter[str](
-            "asset uploads",
-            at_once=UPLOADS_MAX,
-            at_once_each=UPLOADS_EACH_MAX,
-            waiting=UPLOADS_WAITING_MAX,
-            wait_s=UPLOAD_WAIT_S,
-            each="account",
-            charged=str,
-        )
+        self.limiter = _limiter("uploads")
+        self._spools = _limiter("asset uploads")
 
     async def offer(
         self, register: Register, files: Collection[LargeFile]
@@ -181,9 +165,7 @@ class LargeFileService:
             await self._quotas.reserve(register.repository, added_bytes),
             self._storage.store.files.kept(adds),
         ):
-            request = Request(
-                txn, who.name, self._env.config.me, self._env.clock.wall_ms(), lfs=update
-            )
+            request = Request(*new_header(self._env, who.name, txn), lfs=update)
             outcome = await self._writes.submit(
                 WriteRequest(
                     ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version
@@ -278,20 +260,8 @@ class LargeFileService:
                         file = replace(file, upload=txn)
                         await in_bucket.put(self._bucket, file, pieces, self._env.config)
             except NoQuorum as error:
-                return Outcome(
-                    OutcomeKind.ABORTED,
-                    txn,
-                    self._env.config.write_quorum,
-                    reason=error.sentence,
-                    sent=False,
-                )
-            request = Request(
-                txn,
-                who.name,
-                self._env.config.me,
-                self._env.clock.wall_ms(),
-                lfs=LfsUpdate(adds=(file,)),
-            )
+                return aborted(self._env, txn, error.sentence)
+            request = Request(*new_header(self._env, who.name, txn), lfs=LfsUpdate(adds=(file,)))
             write = WriteRequest(
                 ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version
             )
@@ -337,6 +307,18 @@ class LargeFileService:
             if file.upload
             else self._files.read(file, offset)
         )
+
+
+def _limiter(what: str) -> ConcurrencyLimiter[str]:
+    return ConcurrencyLimiter[str](
+        what,
+        at_once=UPLOADS_MAX,
+        at_once_each=UPLOADS_EACH_MAX,
+        waiting=UPLOADS_WAITING_MAX,
+        wait_s=UPLOAD_WAIT_S,
+        each="account",
+        charged=str,
+    )
 
 
 async def _spooled(spool: Spool, size_bytes: int) -> AsyncGenerator[bytes | Stored]:

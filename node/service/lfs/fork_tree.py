@@ -13,6 +13,7 @@ from itertools import islice
 from node.common.ports.errors import NodeError
 from node.common.ports.journal import FeedCursor, Journal
 from node.protocol.model.ids import RepoId
+from node.service.read.directory import just_before
 
 UPDATE_S = 2.0
 """How long one request may spend updating the tree.
@@ -65,11 +66,10 @@ class ForkTree:
     async def _read(self, repository: RepoId) -> None:
         """Reads a repository's parent from the journal.
         A deleted repository has no parent, but its forks remain related."""
-        just_before = f"{repository[:-1]}{chr(ord(repository[-1]) - 1)}\x7f"
         parent = ""
         skipped = False
         try:
-            for register in await self._journal.repositories(just_before, 1):
+            for register in await self._journal.repositories(just_before(repository), 1):
                 if register.repository == repository:
                     for entry in await self._journal.history(
                         repository, register.deleted_at_version, 1

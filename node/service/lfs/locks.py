@@ -25,7 +25,7 @@ from node.service.access.authorizer import Access
 from node.service.read.contents import RepositoryContents
 from node.service.read.paths import file_at
 from node.service.read.reads import Consistency, Reads
-from node.service.write.request import WriteRequest
+from node.service.write.request import WriteRequest, new_header
 from node.service.write.writes import Writes
 
 SPELLINGS_MAX = 8
@@ -104,9 +104,7 @@ class LockService:
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         admit = partial(self._admit, by, Right.WRITE if own else Right.ADMIN, name)
         await admit()
-        txn = self._env.entropy.txn_id()
-        at_ms = self._env.clock.wall_ms()
-        request = Request(txn, who.name, self._env.config.me, at_ms, lfs=LfsUpdate(unlocks=lock))
+        request = Request(*new_header(self._env, who.name), lfs=LfsUpdate(unlocks=lock))
         return await self._writes.submit(WriteRequest(ChangeKind.LOCK, name, request, admit))
 
     def holder_of(self, lock: Lock) -> str:

@@ -22,7 +22,7 @@ from node.cluster.replica.parts import Environment, Storage
 from node.cluster.replica.transfer.file_quorum import NoQuorum
 from node.cluster.replica.transfer.relay import Relays
 from node.common.ports.errors import FileRefused
-from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import LargeFile, LfsUpdate
@@ -30,7 +30,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.records.access.rules import Credential, Right
 from node.service.access.authorizer import Access
-from node.service.write.request import WriteRequest
+from node.service.write.request import WriteRequest, aborted, new_header
 from node.service.write.writes import Writes
 
 SMALL_BYTES_MAX = 128 * 1024
@@ -119,10 +119,9 @@ class SmallUploads:
             try:
                 await self._relays.small_on_quorum(register, files, txn)
             except NoQuorum as error:
-                quorum = env.config.write_quorum
-                return Outcome(OutcomeKind.ABORTED, txn, quorum, reason=error.sentence, sent=False)
+                return aborted(env, txn, error.sentence)
             update = LfsUpdate(adds=tuple(files))
-            request = Request(txn, key.actor, env.config.me, env.clock.wall_ms(), lfs=update)
+            request = Request(*new_header(env, key.actor, txn), lfs=update)
             return await self._writes.submit(
                 WriteRequest(ChangeKind.UPLOAD, name, request, admit, after=key.deleted_at_version)
             )

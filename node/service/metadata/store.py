@@ -44,7 +44,7 @@ from node.service.routing import Elsewhere
 from node.service.write.command import Command
 from node.service.write.quotas import QuotaService
 from node.service.write.races import Races
-from node.service.write.request import WriteRequest
+from node.service.write.request import WriteRequest, aborted, new_header
 from node.service.write.writes import Writes
 
 BATCH_MAX = 64
@@ -335,18 +335,12 @@ class MetadataStore:
         txn = txn or self._env.entropy.txn_id()
         inline_bytes = 0
         actor = (await admit()).name
-        me = self._env.config.me
-        marked = register.marked
-        dropped = register.dropped
         request = Request(
-            txn,
-            actor,
-            me,
-            self._env.clock.wall_ms(),
+            *new_header(self._env, actor, txn),
             updates,
             packs=(pack,),
-            marked=marked,
-            dropped=dropped,
+            marked=register.marked,
+            dropped=register.dropped,
             note=note or UNSET,
         )
         if size_of(pack) <= INLINE_PACK_BYTES_MAX:
@@ -357,13 +351,7 @@ class MetadataStore:
         if not carried([content]):
             problem = await self._distributor.on_peers(register, (pack,), lambda line: None)
             if problem:
-                return Outcome(
-                    OutcomeKind.ABORTED,
-                    txn,
-                    self._env.config.write_quorum,
-                    reason=problem,
-                    sent=False,
-                )
+                return aborted(self._env, txn, problem)
         after = register.deleted_at_version
         return await self._writes.submit(
             WriteRequest(

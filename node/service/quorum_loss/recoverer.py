@@ -53,7 +53,7 @@ from node.service.quorum_loss.successor import Successors
 from node.service.quorum_loss.survey import Survey, recover_command
 from node.service.read.reads import Consistency, Reads
 from node.service.records.writer import RecordWriter
-from node.service.write.request import WriteRequest, always
+from node.service.write.request import WriteRequest, always, new_header
 from node.service.write.writes import Writes
 
 REFS_SHOWN = 20
@@ -72,9 +72,9 @@ class _Job:
     listing: Listing
     source: Register
     """The copy to keep. If no copy is left, this is an empty register with ``exists=False``."""
-    missing: frozenset[LargeFile]
     report: RecoveryReport
     """The initial report, which describes a recovery that keeps no data."""
+    missing: frozenset[LargeFile] = frozenset()
 
 
 class RecoveryService:
@@ -139,15 +139,7 @@ class RecoveryService:
             )
         if listing.state not in ("live", "trash", "outpost"):
             nothing = Register(repository, listing.voters)
-            job = _Job(
-                actor=actor,
-                accept_loss=accept_loss,
-                stored=stored,
-                listing=listing,
-                source=nothing,
-                missing=frozenset(),
-                report=_empty_report(stored),
-            )
+            job = _Job(actor, accept_loss, stored, listing, nothing, _empty_report(stored))
             return await self._give_up(job)
 
         if stored.has_majority and stored.source is None:
@@ -235,13 +227,7 @@ class RecoveryService:
         if accept_loss and not self._survey.successors(stored.id):
             # Webhooks ignore this label.
             label = Label(self._catalog.version, Event("erased", listing.name, listing.name).text)
-            request = Request(
-                self._env.entropy.txn_id(),
-                actor,
-                self._env.config.me,
-                self._env.clock.wall_ms(),
-                label=label,
-            )
+            request = Request(*new_header(self._env, actor), label=label)
             outcome = await self._writes.submit(
                 WriteRequest(ChangeKind.LABEL, name, request, always)
             )
@@ -284,17 +270,11 @@ class RecoveryService:
         """Builds the job.
         Refuses unless this node has the best copy of ``successor`` (if given) or of ``stored``."""
         holder = successor or stored
+        nothing = Register(stored.id, VoterSet(stored.voters))
         report = _empty_report(stored)
+        job = _Job(actor, accept_loss, stored, listing, nothing, report)
         if holder.source is None or (successor and successor.has_majority):
-            return _Job(
-                actor=actor,
-                accept_loss=accept_loss,
-                stored=stored,
-                listing=listing,
-                source=Register(stored.id, VoterSet(stored.voters)),
-                missing=frozenset(),
-                report=report,
-            )
+            return job
         own = next((each for each in holder.copies if each.node == self._env.config.me), None)
         if own and own.set_aside:
             raise RecoveryRefused(
@@ -315,15 +295,7 @@ class RecoveryService:
         requests = doubt.requests if doubt else ()
         in_doubt = tuple(update.ref for request in requests for update in request.updates)
         report = replace(report, refs_in_doubt=in_doubt[:REFS_SHOWN], missing_files=len(missing))
-        return _Job(
-            actor=actor,
-            accept_loss=accept_loss,
-            stored=stored,
-            listing=listing,
-            source=source,
-            missing=frozenset(missing),
-            report=report,
-        )
+        return replace(job, source=source, missing=frozenset(missing), report=report)
 
     # ------------------------------------------------------------ the three outcomes
 

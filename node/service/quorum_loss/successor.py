@@ -7,6 +7,7 @@ like a fork. Its state then becomes ``recovering``, and the rebalancer adds the 
 """
 
 from collections.abc import Collection
+from itertools import batched
 from typing import Any
 
 from msgspec.structs import replace
@@ -30,7 +31,7 @@ from node.records.catalog.repository_edits import Tags, listed
 from node.service.quorum_loss.reports import RecoveryRefused
 from node.service.records.writer import RecordWriter
 from node.service.repositories.fork import portions
-from node.service.write.request import WriteRequest, always
+from node.service.write.request import WriteRequest, always, new_header
 from node.service.write.writes import Writes
 
 
@@ -100,11 +101,7 @@ class Successors:
         An outpost detects the recovery because its receipt ref is missing."""
 
         async def submit(kind: ChangeKind, **parts: Any) -> None:
-            txn = self._env.entropy.txn_id()
-            at_ms = self._env.clock.wall_ms()
-            request = Request(
-                txn, actor, self._env.config.me, at_ms, parent=old.repository, **parts
-            )
+            request = Request(*new_header(self._env, actor), parent=old.repository, **parts)
             outcome = await self._writes.submit(
                 WriteRequest(kind, RepositoryName.parse(new_id), request, always, atomic=True)
             )
@@ -127,8 +124,7 @@ class Successors:
             for name, each in old.files.items()
             if name not in new.files and each.file not in missing
         ]
-        for first in range(0, len(files), FILES_PER_REQUEST_MAX):
-            batch = tuple(files[first : first + FILES_PER_REQUEST_MAX])
+        for batch in batched(files, FILES_PER_REQUEST_MAX, strict=False):
             await submit(ChangeKind.UPLOAD, lfs=LfsUpdate(adds=batch))
         wanted = (*visible(for_copy(old).refs), *filter(is_metadata, old.refs))
         refs = sorted(

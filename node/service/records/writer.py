@@ -26,7 +26,7 @@ from node.service.write.built_packs import pack_of
 from node.service.write.command import Command, PushRequest
 from node.service.write.push import Pushes, as_stream
 from node.service.write.pusher import RecordPusher
-from node.service.write.request import Admit, WriteRequest, always
+from node.service.write.request import Admit, WriteRequest, always, new_header
 from node.service.write.unused_key import UnusedKey
 from node.service.write.writes import Writes
 
@@ -105,10 +105,7 @@ class RecordWriter:
             await self._storage.store.stage_inline(packs, own=True)
             updates = tuple(RefUpdate(RefName(each.ref), each.old, each.new) for each in commands)
             request = Request(
-                self._env.entropy.txn_id(),
-                actor,
-                self._env.config.me,
-                self._env.clock.wall_ms(),
+                *new_header(self._env, actor),
                 updates,
                 packs=tuple(pack for pack, _ in packs),
                 key=key,

@@ -15,6 +15,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
+from itertools import batched
 from typing import Any
 
 from node.cluster.housekeeping.fork_cleanup import forked_roots
@@ -62,7 +63,7 @@ from node.service.repositories.names import NameService
 from node.service.routing import require_local
 from node.service.write.protection import require_lift
 from node.service.write.quotas import QuotaService, stored_bytes
-from node.service.write.request import WriteRequest
+from node.service.write.request import WriteRequest, aborted, new_header
 from node.service.write.writes import Writes
 
 TRIES = 3
@@ -322,11 +323,8 @@ class _Filling:
         fork = self._fork
         last = None
         files = [each.file for name, each in parent.files.items() if name not in fork.files]
-        for first in range(0, len(files), FILES_PER_REQUEST_MAX):
-            last = await self._submit(
-                ChangeKind.UPLOAD,
-                lfs=LfsUpdate(adds=tuple(files[first : first + FILES_PER_REQUEST_MAX])),
-            )
+        for batch in batched(files, FILES_PER_REQUEST_MAX, strict=False):
+            last = await self._submit(ChangeKind.UPLOAD, lfs=LfsUpdate(adds=batch))
         if any(each.file.upload for each in parent.files.values()):
             await self._check_bucket()
         wanted = (
@@ -378,10 +376,8 @@ class _Filling:
     async def _submit(self, kind: ChangeKind, **parts: Any) -> Outcome:
         fork = self._fork
         actor = (await self._admit()).name
-        txn = self._env.entropy.txn_id()
-        at_ms = self._env.clock.wall_ms()
         parts |= {"marked": fork.marked, "dropped": fork.dropped, "parent": self._parent.repository}
-        request = Request(txn, actor, self._env.config.me, at_ms, **parts)
+        request = Request(*new_header(self._env, actor), **parts)
         outcome = await self._forks.writes.submit(
             WriteRequest(
                 kind,
@@ -398,15 +394,7 @@ class _Filling:
         return outcome
 
     def _fail(self, reason: str) -> None:
-        raise _NotCommitted(
-            Outcome(
-                OutcomeKind.ABORTED,
-                self._env.entropy.txn_id(),
-                self._env.config.write_quorum,
-                reason=reason,
-                sent=False,
-            )
-        )
+        raise _NotCommitted(aborted(self._env, self._env.entropy.txn_id(), reason))
 
 
 def portions(refs: Sequence[RefName]) -> Iterator[Sequence[RefName]]:

@@ -41,7 +41,7 @@ from node.records.catalog.repositories import Action, Event, Listing, Transition
 from node.records.catalog.repository_edits import DAY_MS, Tags, Unfinished
 from node.service.read.reads import Reads
 from node.service.records.writer import TRIES, RecordWriter
-from node.service.write.request import Admit, WriteRequest, always
+from node.service.write.request import Admit, WriteRequest, always, new_header
 from node.service.write.unused_key import UnusedKey
 from node.service.write.writes import Writes
 
@@ -221,7 +221,7 @@ class Transitions:
             return None
         label = Label(self._catalog.version, Event(step.action, listing.name, step.previous).text)
         key = None if step.action == "erased" else step.key
-        request = replace(self._request(step), label=label, key=key)
+        request = Request(*new_header(self._env, step.by), label=label, key=key)
         return await self._submit(ChangeKind.LABEL, repository, request, list_version=step.version)
 
     async def _clear(self, repository: RepoId, step: Transition) -> None:
@@ -247,17 +247,9 @@ class Transitions:
         await self._catalog.refresh()
         if not found.exists or self._catalog.get(repository) != listing:
             return None
+        request = Request(*new_header(self._env, step.by), key=step.key)
         return await self._submit(
-            ChangeKind.DELETE, repository, self._request(step), after=found.deleted_at_version
-        )
-
-    def _request(self, step: Transition) -> Request:
-        return Request(
-            self._env.entropy.txn_id(),
-            step.by,
-            self._env.config.me,
-            self._env.clock.wall_ms(),
-            key=step.key,
+            ChangeKind.DELETE, repository, request, after=found.deleted_at_version
         )
 
     async def _submit(

@@ -70,7 +70,7 @@ from node.service.write.lfs_pointers import (
 from node.service.write.locked_files import LockedFiles, may_change_files
 from node.service.write.pusher import Pusher
 from node.service.write.quotas import QuotaService
-from node.service.write.request import WriteRequest
+from node.service.write.request import WriteRequest, aborted, new_header
 from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Writes
 
@@ -391,7 +391,7 @@ class Pushes:
         except Busy:
             raise
         except NodeError as error:
-            return self._aborted(push, error.sentence)
+            return aborted(self._env, push.txn, error.sentence)
         push.watch.enter("queue", self._env.clock.now())
         return refused or write
 
@@ -473,10 +473,7 @@ class Pushes:
 
     def _write_request(self, push: _Push, quarantine: Quarantine) -> WriteRequest:
         request = Request(
-            push.txn,
-            push.pusher.actor,
-            self._env.config.me,
-            self._env.clock.wall_ms(),
+            *new_header(self._env, push.pusher.actor, push.txn),
             tuple(push.updates),
             packs=quarantine.packs,
             key=push.request.key,
@@ -530,7 +527,7 @@ class Pushes:
             async with write.wait.interruptible("other nodes to copy its pack"):
                 problem = await self._distributor.on_peers(register, large, progress)
             if problem:
-                return self._aborted(push, problem)
+                return aborted(self._env, push.txn, problem)
         return None
 
     async def _submit(self, push: _Push, write: WriteRequest) -> Outcome:
@@ -539,12 +536,7 @@ class Pushes:
         except Busy, AccessRefused, PackRefused:
             raise
         except NodeError as error:
-            return self._aborted(push, error.sentence)
-
-    def _aborted(self, push: _Push, reason: str) -> Outcome:
-        return Outcome(
-            OutcomeKind.ABORTED, push.txn, self._env.config.write_quorum, reason=reason, sent=False
-        )
+            return aborted(self._env, push.txn, error.sentence)
 
 
 class _Arriving(AsyncIterator[bytes]):

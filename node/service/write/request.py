@@ -4,10 +4,11 @@ may be committed."""
 from collections.abc import Awaitable, Callable
 from dataclasses import KW_ONLY, dataclass, field
 
+from node.cluster.replica.parts import Environment
 from node.cluster.replica.transactions.times import Stopwatch
-from node.protocol.consensus.outcome import Outcome
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
-from node.protocol.model.ids import Oid, RefName, TxnId
+from node.protocol.model.ids import NodeId, Oid, RefName, TxnId
 from node.protocol.model.judged_locks import JudgedLocks
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
@@ -59,3 +60,15 @@ class WriteRequest:
 async def always() -> None:
     """Admits every write, regardless of the repository's name or state.
     Used for the node's own writes."""
+
+
+def new_header(
+    env: Environment, actor: str, txn: TxnId | None = None
+) -> tuple[TxnId, str, NodeId, int]:
+    """Returns the first four fields of a ``Request`` that this node makes now."""
+    return txn or env.entropy.txn_id(), actor, env.config.me, env.clock.wall_ms()
+
+
+def aborted(env: Environment, txn: TxnId, reason: str) -> Outcome:
+    """Returns the outcome of a write that has failed before any voter was asked."""
+    return Outcome(OutcomeKind.ABORTED, txn, env.config.write_quorum, reason=reason, sent=False)

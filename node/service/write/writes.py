@@ -51,7 +51,7 @@ from node.service.read.reads import Consistency, Reads
 from node.service.routing import require_sole_copy
 from node.service.write.queued import QueuedWrite
 from node.service.write.repeats import Repeats
-from node.service.write.request import Admit, WriteRequest, always
+from node.service.write.request import Admit, WriteRequest, aborted, always, new_header
 from node.service.write.unused_key import with_current_search
 
 SUBMISSIONS_MAX = 3
@@ -150,14 +150,10 @@ class Writes:
         if seen is None:
             return await self._submit_without_refs(ChangeKind.UPDATE, name, actor, admit, head=head)
 
-        txn = self._env.entropy.txn_id()
-        me = self._env.config.me
         tip = seen.refs[head].oid
         unmoved = (RefUpdate(head, tip, tip),)
-        at_ms = self._env.clock.wall_ms()
-        request = Request(
-            txn, actor, me, at_ms, unmoved, head=head, marked=seen.marked, dropped=seen.dropped
-        )
+        header = new_header(self._env, actor)
+        request = Request(*header, unmoved, head=head, marked=seen.marked, dropped=seen.dropped)
         write = WriteRequest(
             ChangeKind.UPDATE, name, request, admit, atomic=True, after=seen.deleted_at_version
         )
@@ -185,12 +181,8 @@ class Writes:
                 await peers.transport.renew_copies(empty=True)
             else:
                 keeps_from = await oldest_kept(self._env, self._storage.journal, peers, register)
-            at_ms = self._env.clock.wall_ms()
             request = Request(
-                txn,
-                actor,
-                self._env.config.me,
-                at_ms,
+                *new_header(self._env, actor, txn),
                 marked=register.marked,
                 keeps_from=keeps_from,
             )
@@ -203,7 +195,7 @@ class Writes:
         except Busy, AccessRefused:
             raise
         except NodeError as error:
-            return self._aborted(txn, error.sentence)
+            return aborted(self._env, txn, error.sentence)
 
     async def create_internal(
         self,
@@ -238,10 +230,7 @@ class Writes:
                     return done
 
             request = Request(
-                self._env.entropy.txn_id(),
-                actor,
-                self._env.config.me,
-                self._env.clock.wall_ms(),
+                *new_header(self._env, actor),
                 head=head,
                 key=key,
                 parent=parent,
@@ -260,11 +249,7 @@ class Writes:
         except Busy, AccessRefused:
             raise
         except NodeError as error:
-            return self._aborted(self._env.entropy.txn_id(), error.sentence)
-
-    def _aborted(self, txn: TxnId, reason: str) -> Outcome:
-        quorum = self._env.config.write_quorum
-        return Outcome(OutcomeKind.ABORTED, txn, quorum, reason=reason, sent=False)
+            return aborted(self._env, self._env.entropy.txn_id(), error.sentence)
 
     async def catch_up(self, name: RepositoryName) -> None:
         """Brings this node's history up to date, if it is a voter. Raises ``ReadUnavailable``."""
@@ -576,7 +561,7 @@ class Writes:
             return Outcome(OutcomeKind.ABORTED, txn, reason=reason, sent=False)
         problem = self._disk.refuses(repository, write.kind)
         if problem:
-            return self._aborted(txn, problem)
+            return aborted(self._env, txn, problem)
         return None
 
     async def _admit(self, write: WriteRequest) -> int | None:
