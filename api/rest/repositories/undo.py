@@ -30,7 +30,7 @@ from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.object_format import OID_PATTERN, from_spelling
 from node.service.read.reads import Consistency
-from node.service.write.undo import NotRestored, ReflogEntry, reflog, restore_ref
+from node.service.write.undo import NotRestored, ReflogEntry, reflog, restore_refs
 
 RefFilter = Annotated[
     str,
@@ -99,7 +99,7 @@ class UndoRoutes(ServiceRoutes):
 
         txn = take_txn(request.scope)
         try:
-            outcome = await restore_ref(self._service.pushes, name, update, by(request), txn)
+            outcome = await restore_refs(self._service.pushes, name, [update], by(request), txn)
         except NotRestored as error:
             raise problem("ref-not-restored", f"{update.ref}: {error}.") from error
 

@@ -45,7 +45,7 @@ from node.records.pulls.stale import fingerprint
 from node.service.pulls.merging import MergeOptions
 from node.service.pulls.reads import Judged, tip_of
 from node.service.pulls.requests import Changes
-from node.service.write.undo import NotRestored, restore_ref
+from node.service.write.undo import NotRestored, restore_refs
 
 _TOO_LONG = Unmet(
     Requirement.METHOD,
@@ -327,7 +327,7 @@ async def restore_branch(req: PageRequest, form: PullForm) -> Response:
         update = RefUpdate(pull.head_ref, ZERO_OID, pull.head_oid)
         txn = take_txn(req.request.scope)
         try:
-            check(req, await restore_ref(req.service.pushes, req.name, update, req.by, txn))
+            check(req, await restore_refs(req.service.pushes, req.name, [update], req.by, txn))
         except NotRestored as error:
             raise NotDone(f"The branch {pull.head} was not restored: {error}.", 409) from error
     return back(req)

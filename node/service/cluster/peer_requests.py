@@ -109,8 +109,10 @@ class PeerService:
                 return await self.borrowed.report(files, RepoId(lender))
             case FileQuery(files):
                 return await self.transfers.files.report(files)
-            case Locate() | Latest():
-                return await self.directory.answer(message)
+            case Locate():
+                return await self.directory.locations(message)
+            case Latest():
+                return await self.directory.latest_page(message)
             case PullQuery():
                 return await self.open_pulls.report(message)
             case Transaction(txn):

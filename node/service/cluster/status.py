@@ -1,6 +1,6 @@
 """This node's status: for /health and ``gitquorum status``."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Literal
 
 from node.cluster.membership.membership import Membership
@@ -112,23 +112,13 @@ class NodeState:
 
 @dataclass(frozen=True, slots=True)
 class DataStatus:
-    """Reports whether the data on this node is intact and complete."""
+    """The components that know whether the data on this node is intact and complete."""
 
     disk: Disk
     scrub: Scrub
     backfill: Backfill
     reconciler: LfsReconciler
     bucket: Bucket | None
-
-    def added_to(self, state: NodeState) -> NodeState:
-        return replace(
-            state,
-            failed=bool(self.disk.failed),
-            last_repair=self.scrub.last_repair,
-            history_whole=self.backfill.complete,
-            lfs_missing=self.reconciler.missing,
-            lfs_store_problem=self.bucket.problem if self.bucket else "",
-        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,7 +148,7 @@ class NodeStatus:
         progress = self.activity.transfers.progress
         write_ready = self.readiness.ready("write")
         now = self.env.clock.bounds()
-        state = NodeState(
+        return NodeState(
             node=config.me,
             cluster=config.cluster,
             incarnation=identity.incarnation,
@@ -206,5 +196,9 @@ class NodeStatus:
             being_removed=self.readiness.is_being_removed,
             uncounted_by=self.readiness.arrival.awaited,
             ignored_settings=self.ignored_settings.current(),
+            failed=bool(self.data.disk.failed),
+            last_repair=self.data.scrub.last_repair,
+            history_whole=self.data.backfill.complete,
+            lfs_missing=self.data.reconciler.missing,
+            lfs_store_problem=self.data.bucket.problem if self.data.bucket else "",
         )
-        return self.data.added_to(state)

@@ -217,11 +217,6 @@ class Directory:
 
     # ------------------------------------------------------------ for peers
 
-    async def answer(self, question: Locate | Latest) -> Locations | LatestPage:
-        if isinstance(question, Locate):
-            return await self.locations(question)
-        return await self.latest_page(question)
-
     async def latest_page(self, question: Latest) -> LatestPage:
         self._replicas.check()
         rows = await self._storage.journal.latest(question.before, question.limit)

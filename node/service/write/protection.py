@@ -24,7 +24,6 @@ from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import TEMPORARY_PREFIXES, RepositoryName
 from node.protocol.model.outpost_refs import conflict_ref, is_kept
 from node.protocol.model.reasons import Reason
-from node.protocol.model.register import Register
 from node.records.access.protection.protect import (
     Inherited,
     RequiredStatus,
@@ -195,33 +194,13 @@ class Protector:
             # Skip the hook: if it forbade deleting these refs, an import or restore could never
             # finish.
             return judged
-        if self._program and runs_program:
-            reason = await self._by_program(
-                name=name,
-                who=who,
-                say=say,
-                updates=left,
-                quarantine=quarantine,
-                revalidation=revalidation,
-                options=options,
+        if runs_program:
+            reason = await self.program_refusal(
+                name, who, say, left, quarantine, revalidation, options
             )
             if reason:
                 judged.refusals.update({update.ref: reason for update in left})
         return judged
-
-    async def program_refusal(
-        self,
-        name: RepositoryName,
-        who: Who,
-        say: Callable[[str], None],
-        update: RefUpdate,
-        quarantine: Quarantine,
-        revalidation: Revalidation,
-    ) -> str:
-        """Runs only the hook, if there is one. Returns why it refuses, or an empty string."""
-        if not self._program:
-            return ""
-        return await self._by_program(name, who, say, [update], quarantine, revalidation, ())
 
     async def admit_head(self, name: RepositoryName, by: Credential) -> Who:
         """Raises ``AccessRefused`` unless the client may choose the default branch."""
@@ -380,7 +359,7 @@ class Protector:
         unmet = await self._statuses.unmet(home, required)
         return unmet | {update.ref: _TOO_MANY for update in updates[REWINDS_MAX:]}
 
-    async def _by_program(
+    async def program_refusal(
         self,
         name: RepositoryName,
         who: Who,
@@ -388,14 +367,16 @@ class Protector:
         updates: Sequence[RefUpdate],
         quarantine: Quarantine,
         revalidation: Revalidation,
-        options: Sequence[bytes],
+        options: Sequence[bytes] = (),
     ) -> str:
+        """Runs only the hook, if there is one. Returns why it refuses, or an empty string."""
+        if not self._program:
+            return ""
         # The program may base its decision on any ref.
         await revalidation.confirm()
         if not await self._here(name):
             return Reason.REPOSITORY_ABSENT.sentence()
 
-        assert self._program is not None
         replica = await self._replicas.get(name.key)
         # The program reads refs from disk, so they must be written first (F2).
         await replica.write_out()

@@ -105,16 +105,6 @@ def _entries_of(change: Change, ref: str) -> Iterator[ReflogEntry]:
                 yield ReflogEntry(change.base.version + 1, request, update)
 
 
-async def restore_ref(
-    pushes: ClientPushes,
-    name: RepositoryName,
-    update: RefUpdate,
-    by: Credential,
-    txn: TxnId | None = None,
-) -> Outcome:
-    return await restore_refs(pushes, name, [update], by, txn)
-
-
 async def restore_refs(
     pushes: ClientPushes,
     name: RepositoryName,

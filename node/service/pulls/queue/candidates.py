@@ -194,7 +194,7 @@ class _CandidatePusher(Pusher):
     ) -> ProtectionVerdict:
         output = HookOutput()
         reason = await self._protector.program_refusal(
-            self._name, self._giver, output.add, self._landing, quarantine, revalidation
+            self._name, self._giver, output.add, [self._landing], quarantine, revalidation
         )
         refusals = {each.ref: output.after(reason) for each in updates} if reason else {}
         return ProtectionVerdict(refusals, None, None)

@@ -8,7 +8,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.records.access.rules import Credential
-from node.service.write.undo import NotRestored, restore_ref
+from node.service.write.undo import NotRestored, restore_refs
 from tests.support.in_process.garbage import SOON, TOPIC, held_up, mark, names, swept, with_garbage
 from tests.support.in_process.runtime import A, InProcessCluster
 from tests.support.values.git import NAME
@@ -22,8 +22,11 @@ async def test_a_branch_that_is_restored_during_a_sweep_keeps_its_objects(tmp_pa
         main, gone = await with_garbage(cluster)
         await mark(cluster)
         await reached.wait()
-        outcome = await restore_ref(
-            cluster[A].service.pushes, NAME, RefUpdate(TOPIC, ZERO_OID, gone[-1].oid), Credential()
+        outcome = await restore_refs(
+            cluster[A].service.pushes,
+            NAME,
+            [RefUpdate(TOPIC, ZERO_OID, gone[-1].oid)],
+            Credential(),
         )
         assert outcome.kind is OutcomeKind.COMMITTED
         resume.set()
@@ -36,9 +39,9 @@ async def test_restoring_a_swept_branch_is_refused(tmp_path):
         await mark(cluster)
         await swept(cluster)
         with pytest.raises(NotRestored, match="garbage collection"):
-            await restore_ref(
+            await restore_refs(
                 cluster[A].service.pushes,
                 NAME,
-                RefUpdate(TOPIC, ZERO_OID, gone[-1].oid),
+                [RefUpdate(TOPIC, ZERO_OID, gone[-1].oid)],
                 Credential(),
             )
