@@ -8,6 +8,7 @@ soon as the colleague, or a mail scanner, pressed the button.
 import secrets
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import NamedTuple
 
 import structlog
@@ -61,14 +62,14 @@ class Subscription(NamedTuple):
     pull_key: str
 
 
+@dataclass(frozen=True, slots=True)
 class MailChoices:
     """Every change raises like ``AccessEdits.edit``, and returns ``None`` if it is not needed."""
 
-    def __init__(self, config: Config, access: Access, edits: AccessEdits, mailer: Mailer) -> None:
-        self._config = config
-        self._access = access
-        self._edits = edits
-        self._mailer = mailer
+    config: Config
+    access: Access
+    edits: AccessEdits
+    mailer: Mailer
 
     async def ask(self, by: Credential, email: str) -> Outcome | None:
         """Sends a link to the address, once the request is committed, and so counts toward the rate
@@ -78,12 +79,12 @@ class MailChoices:
             check_address(email)
         except ValueError as error:
             raise RecordRefused(str(error)) from error
-        obstacle = self._mailer.obstacle()
+        obstacle = self.mailer.obstacle()
         if obstacle:
             raise MailNotSent(obstacle)
 
         secret = secrets.token_urlsafe()
-        now_s = self._access.time.best_ms // 1000
+        now_s = self.access.time.best_ms // 1000
         outcome = await self._change(
             by, account, lambda user: mail_edits.asking(user, email, secret, now_s)
         )
@@ -92,10 +93,10 @@ class MailChoices:
         return outcome
 
     async def _send_link(self, by: Credential, account: OwnerId, email: str, secret: str) -> None:
-        site = self._config.client_url  # never the request's Host, which the client chooses
+        site = self.config.client_url  # never the request's Host, which the client chooses
         link = f"{site}{CONFIRM_PATH}?token={secret}"
         text = _CONFIRMATION.format(account=account, site=site, link=link)
-        reception = await self._mailer.send_for_client(
+        reception = await self.mailer.send_for_client(
             Mail(to=email, subject=f"Confirm the address of {account}", text=text)
         )
         if reception.ok:
@@ -119,7 +120,7 @@ class MailChoices:
         """Returns what a link confirms for this account.
         Raises ``RecordRefused``, and ``AccessRefused`` if the clocks cannot decide."""
         asked = user and mail_edits.confirmation_by(user, secret)
-        time = self._access.time
+        time = self.access.time
         if not asked or time.passed(1000 * asked.ends_s):
             raise RecordRefused(
                 "this link is for another account, or it has expired, or was used or replaced"
@@ -142,24 +143,24 @@ class MailChoices:
 
     def has_muted(self, who: Who, pull: Pull) -> bool | None:
         """Returns ``None`` if the client gets no mail anyway, or may not choose."""
-        state = self._access.state
-        gets_mail = self._mailer.is_configured and address_for(state, who.holder)
+        state = self.access.state
+        gets_mail = self.mailer.is_configured and address_for(state, who.holder)
         if not gets_mail or who.may < Right.ADMIN:
             return None
         return muting.has_muted(state, who.holder, pull)
 
     def is_signed(self, token: str) -> bool:
         """Whether a node has made this token of an unsubscribe link, and it has not expired."""
-        return self._access.unseal(UNSUBSCRIBE, token) is not None
+        return self.access.unseal(UNSUBSCRIBE, token) is not None
 
     def subscription(self, token: str) -> Subscription | None:
         """Reads the token of an unsubscribe link. Returns ``None`` if it is forged or has expired,
         or if the account no longer has the address to which it was sent."""
-        words = self._access.unseal(UNSUBSCRIBE, token)
+        words = self.access.unseal(UNSUBSCRIBE, token)
         if words is None:
             return None
         name, digest, pull_key = words
-        state = self._access.state
+        state = self.access.state
         account = OwnerId(state.present_owner(name))
         user = state.user(account)
         if user is None or not user.email or digest_of(user.email) != digest:
@@ -175,16 +176,16 @@ class MailChoices:
             return {} if user.mail_off else {"mail_off": True}
 
         # All links share one queue of edits, which the repeats of one link must not fill.
-        await self._access.require_fresh()
-        user = self._access.state.user(of.account)
+        await self.access.require_fresh()
+        user = self.access.state.user(of.account)
         if user and not stopped(user):
             return None
         return await self._change(_BY_LINK, of.account, stopped)
 
     async def _account(self, by: Credential) -> OwnerId:
         """A limited token may neither redirect nor silence its account's mail."""
-        who = await self._access.require(by, Right.ADMIN, SELF)
-        if self._access.state.user(who.holder) is None:
+        who = await self.access.require(by, Right.ADMIN, SELF)
+        if self.access.state.user(who.holder) is None:
             raise RecordRefused("only an account gets mail: sign in with one")
         return OwnerId(who.holder)
 
@@ -197,6 +198,6 @@ class MailChoices:
                 raise RecordRefused(f"{account} has just been renamed or removed: try again")
             return {account: patch_of(user)}
 
-        return await self._edits.change(
+        return await self.edits.change(
             by, {account: Right.ADMIN}, lambda access, _: edited(access, patch(access))
         )

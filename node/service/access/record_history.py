@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import NamedTuple
 
@@ -38,22 +39,20 @@ class RecordLost(Exception):
     """A version of a record is missing."""
 
 
+@dataclass(frozen=True, slots=True)
 class RecordHistory:
     """Methods raise ``NodeError``. ``client`` is the key for fair queueing."""
 
-    def __init__(
-        self, history: HistoryReader, replicas: Replicas, old_records: OldRecords, client: str
-    ) -> None:
-        self._history = history
-        self._replicas = replicas
-        self._old_records = old_records
-        self._client = client
+    history: HistoryReader
+    replicas: Replicas
+    old_records: OldRecords
+    client: str
 
     async def register(self) -> Register:
-        return (await self._replicas.get(ACCESS_REPOSITORY.key)).applied_register
+        return (await self.replicas.get(ACCESS_REPOSITORY.key)).applied_register
 
     async def version_at(self, register: Register, at_ms: int) -> int:
-        return await self._history.version_before(register, at_ms + 1)
+        return await self.history.version_before(register, at_ms + 1)
 
     async def edits(
         self, register: Register, tag: RefName, since: int
@@ -81,7 +80,7 @@ class RecordHistory:
     async def _requests(
         self, register: Register, versions: range
     ) -> AsyncGenerator[tuple[int, Request]]:
-        async with aclosing(self._history.forward(register, versions)) as entries:
+        async with aclosing(self.history.forward(register, versions)) as entries:
             async for entry in entries:
                 for request in entry.change.requests:
                     yield entry.change.position.version, request
@@ -93,8 +92,8 @@ class RecordHistory:
         if oid == ZERO_OID:
             return None
         wanted = {oid, *(each for entries in touched.values() for each in entries.values())}
-        blobs = await self._old_records.blobs(
-            register, dict.fromkeys(wanted, version), client=self._client
+        blobs = await self.old_records.blobs(
+            register, dict.fromkeys(wanted, version), client=self.client
         )
         if wanted - blobs.keys():
             raise RecordLost

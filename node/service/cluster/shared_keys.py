@@ -2,6 +2,7 @@
 (``crypto/key_exchange.py``)."""
 
 import asyncio
+from dataclasses import dataclass
 
 import msgspec
 import structlog
@@ -19,45 +20,41 @@ from node.protocol.model.ids import NodeId
 log = structlog.get_logger()
 
 
+@dataclass(frozen=True, slots=True)
 class SharedKeyService:
     """Answers key requests from members.
     Before each answer, it refreshes the node list from a majority."""
 
-    def __init__(
-        self, config: Config, nodes: Nodes, signer: Signer, keeper: NodeListKeeper
-    ) -> None:
-        self._config = config
-        self._nodes = nodes
-        self._signer = signer
-        self._keeper = keeper
+    config: Config
+    nodes: Nodes
+    signer: Signer
+    keeper: NodeListKeeper
 
     async def exchange(self, request: KeyRequest) -> bytes:
         """Returns a sealed ``KeyAnswer``.
         Raises ``KeyRefused``, or ``NodeError`` if no majority is reachable."""
         self._check(request)  # refuse a non-member here, before any peer is contacted
-        await self._keeper.refresh()
+        await self.keeper.refresh()
         self._check(request)  # the refreshed node list may show that the sender was removed
         members = {
-            str(node): Address(url, self._nodes.records[node].public_keys)
-            for node, url in self._nodes.urls.items()
+            str(node): Address(url, self.nodes.records[node].public_keys)
+            for node, url in self.nodes.urls.items()
         }
         answer = await asyncio.to_thread(self._answer, request, members)
-        return answer.seal(request, self._signer.sign)
+        return answer.seal(request, self.signer.sign)
 
     def _check(self, request: KeyRequest) -> None:
         sender = NodeId(request.sender)
-        if sender not in self._nodes.members or not self._signer.verify(
+        if sender not in self.nodes.members or not self.signer.verify(
             sender, request.statement, request.signature
         ):
             raise KeyRefused("the request is not signed by a member of this cluster")
-        if request.recipient != self._config.me:
-            raise KeyRefused(
-                f"the request reached {self._config.me}, but is meant for another node"
-            )
+        if request.recipient != self.config.me:
+            raise KeyRefused(f"the request reached {self.config.me}, but is meant for another node")
 
     def _answer(self, request: KeyRequest, members: dict[str, Address]) -> KeyAnswer:
-        files = KeyFiles.of(self._config)
-        private = read_private(self._config.private_key)
+        files = KeyFiles.of(self.config)
+        private = read_private(self.config.private_key)
         if request.change:
             try:
                 change = msgspec.json.decode(decrypt(request.change, private), type=KeyChange)
@@ -74,5 +71,5 @@ class SharedKeyService:
                 account=f"operator/{request.sender}",
             )
         return KeyAnswer(
-            files.read(), public_text(private), state_of(self._config.private_key), members
+            files.read(), public_text(private), state_of(self.config.private_key), members
         )

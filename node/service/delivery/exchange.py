@@ -4,6 +4,7 @@ A node asks only for the cursors of events that it is waiting for, so idle hooks
 """
 
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 
 import structlog
 
@@ -22,36 +23,29 @@ QUERY_TIMEOUT_S = 2.0
 log = structlog.get_logger()
 
 
+@dataclass(frozen=True, slots=True)
 class Exchange:
     """Asks peers for cursors and pauses, answers their queries for cursors, and applies every
     cursor that advances."""
 
-    def __init__(
-        self,
-        env: Environment,
-        peers: Peers,
-        cursors: Cursors,
-        backlogs: Backlogs,
-        pauses: Pauses,
-    ) -> None:
-        self._env = env
-        self._peers = peers
-        self._cursors = cursors
-        self._backlogs = backlogs
-        self._pauses = pauses
+    env: Environment
+    peers: Peers
+    cursors: Cursors
+    backlogs: Backlogs
+    pauses: Pauses
 
     @property
     def known_peers(self) -> frozenset[NodeId]:
         """The peers that have answered a heartbeat since this node started."""
-        return self._peers.others.intersection(self._peers.pongs)
+        return self.peers.others.intersection(self.peers.pongs)
 
     async def merge(self, cursors: Collection[HookCursor]) -> None:
-        for cursor in await self._cursors.merge(cursors):
-            self._backlogs.seen(cursor, self._env.clock.now())
+        for cursor in await self.cursors.merge(cursors):
+            self.backlogs.seen(cursor, self.env.clock.now())
 
     async def page(self, asked: HookCursors) -> HookCursorPage:
         """Returns the cursors that a peer has asked for."""
-        cursors = await self._cursors.of(
+        cursors = await self.cursors.of(
             [(hook, repository) for hook, repository, _ in asked.events or ()]
         )
         known = tuple(each for each in cursors.values() if each.seen or each.progress)
@@ -63,21 +57,21 @@ class Exchange:
         for page in replies.by_node.values():
             await self.merge(page.cursors)
             for pause in page.pauses:
-                self._pauses.merge(pause)
+                self.pauses.merge(pause)
         return replies.by_node
 
     async def ask_all(
         self, question: HookCursors, among: Collection[NodeId] | None = None
     ) -> Sequence[HookCursorPage]:
         """Asks all live peers the same question."""
-        live = self.known_peers - self._peers.silent
+        live = self.known_peers - self.peers.silent
         asked = live if among is None else live.intersection(among)
         pages = await self.ask(dict.fromkeys(asked, question))
         return list(pages.values())
 
     async def _ask(self, peer: NodeId, question: HookCursors) -> HookCursorPage | None:
         try:
-            return await self._peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
+            return await self.peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
         except TransportError as error:
             log.debug("asked for hook marks again in the next round", peer=peer, error=str(error))
             return None

@@ -4,6 +4,7 @@ The node proxies and hashes the bytes, so clients need no access to the bucket."
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing
+from dataclasses import dataclass
 
 from node.cluster.peers.nodes import Nodes
 from node.cluster.replica.parts import ClusterView, Environment, Storage
@@ -99,32 +100,30 @@ def bucket_check(bucket: Bucket) -> Periodic:
     )
 
 
+@dataclass(frozen=True, slots=True)
 class BucketUpkeep:
     """Prunes this node's bucket, if it has one."""
 
-    def __init__(
-        self, env: Environment, storage: Storage, cluster: ClusterView, bucket: Bucket | None
-    ) -> None:
-        self._env = env
-        self._storage = storage
-        self._cluster = cluster
-        self._bucket = bucket
+    env: Environment
+    storage: Storage
+    cluster: ClusterView
+    bucket: Bucket | None
 
     async def prune(self, prefix: str, *, delete: bool) -> list[LargeFile]:
         """Returns the ``unneeded`` files with this prefix.
         Raises ``ReadUnavailable``, ``BucketFailed`` or ``FileRefused``."""
-        if self._bucket is None:
+        if self.bucket is None:
             raise FileRefused(
                 "nothing to prune: this node has no lfs_store, "
                 "and large files on disk are removed automatically"
             )
         if delete:
-            await self._cluster.catalog.refresh()
-            if awaits_takeover(self._cluster.catalog.lists):
+            await self.cluster.catalog.refresh()
+            if awaits_takeover(self.cluster.catalog.lists):
                 raise FileRefused(held_back("no file is deleted"))
-        found = await unneeded(self._env, self._storage, self._cluster, self._bucket, prefix)
+        found = await unneeded(self.env, self.storage, self.cluster, self.bucket, prefix)
         for file in found if delete else ():
-            await self._bucket.delete(file)
+            await self.bucket.delete(file)
         return found
 
 

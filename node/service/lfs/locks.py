@@ -1,6 +1,7 @@
 """Serves Git LFS locks. Locks are part of a repository's replicated state, so only one of two
 concurrent requests succeeds."""
 
+from dataclasses import dataclass
 from functools import partial
 
 from node.cluster.replica.parts import Environment
@@ -32,20 +33,13 @@ SPELLINGS_MAX = 8
 """How many other spellings of one path may be locked."""
 
 
+@dataclass(frozen=True, slots=True)
 class LockService:
-    def __init__(
-        self,
-        env: Environment,
-        reads: Reads,
-        writes: Writes,
-        access: Access,
-        contents: RepositoryContents,
-    ) -> None:
-        self._env = env
-        self._reads = reads
-        self._writes = writes
-        self._access = access
-        self._contents = contents
+    env: Environment
+    reads: Reads
+    writes: Writes
+    access: Access
+    contents: RepositoryContents
 
     async def lock(
         self, name: RepositoryName, path: str, *, by: Credential, branch: str = ""
@@ -58,7 +52,7 @@ class LockService:
             outcome, lock = await self._submit_lock(name, path, by, distinct)
             if outcome.kind is not OutcomeKind.REJECTED:
                 return outcome, lock
-            register = await self._reads.read(name, Consistency.LINEARIZABLE)
+            register = await self.reads.read(name, Consistency.LINEARIZABLE)
             other = other_spelling(path, register.locks, distinct)
             if other is None or path in register.locks:
                 return outcome, register.locks.get(path)
@@ -72,19 +66,19 @@ class LockService:
     ) -> tuple[Outcome, Lock]:
         admit = partial(self._admit, by, Right.WRITE, name)
         who = await admit()
-        txn = self._env.entropy.txn_id()
-        at_ms = self._env.clock.wall_ms()
+        txn = self.env.entropy.txn_id()
+        at_ms = self.env.clock.wall_ms()
         lock = Lock(txn, path, holder_of_locks(who), at_ms)
-        request = Request(txn, who.name, self._env.config.me, at_ms, lfs=LfsUpdate(locks=lock))
+        request = Request(txn, who.name, self.env.config.me, at_ms, lfs=LfsUpdate(locks=lock))
         write = WriteRequest(ChangeKind.LOCK, name, request, admit, distinct_paths=distinct)
-        return await self._writes.submit(write), lock
+        return await self.writes.submit(write), lock
 
     async def _has_both(self, register: Register, branch: str, path: str, other: str) -> bool:
         refs = {register.head}
         if branch.startswith("refs/heads/"):
             refs.add(RefName(branch))
         for commit in {register.refs[ref].oid for ref in refs if ref in register.refs}:
-            find = partial(file_at, self._contents, register, commit)
+            find = partial(file_at, self.contents, register, commit)
             if await find(path) and await find(other):
                 return True
         return False
@@ -94,8 +88,8 @@ class LockService:
     ) -> Outcome:
         """Removes a lock. Removing another user's lock needs ``force`` and ``ADMIN``.
         Returns REJECTED if the lock is gone."""
-        who = await self._access.require(by, Right.WRITE, name.key)
-        own = owns_lock(self._access.state, who, lock.holder)
+        who = await self.access.require(by, Right.WRITE, name.key)
+        own = owns_lock(self.access.state, who, lock.holder)
         if not own and not force:
             reason = (
                 f"{self.holder_of(lock)} has locked {lock.path}: ask them, "
@@ -104,15 +98,15 @@ class LockService:
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         admit = partial(self._admit, by, Right.WRITE if own else Right.ADMIN, name)
         await admit()
-        request = Request(*new_header(self._env, who.name), lfs=LfsUpdate(unlocks=lock))
-        return await self._writes.submit(WriteRequest(ChangeKind.LOCK, name, request, admit))
+        request = Request(*new_header(self.env, who.name), lfs=LfsUpdate(unlocks=lock))
+        return await self.writes.submit(WriteRequest(ChangeKind.LOCK, name, request, admit))
 
     def holder_of(self, lock: Lock) -> str:
         """Returns the name to show for a lock's holder, whose account may have been renamed."""
-        return self._access.state.present_owner(lock.holder)
+        return self.access.state.present_owner(lock.holder)
 
     async def _admit(self, by: Credential, right: Right, name: RepositoryName) -> Who:
-        who = await self._access.require(by, right, name.key)
+        who = await self.access.require(by, right, name.key)
         if who.refs:
             reason = (
                 "locks apply to all branches, "

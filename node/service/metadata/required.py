@@ -6,6 +6,7 @@ are stored only at home, so an outpost reads them there.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import cache, partial
 
 from node.common.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent
@@ -39,21 +40,21 @@ Judge = Callable[[tuple[str, ...], str, ReportedRights | None], Listed]
 """``is_listed`` for one repository."""
 
 
+@dataclass(frozen=True, slots=True)
 class RequiredStatuses:
     """Implements ``StatusCheck`` for this node's writes."""
 
-    def __init__(self, reads: Reads, metadata: MetadataStore, access: Access) -> None:
-        self._reads = reads
-        self._metadata = metadata
-        self._access = access
+    reads: Reads
+    metadata: MetadataStore
+    access: Access
 
     async def unmet(
         self, home: RepoId, required: Mapping[RefName, StatusRequirement]
     ) -> dict[RefName, str]:
         try:
-            register = await self._reads.read(RepositoryName.parse(home), Consistency.LINEARIZABLE)
+            register = await self.reads.read(RepositoryName.parse(home), Consistency.LINEARIZABLE)
             found = await statuses.of_commits(
-                self._metadata, register, {each.commit for each in required.values()}
+                self.metadata, register, {each.commit for each in required.values()}
             )
         except RepositoryAbsent:
             raise
@@ -61,7 +62,7 @@ class RequiredStatuses:
             raise ReadUnavailable(
                 f"cannot read the required statuses ({error}): nothing was written, try again"
             ) from error
-        judge = judge_of(self._access.state, home)
+        judge = judge_of(self.access.state, home)
         return {
             ref: reason
             for ref, each in required.items()
@@ -70,7 +71,7 @@ class RequiredStatuses:
 
     async def of(self, register: Register, commit: Oid, after: int = 0) -> list[Status]:
         """Returns a commit's statuses whose IDs are above ``after``, newest first."""
-        found = (await statuses.of_commits(self._metadata, register, [commit]))[commit]
+        found = (await statuses.of_commits(self.metadata, register, [commit]))[commit]
         return [each for each in found if each.id > after]
 
     async def lacking(
@@ -80,14 +81,14 @@ class RequiredStatuses:
         if not contexts:
             return ""
         found = await self.of(register, commit, after)
-        return _lacking(contexts, found, judge_of(self._access.state, register.repository))
+        return _lacking(contexts, found, judge_of(self.access.state, register.repository))
 
     async def counted(
         self, register: Register, commit: Oid, contexts: Sequence[RequiredStatus], after: int = 0
     ) -> tuple[list[Status], list[Status]]:
         """Returns the statuses that count for these contexts, and the latest of all others."""
         found = await self.of(register, commit, after)
-        judge = judge_of(self._access.state, register.repository)
+        judge = judge_of(self.access.state, register.repository)
         wanted = {(context.casefold(), reporters) for context, reporters in contexts}
         required = [
             status

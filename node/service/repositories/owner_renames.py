@@ -48,23 +48,16 @@ class RenameProgress:
     """Why repositories could not move."""
 
 
+@dataclass(frozen=True, slots=True)
 class OwnerRenames:
     """Serves this node's requests to rename an owner.
     Only cluster admins may, since only they may choose an owner's name."""
 
-    def __init__(
-        self,
-        env: Environment,
-        catalog: Catalog,
-        access: Access,
-        writer: RecordWriter,
-        transitions: Transitions,
-    ) -> None:
-        self._env = env
-        self._catalog = catalog
-        self._access = access
-        self._writer = writer
-        self._transitions = transitions
+    env: Environment
+    catalog: Catalog
+    access: Access
+    writer: RecordWriter
+    transitions: Transitions
 
     async def rename(
         self, old: OwnerId, new: OwnerId, *, by: Credential, reuse_name: bool = False
@@ -75,20 +68,20 @@ class OwnerRenames:
         Raises:
             AccessRefused, RecordRefused, NodeError: the steps that were committed stay in effect.
         """
-        admit = partial(self._access.require, by, Right.ADMIN)
+        admit = partial(self.access.require, by, Right.ADMIN)
         actor = (await admit()).name
-        ends_at = self._env.clock.now() + WORK_S
-        if self._access.open:
+        ends_at = self.env.clock.now() + WORK_S
+        if self.access.open:
             raise RecordRefused(
                 "an open cluster has no accounts or groups: rename each repository instead"
             )
         edit = partial(self._renamed, old, new, reuse_name)
-        progress = RenameProgress(await self._writer.change(actor, edit, admit) is not None)
+        progress = RenameProgress(await self.writer.change(actor, edit, admit) is not None)
         actor = (await admit()).name  # the caller may have renamed its own account
-        for former in self._access.state.names_of(new)[1:]:
+        for former in self.access.state.names_of(new)[1:]:
             await self._replace(former, progress, actor, admit, ends_at, reuse_name)
-        await self._access.refresh()
-        progress.finished = not any(map(self._remains, self._access.state.names_of(new)[1:]))
+        await self.access.refresh()
+        progress.finished = not any(map(self._remains, self.access.state.names_of(new)[1:]))
         if not (progress.finished or progress.renamed or progress.steps):
             raise next(
                 iter(progress.problems),
@@ -99,23 +92,23 @@ class OwnerRenames:
     async def why_used(self, name: OwnerId, *, by: Credential, taker: str = "") -> str:
         """Returns why the caller must agree to give an account or a group this name, so that a page
         can ask first. Raises ``RecordRefused`` if the owner ``taker`` cannot be renamed to it."""
-        await self._access.require(by, Right.ADMIN)
-        await self._access.refresh()
-        access = self._access.state
+        await self.access.require(by, Right.ADMIN)
+        await self.access.refresh()
+        access = self.access.state
         if taker:
             self._renamed(taker, name, True, access)
         if access.record(name) is not None:
             return ""
-        return used_names.why_owner_is_used(access.lists, self._catalog.index, name)
+        return used_names.why_owner_is_used(access.lists, self.catalog.index, name)
 
     async def unfinished(self, after: str, limit: int) -> tuple[list[tuple[str, str]], str | None]:
         """Checks the next ``limit`` former names. Returns those that remain in use, each with the
         owner's present name, and where to continue. The caller checks the right to see them."""
-        await self._access.try_refresh()
-        checked = list(islice(self._access.state.names(Term.RENAMED, after=after), limit))
+        await self.access.try_refresh()
+        checked = list(islice(self.access.state.names(Term.RENAMED, after=after), limit))
         found = []
         for former in checked:
-            access = self._access.state
+            access = self.access.state
             present = access.present_owner(former)
             if isinstance(access.record(present), User | Group) and self._remains(former):
                 found.append((former, present))
@@ -124,7 +117,7 @@ class OwnerRenames:
 
     def issuers_of(self, group: str) -> list[str]:
         """Returns the issuers whose group mapping in this node's configuration has this name."""
-        return [issuer.name for issuer in self._env.config.issuers if group in issuer.filled_groups]
+        return [issuer.name for issuer in self.env.config.issuers if group in issuer.filled_groups]
 
     def _renamed(self, old: str, new: str, reuse_name: bool, access: AccessState) -> Tags:
         """Refuses a name that would bring rights: over its repositories, or for the people whom an
@@ -144,7 +137,7 @@ class OwnerRenames:
                 )
             if not reuse_name:
                 used_names.require_unused(
-                    used_names.why_owner_is_used(access.lists, self._catalog.index, new)
+                    used_names.why_owner_is_used(access.lists, self.catalog.index, new)
                 )
         return tags
 
@@ -162,7 +155,7 @@ class OwnerRenames:
 
         def has_time() -> bool:
             has_begun = progress.renamed or progress.steps or progress.problems
-            return self._env.clock.now() < ends_at or not has_begun
+            return self.env.clock.now() < ends_at or not has_begun
 
         after = ""
         while has_time():
@@ -176,7 +169,7 @@ class OwnerRenames:
             after = page[-1][0]
 
         while has_time():
-            changed = await self._writer.change(
+            changed = await self.writer.change(
                 actor, lambda now: owner_edits.mentions_replaced(now, former), admit
             )
             if not changed:
@@ -188,7 +181,7 @@ class OwnerRenames:
             if not trashed:
                 break
             edit = partial(owner_edits.trash_moved, repositories=trashed)
-            if not await self._transitions.change(actor, edit, admit):
+            if not await self.transitions.change(actor, edit, admit):
                 break
             progress.steps += 1
             progress.repositories += len(trashed)
@@ -213,7 +206,7 @@ class OwnerRenames:
                 used_names.require_unused(
                     used_names.why_used(access, str(name), actor, taker=repository)
                 )
-            step = self._transitions.step("renamed", listing, actor)
+            step = self.transitions.step("renamed", listing, actor)
             try:
                 return repository_edits.renamed(access, repository, name, step, keep_access=True)
             except repository_edits.NameTaken:
@@ -222,31 +215,31 @@ class OwnerRenames:
                 ) from None
 
         try:
-            if await self._transitions.change(actor, edit, admit):
+            if await self.transitions.change(actor, edit, admit):
                 progress.steps += 1
                 progress.repositories += 1
-            await self._transitions.finish(repository)
+            await self.transitions.finish(repository)
         except (RecordRefused, AccessRefused) as error:
             progress.problems.append(error)
         except NodeError as error:
             progress.problems.append(
-                ReadUnavailable(f"cannot move {self._catalog.name_of(repository)} yet: {error}")
+                ReadUnavailable(f"cannot move {self.catalog.name_of(repository)} yet: {error}")
             )
 
     def _remains(self, former: str) -> bool:
         return bool(
             self._live(former, "")
             or self._trashed(former)
-            or any(owner_edits.mentions(self._access.state, former))
+            or any(owner_edits.mentions(self.access.state, former))
         )
 
     def _live(self, owner: str, after: str) -> Sequence[tuple[RepoId, RepoId]]:
         """Returns the (name, ID) pairs of an owner's next repositories."""
         return [
             each
-            for each in self._catalog.names(after or f"{owner}/", AT_ONCE)
+            for each in self.catalog.names(after or f"{owner}/", AT_ONCE)
             if each[0].startswith(f"{owner}/")
         ]
 
     def _trashed(self, owner: str) -> list[RepoId]:
-        return self._catalog.index.having(Kind.TRASH_OWNER, owner, "", AT_ONCE)
+        return self.catalog.index.having(Kind.TRASH_OWNER, owner, "", AT_ONCE)

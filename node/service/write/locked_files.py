@@ -16,6 +16,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
+from dataclasses import dataclass
 from functools import cache
 
 from node.cluster.replica.history import PAGE_MAX, HistoryReader
@@ -45,16 +46,14 @@ _CHECKED = (_BRANCHES, "refs/tags/")
 _TOO_MANY = f"more than {REFS_MAX} refs in one push while files are locked, push it again"
 
 
+@dataclass(frozen=True, slots=True)
 class LockedFiles:
     """Enforces the locks of this node's repositories."""
 
-    def __init__(
-        self, store: ObjectStore, replicas: Replicas, access: Access, history: HistoryReader
-    ) -> None:
-        self._store = store
-        self._replicas = replicas
-        self._access = access
-        self._history = history
+    store: ObjectStore
+    replicas: Replicas
+    access: Access
+    history: HistoryReader
 
     async def refusals(
         self,
@@ -69,7 +68,7 @@ class LockedFiles:
     ) -> Refusals:
         """Judges the actor's updates. ``merged`` is the base of the pull request that they merge,
         and ``outpost`` is where they were pushed first. Raises ``NodeError``."""
-        home = self._access.state.lists.home_id(repository)
+        home = self.access.state.lists.home_id(repository)
         moves = [each for each in updates if may_change_files(each)]
         if not (moves and self._other_holders(actor, (await self._register(home)).locks)):
             return {}
@@ -110,12 +109,12 @@ class LockedFiles:
         ``forks`` are their merge bases. Raises ``NodeError``."""
         if not register.locks:
             return ""
-        replica = await self._replicas.get(register.repository)
+        replica = await self.replicas.get(register.repository)
 
         async def write_out() -> None:
             await replica.write_out_objects()
 
-        quarantine = await self._store.receive(
+        quarantine = await self.store.receive(
             RepositoryName.parse(register.name),
             TxnId(""),
             EMPTY_PACK,
@@ -138,7 +137,7 @@ class LockedFiles:
         outpost: RepoId | None,
     ) -> _Check | None:
         """Returns ``None`` if no other account holds a lock."""
-        home = self._access.state.lists.home_id(repository)
+        home = self.access.state.lists.home_id(repository)
         locks = (await self._register(home)).locks
         others = self._other_holders(actor, locks)
         if not others:
@@ -155,10 +154,10 @@ class LockedFiles:
         return {each for each in holders if not self.owns(actor, each)}
 
     async def _register(self, repository: RepoId) -> Register:
-        return (await self._replicas.get(repository)).register
+        return (await self.replicas.get(repository)).register
 
     def owns(self, actor: str, holder: str) -> bool:
-        return owns_lock(self._access.state, Who(actor, Right.WRITE), holder)
+        return owns_lock(self.access.state, Who(actor, Right.WRITE), holder)
 
     async def pushes_of(self, holder: str, ends: Sequence[Register]) -> list[RefUpdate]:
         """Returns the holder's recent updates of branches."""
@@ -166,7 +165,7 @@ class LockedFiles:
         updates = list[RefUpdate]()
         for register in ends:
             versions = range(register.deleted_at_version + 1, register.position.version + 1)
-            entries = self._history.backward(register, versions[-CHANGES_MAX:], PAGE_MAX)
+            entries = self.history.backward(register, versions[-CHANGES_MAX:], PAGE_MAX)
             with suppress(HistorySkipped):
                 async with aclosing(entries):
                     async for entry in entries:
@@ -176,7 +175,7 @@ class LockedFiles:
         return [each for each in updates if each.ref.startswith(_BRANCHES) and not each.deletes]
 
     def reason(self, lock: Lock) -> str:
-        holder = self._access.state.present_owner(lock.holder)
+        holder = self.access.state.present_owner(lock.holder)
         return (
             f"{holder} has locked {lock.path}: undo the change of that file, "
             "or ask them or an admin to unlock it"

@@ -24,6 +24,7 @@ from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import TEMPORARY_PREFIXES, RepositoryName
 from node.protocol.model.outpost_refs import conflict_ref, is_kept
 from node.protocol.model.reasons import Reason
+from node.protocol.model.register import Register
 from node.records.access.protection.protect import (
     Inherited,
     RequiredStatus,
