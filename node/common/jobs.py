@@ -134,6 +134,8 @@ class Periodic(Job):
         if self._prepare:
             await self._prepare()
         pause_s = self._every_s() if self._first_s is None else self._first_s
+        if self.bugs and pause_s == inf:
+            pause_s = 0.0  # the round that failed has consumed its wake-up
         while True:
             await self._pause(pause_s)
             if self._gather_s:

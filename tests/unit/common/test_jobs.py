@@ -115,6 +115,16 @@ async def test_a_job_begins_again_after_an_error_that_it_does_not_expect(error, 
 
 
 @simulated
+async def test_a_bug_does_not_lose_the_wake_up_of_a_job_without_an_interval():
+    work = Work(KeyError())
+    job = Periodic("test", work)
+    async with running(job):
+        job.wake()
+        await asyncio.sleep(100)
+    assert work.times == [0, PAUSE_S]
+
+
+@simulated
 async def test_a_key_waits_once_at_its_earliest_time():
     work = Work()
     queue = WorkQueue("test", work, keys_max=10, retry=RETRY)
