@@ -40,7 +40,9 @@ class Replication:
     def __init__(self, base: Base, grace_s: float) -> None:
         env, storage, cluster, activity = base.parts
         self.replicas = Replicas(env, storage, cluster, activity)
-        self.records = TransactionLookup(storage.journal, cluster.peers, activity.transactions)
+        self.records = TransactionLookup(
+            storage.journal, cluster.peers, cluster.catalog, activity.transactions
+        )
         self.distributor = Distributor(env, cluster)
         self.history = HistoryReader(storage.journal, cluster.peers)
         self.old_records = OldRecords(self.replicas, activity.files, storage.store.files)

@@ -11,9 +11,11 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+from node.cluster.peers.catalog import Catalog
 from node.cluster.peers.peers import Peers
 from node.common.ports.errors import NodeError
 from node.protocol.model.ids import NodeId
+from node.protocol.model.quorum import VoterSet
 from node.protocol.wire import DirectRequest
 
 
@@ -86,6 +88,24 @@ def covers_every_repository(peers: Peers, missing: Collection[NodeId]) -> bool:
     if any(_was_moving(peers, node) for node in missing):
         return False
     return not peers.nodes.may_hold_majority(missing)
+
+
+async def possible_voters(peers: Peers, catalog: Catalog, nodes: Collection[NodeId]) -> set[NodeId]:
+    """Omits the nodes that keep only read replicas. A repository or an outpost whose home is not
+    the cluster's has its first voters in its own region."""
+    region_of = peers.nodes.region_of
+    voting = {peers.nodes.home}
+    for node, pong in peers.pongs.items():
+        if pong.progress and pong.progress.voting:
+            voting.add(region_of(node))
+
+    def adds_region(voters: VoterSet) -> bool:
+        return not voting.issuperset(map(region_of, voters.nodes))
+
+    if not voting.issuperset(map(region_of, nodes)):
+        async for voters, _ in catalog.by_first_voters(adds_region):
+            voting.update(map(region_of, voters.nodes))
+    return {node for node in nodes if region_of(node) in voting}
 
 
 def _was_moving(peers: Peers, node: NodeId) -> bool:

@@ -13,7 +13,8 @@ from typing import Any
 
 import msgspec
 
-from node.cluster.peers.fan_out import ask_peers, covers_every_repository
+from node.cluster.peers.catalog import Catalog
+from node.cluster.peers.fan_out import ask_peers, covers_every_repository, possible_voters
 from node.cluster.peers.peers import Peers
 from node.cluster.replica.transactions.recorder import (
     Transactions,
@@ -62,9 +63,12 @@ async def _any(record: TransactionRecord) -> bool:
 class TransactionLookup:
     """Looks up transactions on this node and its peers."""
 
-    def __init__(self, journal: Journal, peers: Peers, transactions: Transactions) -> None:
+    def __init__(
+        self, journal: Journal, peers: Peers, catalog: Catalog, transactions: Transactions
+    ) -> None:
         self._journal = journal
         self._peers = peers
+        self._catalog = catalog
         self._trace = transactions
 
     async def report(self, txn: TxnId) -> str:
@@ -120,6 +124,7 @@ class TransactionLookup:
                 "the transaction was not found, but this node is still downloading old history; "
                 "try again, or ask another node"
             )
+        missing = await possible_voters(self._peers, self._catalog, missing)
         if not covers_every_repository(self._peers, missing):
             silent = ", ".join(sorted(missing))
             raise ReadUnavailable(

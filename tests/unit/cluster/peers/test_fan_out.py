@@ -10,6 +10,7 @@ from node.cluster.peers.fan_out import ask_each, ask_peers, covers_every_reposit
 from node.common.ports.errors import PeerUnreachable, ReadUnavailable, StorageError
 from node.protocol.messages import AnyDownload, Query, Transaction
 from node.protocol.model.ids import TxnId
+from node.protocol.model.names import RepositoryName
 from node.protocol.queries import FileQuery
 from node.protocol.wire import DirectRequest
 from node.records.access.rules import Credential
@@ -116,6 +117,29 @@ async def test_only_the_nodes_that_a_search_has_reached_make_it_conclusive():
             await outcomes.transaction(TxnId("tx-404"), by=Credential(), conclusive=True)
         await cluster.settle(10)
         assert await outcomes.transaction(TxnId("tx-404"), by=Credential(), conclusive=True) is None
+
+
+@simulated
+async def test_a_search_is_conclusive_without_a_region_that_has_only_read_replicas():
+    async with Regions(far=1) as cluster:
+        await cluster[cluster.replica].crash()
+        outcomes = cluster[A].service.outcomes
+        assert await outcomes.transaction(TxnId("tx-404"), by=Credential(), conclusive=True) is None
+
+
+@simulated
+async def test_a_search_needs_a_region_as_soon_as_a_repository_has_its_home_there():
+    async with Regions(far=1) as cluster:
+        names = cluster[cluster.replica].service.names
+        name = RepositoryName.parse("acme/far")
+        await names.create(name, by=Credential(), head=None, key=None, home="eu")
+        await cluster[cluster.replica].crash()
+        await cluster[A].runtime.cluster.catalog.refresh()
+        assert not cluster[A].runtime.cluster.peers.pongs[cluster.replica].progress.voting
+
+        outcomes = cluster[A].service.outcomes
+        with pytest.raises(ReadUnavailable, match=f"{cluster.replica} did not answer"):
+            await outcomes.transaction(TxnId("tx-404"), by=Credential(), conclusive=True)
 
 
 @simulated
