@@ -39,7 +39,6 @@ from node.common.ports.errors import (
     RepositoryAbsent,
 )
 from node.common.ports.objects import EMPTY_PACK
-from node.config import Config
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import TxnId
 from node.protocol.model.names import (
@@ -92,12 +91,12 @@ _RESULTS: Mapping[OutcomeKind, RequestResult] = {
 async def receive_pack(
     exchange: GitExchange,
     service: Service,
-    config: Config,
     budget: Budget,
     name: RepositoryName,
     by: Credential,
 ) -> None:
     """Answers ``POST …/git-receive-pack`` for a repository that exists."""
+    config = exchange.config
     bytes_max = config.push_commands_bytes_max + config.pack_bytes_max
     if exchange.claims_restore:
         bytes_max = RESTORED_BYTES_MAX
@@ -110,21 +109,19 @@ async def receive_pack(
                 await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
                 await exchange.answer(HTTPStatus.OK, RESULT, b"")
                 return
-            await answer_push(
-                exchange, service, config, name, by=by, request=request, head=head, pieces=pieces
-            )
+            await answer_push(exchange, service, name, by, request, head, pieces)
 
 
 async def answer_repeat(
     exchange: GitExchange,
     service: Service,
-    config: Config,
     budget: Budget,
     name: RepositoryName,
     by: Credential,
 ) -> bool:
     """Answers a client that may no longer push, if its request repeats a committed push.
     Returns whether it did."""
+    config = exchange.config
     with Share(budget, config.push_commands_bytes_max, exchange.client) as share:
         outcome = None
         bytes_max = config.push_commands_bytes_max + config.pack_bytes_max
@@ -141,7 +138,6 @@ async def answer_repeat(
 async def answer_push(
     exchange: GitExchange,
     service: Service,
-    config: Config,
     name: RepositoryName,
     by: Credential,
     request: CommandList,
@@ -154,7 +150,7 @@ async def answer_push(
     pack = _pack(exchange, request, head, pieces, band)
     outcome, written_as = await _push(exchange, service, name, by, request, pack=pack, band=band)
     hint = ""
-    if config.pages and request.side_band and isinstance(outcome, Outcome):
+    if exchange.config.pages and request.side_band and isinstance(outcome, Outcome):
         hint = await hints(service, name, by, request.commands, outcome, exchange.site_url)
     await _answer(exchange, name, request, band, outcome, written_as, hint)
 

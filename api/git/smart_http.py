@@ -63,7 +63,7 @@ class SmartHttp:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = GitExchange(scope, receive, send, self._config)
         try:
-            await self._dispatch(exchange, scope)
+            await self._dispatch(exchange)
         except FAILURES as error:
             if isinstance(error, ClientGone):
                 exchange.log_entry.record("left", str(error))
@@ -76,7 +76,8 @@ class SmartHttp:
                 exchange.position = error.position
             await refuse(exchange, scope["path"], problem_of(error))
 
-    async def _dispatch(self, exchange: GitExchange, scope: Scope) -> None:
+    async def _dispatch(self, exchange: GitExchange) -> None:
+        scope = exchange.scope
         check_host(scope, self._config)
         match = _PATH.fullmatch(scope["path"].removeprefix(scope.get("root_path", "")))
         if match is None:
@@ -90,7 +91,7 @@ class SmartHttp:
             shows_refs = service != "git-upload-pack" or _protocol_version(exchange) != 2
             kind: ReadKind | None = "refs" if shows_refs else None
             allow_stand_in()
-            name, by = await self._admit(exchange, scope, name, service, kind)
+            name, by = await self._admit(exchange, name, service, kind)
             await self._advertise(exchange, name, service, by)
         elif what in GIT:
             exchange.log_entry.route = "push" if what == "git-receive-pack" else "clone"
@@ -99,22 +100,22 @@ class SmartHttp:
             exchange.may_be_repeat = what == "git-receive-pack"
             allow_stand_in()
             try:
-                name, by = await self._admit(exchange, scope, name, what, "unknown")
+                name, by = await self._admit(exchange, name, what, "unknown")
             except AccessRefused as refused:
-                if not await self._answer_repeat(exchange, scope, name, refused):
+                if not await self._answer_repeat(exchange, name, refused):
                     raise
                 return
             exchange.moved = moved.notice(name, base_url(self._config, scope))
-            await self._serve(exchange, scope, name, what, by)
+            await self._serve(exchange, name, what, by)
         elif bundle := bundles.PATH.fullmatch(what):
             _check_method(exchange, "GET", "HEAD")
             exchange.log_entry.route = "clone"
-            await self._serve_bundle(exchange, scope, name, tag=bundle[1], sha256=bundle[2])
+            await self._serve_bundle(exchange, name, tag=bundle[1], sha256=bundle[2])
         else:
             raise git_problem("dumb-http")
 
     async def _answer_repeat(
-        self, exchange: GitExchange, scope: Scope, name: RepositoryName, refused: AccessRefused
+        self, exchange: GitExchange, name: RepositoryName, refused: AccessRefused
     ) -> bool:
         """Answers the repeat of a committed push whose client may now only read, as in an archived
         repository. Returns False for any other request."""
@@ -124,19 +125,19 @@ class SmartHttp:
             return False
 
         access = self._service.access
-        by = await self._credential(scope)
+        by = await self._credential(exchange)
         resolved = await access.resolve(name, by)
-        name = nearest(access, resolved, scope)
+        name = nearest(access, resolved, exchange.scope)
         if access.judge(by, Right.READ, name).answer is not Ruling.ALLOWED:
             return False
         await require_local(name.key)
-        return await answer_repeat(exchange, self._service, self._config, self.budget, name, by)
+        return await answer_repeat(exchange, self._service, self.budget, name, by)
 
     async def _serve_bundle(
-        self, exchange: GitExchange, scope: Scope, name: RepositoryName, tag: str, sha256: str
+        self, exchange: GitExchange, name: RepositoryName, tag: str, sha256: str
     ) -> None:
         try:
-            name, _ = await self._admit(exchange, scope, name, "git-upload-pack", "bundle")
+            name, _ = await self._admit(exchange, name, "git-upload-pack", "bundle")
         except Elsewhere as elsewhere:
             self._require_keeper(elsewhere.repository, tag)
             raise
@@ -152,18 +153,14 @@ class SmartHttp:
             require_node(repository, keeper)
 
     async def _admit(
-        self,
-        exchange: GitExchange,
-        scope: Scope,
-        name: RepositoryName,
-        service: str,
-        kind: ReadKind | None,
+        self, exchange: GitExchange, name: RepositoryName, service: str, kind: ReadKind | None
     ) -> tuple[RepositoryName, Credential]:
         """Authorizes the request, and returns the resolved name and the credential. Raises
         ``AccessRefused``. Without a ``kind``, the access is not logged. That suits the v2
         capability advertisement, which reveals no refs or objects."""
+        scope = exchange.scope
         access = self._service.access
-        by = await self._credential(scope)
+        by = await self._credential(exchange)
         resolved = await access.resolve(name, by)
         name = nearest(access, resolved, scope)
         who = await admitted(access, by, GIT[service], name, scope, self.rate_limiter)
@@ -176,10 +173,10 @@ class SmartHttp:
             note(access, who, service, name.key, scope, reads=is_fetch, kind=kind)
         return name, by
 
-    async def _credential(self, scope: Scope) -> Credential:
+    async def _credential(self, exchange: GitExchange) -> Credential:
         given = [
             value.decode("latin-1")
-            for header, value in scope["headers"]
+            for header, value in exchange.scope["headers"]
             if header == b"authorization"
         ]
         return await self._service.access.credential(secret_of(given, basic=True))
@@ -211,28 +208,27 @@ class SmartHttp:
         await send_pieces(exchange, f"application/x-{service}-advertisement".encode(), pieces)
 
     async def _serve(
-        self, exchange: GitExchange, scope: Scope, name: RepositoryName, what: str, by: Credential
+        self, exchange: GitExchange, name: RepositoryName, what: str, by: Credential
     ) -> None:
         fresh = reads.freshness(exchange)
         if what == "git-receive-pack":
             await reads.find(self._service, exchange, name)
-            await receive_pack(exchange, self._service, self._config, self.budget, name, by)
+            await receive_pack(exchange, self._service, self.budget, name, by)
             return
 
         async def read() -> Register:
             """Checks access again, because access may have been revoked while the client was
             slowly sending its request."""
-            credential = await self._credential(scope)
+            credential = await self._credential(exchange)
             await self._service.access.require(credential, GIT[what], name)
             return await reads.to_fetch(self._service, exchange, name, fresh)
 
         version = _protocol_version(exchange)
-        url = base_url(self._config, scope)
+        url = base_url(self._config, exchange.scope)
         bundle_list = partial(bundles.bundle_list, self._service, self._config, name, url)
         await upload_pack(
             exchange,
             self._service,
-            self._config,
             self.budget,
             version=version,
             by=by,

@@ -28,7 +28,6 @@ from api.git.pkt import FLUSH_PKT
 from api.request_log import RequestLogEntry, RequestResult
 from node.common.ports.errors import FetchFailed, FetchRefused, NodeError, RepositoryAbsent, TooSlow
 from node.common.ports.stored import Stored
-from node.config import Config
 from node.protocol.model.register import Register
 from node.records.access.rules import Credential
 from node.service.facade import Service
@@ -51,7 +50,6 @@ second."""
 async def upload_pack(
     exchange: GitExchange,
     service: Service,
-    config: Config,
     budget: Budget,
     version: int,
     by: Credential,
@@ -60,10 +58,9 @@ async def upload_pack(
 ) -> None:
     """Serves ``POST …/git-upload-pack``.
     ``read`` reads the repository at the requested consistency."""
-    with Share(budget, config.fetch_request_bytes_max, exchange.client) as share:
-        body = await exchange.body.read_all(
-            config.fetch_request_bytes_max, "the fetch request", share, FETCH_LESS
-        )
+    bytes_max = exchange.config.fetch_request_bytes_max
+    with Share(budget, bytes_max, exchange.client) as share:
+        body = await exchange.body.read_all(bytes_max, "the fetch request", share, FETCH_LESS)
         answering = answer_fetch(
             exchange, service, share, version, body=body, by=by, read=read, bundle_list=bundle_list
         )

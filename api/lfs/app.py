@@ -78,15 +78,7 @@ class Lfs:
                 # Outposts serve files, but locks exist only in the home repository.
                 if pattern.startswith("objects/"):
                     name = nearest(self._service.access, name, scope)
-                call = Call(
-                    service=self._service,
-                    config=self._config,
-                    rate_limiter=self._rate_limiter,
-                    scope=scope,
-                    exchange=exchange,
-                    name=name,
-                    by=by,
-                )
+                call = Call(self._service, self._rate_limiter, exchange, name, by)
                 return await handlers[exchange.method](call, *found.groups())
         raise problem("no-such-path", "Git LFS endpoint not found")
 

@@ -62,8 +62,8 @@ async def batch(call: Call) -> None:
         call.by,
         call.name,
         asked.operation,
-        base_url(call.config, call.scope),
-        *shown(call.scope),
+        base_url(call.exchange.config, call.exchange.scope),
+        *shown(call.exchange.scope),
     )
     at_home = set[Digest]()
     if asked.operation == "upload":

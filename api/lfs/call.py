@@ -14,7 +14,6 @@ from api.problems import problem
 from api.rate_limiter import RateLimiter
 from node.common.ports.errors import RepositoryAbsent
 from node.common.text.files import InvalidFile, decode
-from node.config import Config
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
@@ -31,9 +30,7 @@ RECENT_S = 1.0
 @dataclass(frozen=True, slots=True)
 class Call:
     service: Service
-    config: Config
     rate_limiter: RateLimiter
-    scope: Scope
     exchange: GitExchange
     name: RepositoryName
     by: Credential
@@ -42,13 +39,12 @@ class Call:
         """Authorizes the request. Call it before reading the body or the repository.
         ``what`` names the request in the log."""
         access = self.service.access
-        who = await admitted(
-            access, self.by, right, self.name, self.scope, self.rate_limiter, read=read
-        )
-        self.exchange.client = client_of(access, who, self.scope)
+        scope = self.exchange.scope
+        who = await admitted(access, self.by, right, self.name, scope, self.rate_limiter, read=read)
+        self.exchange.client = client_of(access, who, scope)
         self.rate_limiter.count(self.exchange.client)
         if what:
-            note(access, who, f"lfs {what}", self.name.key, self.scope, reads=right < Right.WRITE)
+            note(access, who, f"lfs {what}", self.name.key, scope, reads=right < Right.WRITE)
         return who
 
     async def register(self) -> Register:

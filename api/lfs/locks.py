@@ -82,7 +82,7 @@ async def index(call: Call) -> None:
     public repository."""
     await call.admit(Right.READ, "locks")
     try:
-        query = parse_qsl(call.scope["query_string"].decode(), max_num_fields=16)
+        query = parse_qsl(call.exchange.scope["query_string"].decode(), max_num_fields=16)
         asked = msgspec.convert(dict(query), _Page, strict=False)
     except (ValueError, msgspec.ValidationError) as error:
         raise problem("invalid-request", "invalid query string") from error

@@ -29,6 +29,11 @@ NOT_AVAILABLE = 127
 _GIT = re.compile(
     r"""git[- ](upload-pack|receive-pack|upload-archive) (['"]?)/?([^'"]*?)(?:\.git)?/?\2"""
 )
+_GIT_RIGHTS = {
+    "upload-pack": Right.FETCH,
+    "receive-pack": Right.WRITE,
+    "upload-archive": Right.READ,
+}
 _LFS = re.compile(
     r"""git-lfs-authenticate (['"]?)/?([^'" ]*?)(?:\.git)?/?\1 """
     r"(download|upload)(?: [0-9a-f]{64})? ?"
@@ -78,7 +83,8 @@ async def execute(
     if found := _GIT.fullmatch(command.line):
         program, _, path = found.groups()
         name = await _name(ssh_context, by, path)
-        hint = await _git(ssh_context, channel, by, f"git-{program}", name, command.protocol)
+        call = Call(ssh_context, channel, by, f"git-{program}", _GIT_RIGHTS[program], name)
+        hint = await _git(call, command.protocol)
         # Only an authorized command gets this far.
         channel.exit(0, hint or moved.notice(name, channel.ssh_url))
     elif found := _LFS.fullmatch(command.line):
@@ -96,22 +102,15 @@ async def execute(
         )
 
 
-async def _git(
-    ssh_context: SshContext,
-    channel: Channel,
-    by: Credential,
-    program: str,
-    name: RepositoryName,
-    protocol: str,
-) -> str:
+async def _git(call: Call, protocol: str) -> str:
     """Runs a git program, and returns a hint for the user or an empty string."""
-    if program == "git-receive-pack":
-        return await push(Call(ssh_context, channel, by, program, Right.WRITE, name))
-    if program == "git-upload-archive":
-        await archive(Call(ssh_context, channel, by, program, Right.READ, name))
+    if call.program == "git-receive-pack":
+        return await push(call)
+    if call.program == "git-upload-archive":
+        await archive(call)
     else:
         fetch = fetch_v2 if "version=2" in protocol.split(":") else fetch_v0
-        await fetch(Call(ssh_context, channel, by, program, Right.FETCH, name))
+        await fetch(call)
     return ""
 
 

@@ -60,13 +60,6 @@ async def push(call: Call) -> str:
             pack = exchange.body.pieces(config.pack_bytes_max, "the pack", USE_IMPORT)
             async with aclosing(pack):
                 await answer_push(
-                    exchange,
-                    service,
-                    config,
-                    call.name,
-                    by=call.by,
-                    request=request,
-                    head=b"",
-                    pieces=pack,
+                    exchange, service, call.name, call.by, request, head=b"", pieces=pack
                 )
     return ""
