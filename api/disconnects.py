@@ -12,6 +12,12 @@ GRACE_S = 0.25
 quick job."""
 
 
+async def until_disconnected(receive: Receive) -> None:
+    """Discards what is left of the request's body."""
+    while (await receive())["type"] != "http.disconnect":
+        pass
+
+
 @asynccontextmanager
 async def while_connected(receive: Receive) -> AsyncIterator[None]:
     """Cancels the block and raises ``ClientDisconnect`` if the client leaves.
@@ -19,8 +25,7 @@ async def while_connected(receive: Receive) -> AsyncIterator[None]:
 
     async def watch() -> None:
         await asyncio.sleep(GRACE_S)
-        while (await receive())["type"] != "http.disconnect":
-            pass
+        await until_disconnected(receive)
         limit.reschedule(0)
 
     try:

@@ -44,11 +44,11 @@ class ProblemType:
         return f"/problems/{self.slug}"
 
 
-def _catalogue(*kinds: ProblemType) -> Mapping[str, ProblemType]:
-    return {kind.slug: kind for kind in kinds}
+def catalogue(*kinds: ProblemType) -> Mapping[str, ProblemType]:
+    return frozendict({kind.slug: kind for kind in kinds})
 
 
-KINDS = _catalogue(
+KINDS = catalogue(
     ProblemType(
         "bad-framing",
         400,
@@ -306,14 +306,18 @@ class Problem(Exception):
         length_max = LOGIN_DETAIL_LENGTH_MAX if self.kind.status == 401 else DETAIL_LENGTH_MAX
         return shortened(self.detail or self.kind.advice, length_max)
 
-    def response(self, *, path: str, request_id: str) -> Response:
+    @property
+    def all_headers(self) -> dict[str, str]:
         headers = dict(self.headers)
         if self.kind.retry_after_s is not None:
             headers.setdefault("Retry-After", str(self.kind.retry_after_s))
+        return headers
+
+    def response(self, *, path: str, request_id: str) -> Response:
         return Response(
             self.body(path=path, request_id=request_id),
             status_code=self.kind.status,
-            headers=headers,
+            headers=self.all_headers,
             media_type=CONTENT_TYPE,
         )
 

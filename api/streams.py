@@ -7,6 +7,7 @@ from typing import override
 from fastapi import Response
 from starlette.types import Message, Receive, Scope, Send
 
+from api.disconnects import until_disconnected
 from api.request_log import log_entry_of
 from node.common.ports.stored import Stored
 from node.common.tasks import cancel_all
@@ -49,7 +50,7 @@ class ByteStream(Response):
     @override
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         # A send to a client that has left succeeds, so only ``receive`` tells.
-        gone = asyncio.create_task(_disconnect(receive))
+        gone = asyncio.create_task(until_disconnected(receive))
         try:
             await send(
                 {
@@ -70,8 +71,3 @@ class ByteStream(Response):
             if close is not None:
                 await close()
             await cancel_all([gone])
-
-
-async def _disconnect(receive: Receive) -> None:
-    while (await receive())["type"] != "http.disconnect":
-        pass

@@ -23,6 +23,7 @@ from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from api.authorization import PROBES
+from api.disconnects import until_disconnected
 from api.forwarding.forwarded_body import END, ForwardedBody
 from api.forwarding.upstream import (
     CONTEXT_HEADER,
@@ -403,8 +404,7 @@ class _Relay:
 
     async def _client_gone(self) -> None:
         await self._sent.wait()
-        while (await self._body.next())["type"] != "http.disconnect":
-            pass
+        await until_disconnected(self._body.next)
 
     async def _relay(self, request: Outgoing) -> None:
         async with self._upstream.exchange(request) as response:

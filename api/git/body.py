@@ -18,6 +18,7 @@ from collections.abc import AsyncGenerator, Iterator, Mapping
 
 from starlette.types import Receive
 
+from api.disconnects import until_disconnected
 from api.git.budget import Share
 from node.config import Config
 
@@ -113,8 +114,7 @@ class RequestBody:
 
     async def gone(self) -> None:
         """Waits until the client disconnects. Call it only after the body has ended."""
-        while (await self._receive())["type"] != "http.disconnect":
-            pass
+        await until_disconnected(self._receive)
 
     async def _next(self) -> bytes:
         loop = asyncio.get_running_loop()

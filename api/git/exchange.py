@@ -119,9 +119,9 @@ class GitExchange:
     ) -> None:
         """Sends the status and headers. Without ``content-length``, the body is chunked."""
         sent = [(b"content-type", content_type), *headers]
-        sent += _encoded(position_headers(self.position))
+        sent += encoded_headers(position_headers(self.position))
         if self.consistency:
-            sent += _encoded(consistency_headers(self.consistency))
+            sent += encoded_headers(consistency_headers(self.consistency))
         if not self.body.ended:
             sent.append((b"connection", b"close"))
         self.started = True
@@ -168,9 +168,7 @@ class GitExchange:
         self.log_entry.refuse(problem)
         request_id = self.log_entry.request_id
         headers = [*NO_CACHE, (b"x-request-id", request_id.encode())]
-        headers += _encoded(problem.headers)
-        if kind.retry_after_s is not None:
-            headers.append((b"retry-after", b"%d" % kind.retry_after_s))
+        headers += encoded_headers(problem.all_headers)
 
         said = printable_lines(problem.detail or kind.advice)
         if in_band:
@@ -185,7 +183,7 @@ class GitExchange:
         await self.answer(HTTPStatus(kind.status), content_type, body, headers)
 
 
-def _encoded(headers: Mapping[str, str]) -> list[Header]:
+def encoded_headers(headers: Mapping[str, str]) -> list[Header]:
     return [(name.lower().encode(), value.encode()) for name, value in headers.items()]
 
 

@@ -1,7 +1,6 @@
 """Maps errors to the problems that git clients receive.
 Some types are specific to git; the others come from ``KINDS``."""
 
-from collections.abc import Mapping
 from dataclasses import replace
 
 from api.authorization import refusal
@@ -9,7 +8,7 @@ from api.git.body import BodyMalformed, BodyRefused, BodyTimeout, BodyTooLarge
 from api.git.fetch_request import BadFetchRequest
 from api.git.pkt import BadPktLine, TooManyBytes
 from api.git.push_parser import BadPushRequest
-from api.problems import Problem, ProblemType, code_field, problem
+from api.problems import Problem, ProblemType, catalogue, code_field, problem
 from node.common.ports.errors import (
     AccessRefused,
     Busy,
@@ -38,39 +37,32 @@ FAILURES = (
     BodyRefused,
 )
 
-GIT_KINDS: Mapping[str, ProblemType] = frozendict(
-    {
-        kind.slug: kind
-        for kind in (
-            ProblemType(
-                "malformed-git-request", 400, "Malformed git request", "Use a stock git client."
-            ),
-            ProblemType(
-                "dumb-http",
-                403,
-                "Dumb HTTP is not served",
-                "Use git 2.25 or newer: only smart HTTP is served here.",
-            ),
-            ProblemType(
-                "unsupported-service",
-                403,
-                "Unsupported service",
-                "Ask for git-upload-pack or git-receive-pack.",
-            ),
-            ProblemType(
-                "bundle-absent",
-                404,
-                "Bundle does not exist",
-                "It has expired or was withdrawn. Clone without it.",
-            ),
-            ProblemType(
-                "git-media-type",
-                415,
-                "Unsupported media type",
-                "Send the content type that git sends.",
-            ),
-        )
-    }
+GIT_KINDS = catalogue(
+    ProblemType("malformed-git-request", 400, "Malformed git request", "Use a stock git client."),
+    ProblemType(
+        "dumb-http",
+        403,
+        "Dumb HTTP is not served",
+        "Use git 2.25 or newer: only smart HTTP is served here.",
+    ),
+    ProblemType(
+        "unsupported-service",
+        403,
+        "Unsupported service",
+        "Ask for git-upload-pack or git-receive-pack.",
+    ),
+    ProblemType(
+        "bundle-absent",
+        404,
+        "Bundle does not exist",
+        "It has expired or was withdrawn. Clone without it.",
+    ),
+    ProblemType(
+        "git-media-type",
+        415,
+        "Unsupported media type",
+        "Send the content type that git sends.",
+    ),
 )
 
 

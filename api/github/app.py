@@ -238,7 +238,6 @@ def _explain(error: Exception, scope: Scope) -> Response:
         log_entry_of(scope).record("unknown")
     what = noted(error, scope)
     kind = what.kind
-    headers = dict(what.headers)
     detail = what.short_detail
     body = {
         "message": detail,
@@ -258,6 +257,4 @@ def _explain(error: Exception, scope: Scope) -> Response:
     request_line = f"{scope['method']} {scope['path']}"
     if from_terraform(Headers(scope=scope)) and _AFTER_CREATION.fullmatch(request_line):
         body["message"] = f"{body['message']}{_TAINTED}"
-    if kind.retry_after_s is not None:
-        headers.setdefault("Retry-After", str(kind.retry_after_s))
-    return JSONResponse(body, kind.status, headers)
+    return JSONResponse(body, kind.status, what.all_headers)

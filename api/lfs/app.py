@@ -10,7 +10,7 @@ from starlette.types import Receive, Scope, Send
 
 from api.authorization import secret_of
 from api.git.body import ClientGone
-from api.git.exchange import NO_CACHE, GitExchange
+from api.git.exchange import NO_CACHE, GitExchange, encoded_headers
 from api.hosts import check_host
 from api.lfs import locks, transfer
 from api.lfs.batch import batch
@@ -84,11 +84,7 @@ class Lfs:
 
 
 async def _refuse(exchange: GitExchange, what: Problem) -> None:
-    headers = dict(what.headers)
-    if what.kind.retry_after_s:
-        headers["Retry-After"] = str(what.kind.retry_after_s)
-    sent = [(name.lower().encode(), value.encode()) for name, value in headers.items()]
-
+    sent = encoded_headers(what.all_headers)
     message = printable_lines(what.detail or what.kind.advice)
     body = msgspec.json.encode({"message": message, "request_id": exchange.log_entry.request_id})
     await exchange.answer(HTTPStatus(what.kind.status), MEDIA_TYPE, body, [*NO_CACHE, *sent])

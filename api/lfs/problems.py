@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from api.git import problems as git
-from api.problems import Problem, ProblemType, problem
+from api.problems import Problem, ProblemType, catalogue, problem
 from api.ranges import BAD_RANGE
 from node.common.ports.errors import (
     BucketUnavailable,
@@ -17,37 +17,34 @@ from node.protocol.model.names import BadIdentifier
 
 FAILURES = (*git.FAILURES, FileRefused, QuotaExceeded, BadIdentifier)
 
-LFS_KINDS = {
-    kind.slug: kind
-    for kind in (
-        # Never use 422: git-lfs treats it as success, and the push continues without the file.
-        ProblemType("not-taken", 400, "Not taken", "nothing was changed"),
-        ProblemType(
-            "file-absent",
-            404,
-            "Large file does not exist",
-            "the repository does not have this large file",
-        ),
-        ProblemType(
-            "lock-absent", 404, "Lock does not exist", "there is no such lock: see git lfs locks"
-        ),
-        ProblemType(
-            "length-required",
-            411,
-            "Length required",
-            "send the file with Content-Length, and without Content-Encoding",
-        ),
-        ProblemType(
-            "not-resumable",
-            409,
-            "Download cannot be resumed",
-            "a copy of this file was damaged: delete the partial download, and start again",
-        ),
-        BAD_RANGE,
-        ProblemType("retry-later", 429, "Retry later", "this node cannot answer now; try again", 2),
-        ProblemType("no-room", 507, "No room", "this node has no room for the file; tell an admin"),
-    )
-}
+LFS_KINDS = catalogue(
+    # Never use 422: git-lfs treats it as success, and the push continues without the file.
+    ProblemType("not-taken", 400, "Not taken", "nothing was changed"),
+    ProblemType(
+        "file-absent",
+        404,
+        "Large file does not exist",
+        "the repository does not have this large file",
+    ),
+    ProblemType(
+        "lock-absent", 404, "Lock does not exist", "there is no such lock: see git lfs locks"
+    ),
+    ProblemType(
+        "length-required",
+        411,
+        "Length required",
+        "send the file with Content-Length, and without Content-Encoding",
+    ),
+    ProblemType(
+        "not-resumable",
+        409,
+        "Download cannot be resumed",
+        "a copy of this file was damaged: delete the partial download, and start again",
+    ),
+    BAD_RANGE,
+    ProblemType("retry-later", 429, "Retry later", "this node cannot answer now; try again", 2),
+    ProblemType("no-room", 507, "No room", "this node has no room for the file; tell an admin"),
+)
 
 
 def lfs_problem(slug: str, detail: str = "") -> Problem:

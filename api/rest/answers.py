@@ -59,13 +59,9 @@ def time_text(time: date | None) -> str | None:
     return time.isoformat().replace("+00:00", "Z") if time else None
 
 
-def read_headers(register: Register | None, consistency: ReadConsistency) -> dict[str, str]:
-    """Returns the headers of a read.
-    ``register`` is ``None`` for a list of repositories, which has no single version."""
-    headers = consistency_headers(consistency)
-    if register is not None:
-        headers |= position_headers(register.position)
-    return headers
+def read_headers(register: Register, consistency: ReadConsistency) -> dict[str, str]:
+    """Returns the headers of a read of one repository."""
+    return consistency_headers(consistency) | position_headers(register.position)
 
 
 def link_to_cursor(

@@ -17,6 +17,7 @@ import msgspec
 from starlette.requests import ClientDisconnect, Request
 from starlette.types import Receive, Scope, Send
 
+from api.disconnects import until_disconnected
 from api.forwarding.upstream import SIGNATURE_HEADER, Outgoing, Upstream, VoterLost
 from api.git.exchange import ClientStalled
 from api.git.pkt import PktParser, pkt
@@ -185,8 +186,7 @@ class ForwardedCommands:
             # Let the peer close first: a reset could discard data that it has not read yet.
             with suppress(TimeoutError):
                 async with asyncio.timeout(DELIVERY_S):
-                    while (await receive())["type"] != "http.disconnect":
-                        pass
+                    await until_disconnected(receive)
 
     async def _run(
         self, context: _Context, txn: TxnId, pieces: AsyncIterator[bytes], send: Send

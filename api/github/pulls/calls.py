@@ -24,6 +24,10 @@ class Body(msgspec.Struct, forbid_unknown_fields=True):
     """A field for something that gitquorum lacks, such as labels, is refused and not ignored."""
 
 
+class Text(Body):
+    body: str
+
+
 class _Merge(Body):
     commit_title: str | None = None
     commit_message: str | None = None

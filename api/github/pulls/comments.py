@@ -8,7 +8,7 @@ from msgspec import Meta
 from starlette.responses import Response
 
 from api.github.pulls import shapes
-from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, written
+from api.github.pulls.calls import Body, Text, commit_in, number_in, stored_pull, written
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.shared.pulls import commits_of
@@ -22,10 +22,6 @@ from node.service.pulls.store import StoredPull
 
 _Number = Annotated[int, Meta(ge=1, le=2**31)]
 _NO_PLACE = "Validation Failed: name the path, and either a line or the subject_type file."
-
-
-class _Text(Body):
-    body: str
 
 
 class OnLine(Body):
@@ -109,7 +105,7 @@ async def show(kind: Kind, req: ApiRequest) -> Response:
 
 
 async def create(req: ApiRequest) -> Response:
-    body = req.decode_body(_Text).body
+    body = req.decode_body(Text).body
     reviews = req.service.pulls.reviews
     done = await written(req, lambda by: reviews.comment(by, number_in(req), body))
     return await _answer(req, done, 201)
@@ -127,7 +123,7 @@ async def create_on_line(req: ApiRequest) -> Response:
 
 
 async def reply(req: ApiRequest) -> Response:
-    return await _reply(req, number_in(req, "comment"), req.decode_body(_Text).body)
+    return await _reply(req, number_in(req, "comment"), req.decode_body(Text).body)
 
 
 async def _reply(req: ApiRequest, to: int, body: str) -> Response:
@@ -137,7 +133,7 @@ async def _reply(req: ApiRequest, to: int, body: str) -> Response:
 
 
 async def update(kind: Kind, req: ApiRequest) -> Response:
-    body = req.decode_body(_Text).body
+    body = req.decode_body(Text).body
     identifier = number_in(req, "comment")
     reviews = req.service.pulls.reviews
     done = await written(req, lambda by: reviews.edit_comment(by, identifier, kind, body))

@@ -6,7 +6,7 @@ from msgspec import Meta, Raw, Struct
 from starlette.responses import Response
 
 from api.github.pulls import comments, shapes
-from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, written
+from api.github.pulls.calls import Body, Text, commit_in, number_in, stored_pull, written
 from api.github.pulls.comments import OnLine
 from api.github.request import ApiRequest
 from api.problems import problem
@@ -38,10 +38,6 @@ class _Undecoded(Struct):
     """Lets a review's comments be counted before they are decoded, which costs far more."""
 
     comments: Annotated[list[Raw], Meta(max_length=LINE_COMMENTS_MAX)] | None = None
-
-
-class _Text(Body):
-    body: str
 
 
 class _Dismissal(Body):
@@ -95,7 +91,7 @@ async def create(req: ApiRequest) -> Response:
 
 
 async def update(req: ApiRequest) -> Response:
-    body = req.decode_body(_Text).body
+    body = req.decode_body(Text).body
     ids = number_in(req), number_in(req, "review")
     done = await written(req, lambda by: req.service.pulls.reviews.set_text(by, *ids, body))
     return req.answer(shapes.of(req).review(*done))

@@ -23,10 +23,7 @@ async def update(req: ApiRequest) -> Json:
     group = owner_in_path(req)
     await req.service.access.require(req.by, Right.ADMIN, group)
     if not isinstance(req.access_state.records.get(group), Group):
-        raise records.not_found(
-            "Not Found: the organization is not a group. "
-            "A cluster admin can run gitquorum group add."
-        )
+        raise records.not_found(records.NOT_A_GROUP)
     creators = asked.members_can_create_repositories
     patch = {} if creators is None else {"writers_create": creators}
     if patch or asked.given:

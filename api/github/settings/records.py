@@ -16,6 +16,9 @@ from node.service.records.access_edits import Check
 
 PERMISSIONS = {"read": "pull", "write": "push", "admin": "admin"}
 """GitHub's name for each role."""
+NOT_A_GROUP = (
+    "Not Found: the organization is not a group. A cluster admin can run gitquorum group add."
+)
 
 
 class _Grant(Struct):

@@ -335,10 +335,7 @@ async def _organization(req: ApiRequest) -> str:
         else _by_number(access, req.parts["org_id"])
     )
     if not isinstance(access.record(name), Group):
-        raise records.not_found(
-            "Not Found: the organization is not a group. "
-            "A cluster admin can run gitquorum group add."
-        )
+        raise records.not_found(records.NOT_A_GROUP)
     return name
 
 

@@ -1,7 +1,7 @@
 """``/repos``: lists and shows repositories, with their refs, replicas and history.
 
 Every read of one repository begins with ``Reads.read``, which provides the requested consistency.
-The list of repositories is always a ``local`` read. The writes are in ``repository_writes.py``.
+The list of repositories is always a ``local`` read. The writes are in ``writes.py``.
 """
 
 import asyncio
@@ -10,7 +10,7 @@ from dataclasses import replace
 from fastapi import Request, Response
 
 from api.authorization import EVERYBODY, FETCH, READ, Served, by, client_of, is_admin, visitor
-from api.freshness import CONSISTENCY_HEADER
+from api.freshness import CONSISTENCY_HEADER, consistency_headers
 from api.incomplete import Incomplete, require_complete
 from api.rest.answers import answer, link_next, link_to_cursor, read_headers
 from api.rest.openapi import FRESHNESS_PROBLEMS, READ_HEADERS, READ_PROBLEMS, documented
@@ -94,7 +94,7 @@ class RepositoryRoutes(ServiceRoutes):
 
         shown = [_listed(register) for register in found[:limit]]
         following = write_cursor(found[limit - 1].name.lower()) if len(found) > limit else None
-        headers = read_headers(None, Consistency.LOCAL)
+        headers = consistency_headers(Consistency.LOCAL)
         headers |= link_to_cursor(request, following, limit=limit, owner=owner)
         return answer(RepositoryPage(repositories=shown, next=following), headers=headers)
 

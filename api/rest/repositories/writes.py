@@ -1,7 +1,7 @@
 """``/repos``: creates, forks, edits and deletes repositories, and collects their garbage.
 
 A thin layer: it checks the request, calls the ``Service``, and translates the outcome into HTTP.
-The reads are in ``repositories.py``.
+The reads are in ``reads.py``.
 """
 
 from typing import Annotated, Literal
@@ -21,7 +21,7 @@ from api.rest.repositories.idempotency import Content, KeyMemory, check_outcome
 from api.rest.router import ServiceRoutes, route
 from node.common.answers.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
 from node.config import Config
-from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName, check_writable_ref
@@ -179,7 +179,7 @@ class RepositoryWriteRoutes(ServiceRoutes):
                 )
                 if parent is None:
                     del shown["parent"]
-                return answer(shown, 201, _version(outcome))
+                return answer(shown, 201, position_headers(outcome.position))
             case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
                 return unconfirmed(name, outcome)
             case OutcomeKind.REJECTED:
@@ -225,7 +225,7 @@ class RepositoryWriteRoutes(ServiceRoutes):
                 )
                 if until is None:
                     del shown["expires_at"]
-                return answer(shown, 200, _version(outcome))
+                return answer(shown, 200, position_headers(outcome.position))
             case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
                 return unconfirmed(name, outcome)
             case OutcomeKind.REJECTED:
@@ -249,7 +249,7 @@ class RepositoryWriteRoutes(ServiceRoutes):
         match outcome.kind:
             case OutcomeKind.COMMITTED:
                 shown = Edited(**committed(name, outcome, self._config.me), head=head)
-                return answer(shown, 200, _version(outcome))
+                return answer(shown, 200, position_headers(outcome.position))
             case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
                 return unconfirmed(name, outcome)
             case OutcomeKind.REJECTED:
@@ -281,7 +281,7 @@ class RepositoryWriteRoutes(ServiceRoutes):
                 assert outcome.change is not None
                 keeps_from = outcome.change.requests[0].keeps_from
                 shown = Marked(**committed(name, outcome, self._config.me), keeps_from=keeps_from)
-                return answer(shown, 200, _version(outcome))
+                return answer(shown, 200, position_headers(outcome.position))
             case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
                 return unconfirmed(name, outcome)
             case OutcomeKind.REJECTED:
@@ -336,7 +336,3 @@ def _parent(forked: Forked, name: str) -> Parent:
         large_files=len(parent.files),
         copied_bytes=forked.copied_bytes,
     )
-
-
-def _version(outcome: Outcome) -> dict[str, str]:
-    return position_headers(outcome.position)

@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 from starlette.responses import Response
 
-from api.problems import Problem, problem, shortened
+from api.problems import problem, shortened
 from api.server.middleware import noted
 from api.shared.pulls import caller_of
 from api.web.forms import (
@@ -102,7 +102,7 @@ class PullForm:
 
     def _next_key(self) -> str:
         if "key" not in self.fields:
-            raise invalid()
+            raise invalid_form()
         # The page that gives a form back leaves out its empty texts.
         filled = sorted(each for each in self.fields.items() if each[1] and each[0] != "draft")
         named = (login_of(self.req.who), _place(self.req), self.writes + 1, filled)
@@ -120,7 +120,7 @@ async def submit(
     every text. Without it, and after any other failure, ``unsent.py`` does that."""
     form = PullForm(req, await req.form())
     if form.get("do") not in changes:
-        raise invalid()
+        raise invalid_form()
     try:
         answer = await _run(changes[form.get("do")], form)
     except Unconfirmed as question:
@@ -159,7 +159,3 @@ def _place(req: PageRequest) -> str:
     """Returns the part of the path that follows ``/pull/``, which a rename does not change."""
     found = _PATH.fullmatch(req.request.scope["path"])
     return found["rest"] if found else ""
-
-
-def invalid() -> Problem:
-    return invalid_form()

@@ -11,7 +11,7 @@ from typing import cast, get_args
 from starlette.responses import Response
 
 from api.web.forms import SubmittedForm, redirect
-from api.web.page_request import Page, PageRequest
+from api.web.page_request import Page, PageRequest, invalid_form
 from api.web.pulls import diff_view, files, repeats, threads
 from api.web.pulls import forms as pull_forms
 from api.web.pulls.drafts import drafts_in
@@ -43,7 +43,7 @@ async def _pressed(req: PageRequest, form: PullForm) -> Page | Response:
 async def _review(req: PageRequest, form: PullForm) -> Page | Response:
     diff = _diff_of(form)
     if form.get("verdict") not in get_args(Verdict) or not form.get("base"):
-        raise pull_forms.invalid()
+        raise invalid_form()
     drafts = drafts_in(form.fields)
     if len(drafts) > LINE_COMMENTS_MAX:
         raise EditRefused(
@@ -122,7 +122,7 @@ def _diff_of(form: PullForm) -> Diff:
     """A missing commit must not mean the present one."""
     diff = diff_view.diff_in(form.get("fork"), form.get("head"))
     if diff is None:
-        raise pull_forms.invalid()
+        raise invalid_form()
     return diff
 
 

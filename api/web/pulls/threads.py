@@ -12,7 +12,7 @@ from starlette.responses import Response
 
 from api.shared.pulls import commits_of
 from api.web.forms import redirect
-from api.web.page_request import Page, PageRequest
+from api.web.page_request import Page, PageRequest, invalid_form
 from api.web.pulls import forms as pull_forms
 from api.web.pulls import repeats, texts
 from api.web.pulls.forms import PullForm
@@ -158,7 +158,7 @@ async def answer(req: PageRequest, form: PullForm) -> int:
     button = next((name for name in BUTTONS if name in form.fields), "")
     thread, _, last = form.get(button).partition("-")
     if not (_is_id(thread, number) and _is_id(last, number)):
-        raise pull_forms.invalid()
+        raise invalid_form()
 
     body = form.get(REPLY_FIELD + thread)
     if body.strip() or button == "reply":
