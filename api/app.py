@@ -9,7 +9,7 @@ not used, and costs time on every request).
 import re
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import Any
+from typing import Any, override
 
 from fastapi import FastAPI, Request, Response
 from fastapi.exceptions import RequestValidationError
@@ -266,6 +266,7 @@ class _Application(FastAPI):
             },
         )
 
+    @override
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
             if self.forwarded is not None and scope["path"].startswith(FORWARD_PATH):
@@ -286,6 +287,7 @@ class _Application(FastAPI):
                 return await self._web(scope, receive, send)
         await super().__call__(scope, receive, send)
 
+    @override
     def openapi(self) -> dict[str, Any]:
         servers = {"servers": [{"url": self.sub_path.root}]} if self.sub_path else {}
         return openapi.document(self) | servers
