@@ -79,11 +79,11 @@ from api.web.app import Web
 from node.cluster.membership.membership import Membership
 from node.cluster.peers.partition import Isolation
 from node.cluster.repair.scrub import Scrub
-from node.common.platform.machine import Sampler
 from node.common.ports.transport import DirectEndpoint
 from node.config import Config
 from node.service.facade import Service
-from node.service.list_gate import ListGate
+from node.service.health.list_gate import ListGate
+from node.service.health.machine import Sampler
 from node.service.workers.pool import Workers
 
 VERSION = "1.0.0"

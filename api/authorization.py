@@ -21,7 +21,7 @@ from api.problems import Problem, code_field, problem
 from api.rate_limiter import RateLimiter
 from api.readmission import remember_admission
 from api.request_log import TOKEN_HEADERS, ReadKind, client_address, log_entry_of
-from node.common.ports.errors import AccessRefused, ListUnreadable
+from node.common.ports.errors import ListUnreadable
 from node.common.text.hosts import network_of
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
@@ -33,6 +33,7 @@ from node.records.access.rules import (
     ANONYMOUS,
     CLUSTER,
     SELF,
+    AccessRefused,
     Credential,
     Decision,
     Report,

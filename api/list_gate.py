@@ -8,7 +8,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.problems import problem
 from api.request_log import log_entry_of
-from node.service.list_gate import REFUSAL, ListGate
+from node.service.health.list_gate import REFUSAL, ListGate
 
 _READS = re.compile(
     r"/(livez|readyz|health|whoami|problems/[^/]+|-/(ssh|ca|nodes|upgrade|links.*))"

@@ -10,7 +10,6 @@ from api.git.pkt import BadPktLine, TooManyBytes
 from api.git.push_parser import BadPushRequest
 from api.problems import Problem, ProblemType, catalogue, code_field, problem
 from node.common.ports.errors import (
-    AccessRefused,
     Busy,
     FetchFailed,
     FetchRefused,
@@ -21,6 +20,7 @@ from node.common.ports.errors import (
 )
 from node.protocol.model.names import BadRepositoryName
 from node.protocol.model.reasons import code_of
+from node.records.access.rules import AccessRefused
 
 FAILURES = (
     Problem,

@@ -30,7 +30,6 @@ from api.outpost_routing import region_of
 from api.problems import Problem
 from api.request_log import RequestLogEntry, RequestResult
 from node.common.ports.errors import (
-    AccessRefused,
     DiskRefused,
     NodeError,
     PackRefused,
@@ -50,7 +49,7 @@ from node.protocol.model.names import (
 )
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.records.access.protection.shown_refs import ShownRefs
-from node.records.access.rules import Credential, Ruling
+from node.records.access.rules import AccessRefused, Credential, Ruling
 from node.service.facade import Service
 from node.service.read.reads import Consistency
 from node.service.write.client_wait import ClientLeft

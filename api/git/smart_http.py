@@ -33,14 +33,14 @@ from api.problems import problem
 from api.rate_limiter import RateLimiter
 from api.request_log import ReadKind
 from api.site import base_url
-from node.common.ports.errors import AccessRefused, ReadRefused
+from node.common.ports.errors import ReadRefused
 from node.config import Config
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import PUSH_MIRROR_HEADER, RepositoryName
 from node.protocol.model.register import Register
 from node.records.access.credentials.expiry import warning
 from node.records.access.protection.shown_refs import ShownRefs
-from node.records.access.rules import Credential, Right, Ruling
+from node.records.access.rules import AccessRefused, Credential, Right, Ruling
 from node.service.facade import Service
 from node.service.routing import Elsewhere, allow_stand_in, require_local, require_node
 

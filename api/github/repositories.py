@@ -16,7 +16,7 @@ from api.github.request import PREFIX, ApiRequest, from_terraform
 from api.github.settings import fixed, merging
 from api.problems import Problem, problem
 from api.shared.forks import forks_among
-from node.common.ports.errors import AccessRefused, QuotaExceeded
+from node.common.ports.errors import QuotaExceeded
 from node.config import Config
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import OwnerId, number_of
@@ -24,7 +24,7 @@ from node.protocol.model.names import RepositoryName, check_owner
 from node.protocol.model.register import Register
 from node.records.access.merge_settings import settings_in
 from node.records.access.records import Group, RecordRefused
-from node.records.access.rules import CLUSTER, Right
+from node.records.access.rules import CLUSTER, AccessRefused, Right
 from node.records.access.terms import Term
 from node.records.access.visibility import Visibility, patch_for
 from node.service.github import repositories as shapes

@@ -29,9 +29,9 @@ from api.shared.revisions import Rev, rev_of
 from api.site import base_url
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.pacing import Pacing
-from node.common.platform.capacity import Capacity
 from node.common.tasks import offloaded
 from node.config import Config
+from node.config.capacity import Capacity
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName

@@ -27,7 +27,6 @@ from api.request_log import RequestLog, RequestLogEntry, log_entry_of
 from node.cluster.membership.upgrade import UpgradeRefused
 from node.common.answers.expiries import WARNING_HEADER
 from node.common.ports.errors import (
-    AccessRefused,
     ArchiveRefused,
     Busy,
     EditRefused,
@@ -46,6 +45,7 @@ from node.records.access.basis import BasisChanged
 from node.records.access.edit import HookAbsent, HookExists, LabelTaken, TokenExists
 from node.records.access.protection import exemptions
 from node.records.access.records import RecordRefused
+from node.records.access.rules import AccessRefused
 from node.records.catalog.repository_edits import NameTaken
 from node.records.catalog.used_names import NameUsed
 from node.records.pulls.errors import HeadMoved, NotMergeable, PullAbsent

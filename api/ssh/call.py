@@ -27,7 +27,7 @@ from node.protocol.model.register import Register
 from node.records.access.credentials.expiry import warning
 from node.records.access.rules import Credential, Right
 from node.service.facade import Service
-from node.service.list_gate import ListGate
+from node.service.health.list_gate import ListGate
 from node.service.routing import Elsewhere
 
 

@@ -15,11 +15,11 @@ from api.ssh.fetch import fetch_v0, fetch_v2
 from api.ssh.forwarding import forward
 from api.ssh.push import push
 from node.cluster.peers.outages import Patience
-from node.common.ports.errors import AccessRefused, ReadUnavailable
+from node.common.ports.errors import ReadUnavailable
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 from node.records.access.credentials.expiry import warning
-from node.records.access.rules import SELF, Credential, Right
-from node.service.list_gate import REFUSAL
+from node.records.access.rules import SELF, AccessRefused, Credential, Right
+from node.service.health.list_gate import REFUSAL
 from node.service.routing import Elsewhere, RoutedRequest
 from node.service.ssh.ipc import Command
 

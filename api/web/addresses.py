@@ -45,7 +45,7 @@ from api.web.pushes import pushes, undo
 from api.web.settings import report, settings
 from node.records.access.mail import UNSUBSCRIBE_PATH
 from node.records.access.rules import Right
-from node.service.mail_choices import CONFIRM_PATH
+from node.service.hooks.mail_choices import CONFIRM_PATH
 
 Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
 

@@ -27,10 +27,10 @@ from api.web.references import with_references
 from api.web.statuses import with_statuses
 from api.web.streaming import PageStream
 from node.common import manual
-from node.common.platform.machine import Sampler
 from node.common.ports.errors import Busy
 from node.config import Config
 from node.service.facade import Service
+from node.service.health.machine import Sampler
 from node.service.routing import Elsewhere
 from node.service.workers.pool import Workers
 

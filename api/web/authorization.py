@@ -22,9 +22,17 @@ from api.web.addresses import Address
 from api.web.browse import downloads
 from api.web.page_request import NotFound, PageRequest
 from api.web.pushes import pushes
-from node.common.ports.errors import AccessRefused, ReadUnavailable
+from node.common.ports.errors import ReadUnavailable
 from node.protocol.model.names import BadRepositoryName, RepositoryName
-from node.records.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Right, Ruling
+from node.records.access.rules import (
+    ANONYMOUS,
+    CLUSTER,
+    SELF,
+    AccessRefused,
+    Credential,
+    Right,
+    Ruling,
+)
 from node.service.read.reads import Consistency
 from node.service.routing import allow_stand_in, require_local
 

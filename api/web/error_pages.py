@@ -8,8 +8,8 @@ from api.request_log import log_entry_of
 from api.server.middleware import noted
 from api.web.page_request import NotFound, Page, PageRequest
 from node.cluster.membership.upgrade import UpgradeRefused
-from node.common.ports.errors import AccessRefused, BeingRepaired, Busy, RepositoryAbsent
-from node.records.access.rules import Ruling
+from node.common.ports.errors import BeingRepaired, Busy, RepositoryAbsent
+from node.records.access.rules import AccessRefused, Ruling
 from node.service.workers.html.formatting import number
 
 NOTHING = "This page does not exist, or you do not have access to it."

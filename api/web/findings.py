@@ -13,7 +13,6 @@ from api.rest.repositories.outposts import shown_outposts
 from node.cluster.peers.heartbeats import PeerState
 from node.common.answers.nodes import Health
 from node.common.platform.installation import Installation, installation_of
-from node.common.platform.machine import Sample
 from node.config import Config
 from node.records.catalog.restoration import restoration_of
 from node.service.checks import nodes
@@ -26,6 +25,7 @@ from node.service.checks.outposts import of_outpost
 from node.service.checks.restoration import of_restoration
 from node.service.checks.webhooks import of_webhooks
 from node.service.facade import Service
+from node.service.health.machine import Sample
 
 CHECKED_MAX = 50
 """How many webhooks, mirrors and outposts are checked."""

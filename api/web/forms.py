@@ -23,13 +23,21 @@ from api.server.middleware import noted
 from api.web.page_request import Page, PageRequest, invalid_form
 from api.web.paging import position
 from node.cluster.membership.upgrade import UpgradeRefused
-from node.common.ports.errors import AccessRefused, Busy, NodeError, QuotaExceeded, ReadUnavailable
+from node.common.ports.errors import Busy, NodeError, QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import NameRefused, RepositoryName, check_writable_ref
 from node.records.access.credentials.makers import Made
 from node.records.access.records import Record, RecordRefused, RepositoryRecord
-from node.records.access.rules import RIGHTS, Credential, Right, Ruling, allowed_by, has_left
+from node.records.access.rules import (
+    RIGHTS,
+    AccessRefused,
+    Credential,
+    Right,
+    Ruling,
+    allowed_by,
+    has_left,
+)
 from node.records.access.state import AccessState
 from node.service.records.notes import notes_of
 from node.service.records.settlement import NO_CHOICE, Choice

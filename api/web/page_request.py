@@ -15,10 +15,10 @@ from jinja2 import Environment
 from api.problems import Problem, problem
 from api.rest.bodies import read_body
 from api.shared.request import ClientRequest
-from node.common.platform.machine import Sampler
 from node.records.access.credentials import sessions
 from node.records.access.protection.fields import FIELDS
 from node.records.access.rules import CLUSTER, Right
+from node.service.health.machine import Sampler
 from node.service.workers.html.formatting import environment
 from node.service.workers.links import Links
 

@@ -43,7 +43,7 @@ from node.records.catalog.repositories import (
     trash_record,
 )
 from node.records.catalog.repository_edits import Tags, listed
-from node.service.list_gate import ListGate
+from node.service.health.list_gate import ListGate
 from node.service.read.reads import Consistency, Reads
 from node.service.records.writer import RecordWriter
 

@@ -4,14 +4,13 @@ from dataclasses import dataclass
 
 from node.cluster.membership.addresses import Probe
 from node.cluster.peers.epochs import SeenEpochs
+from node.cluster.peers.founding import ShowVoucher
 from node.cluster.peers.identity import ClusterIdentity
 from node.cluster.peers.nodes import Nodes
 from node.cluster.peers.retry_budget import RetryBudget
 from node.common.crypto.host_keys import HostKeys
 from node.common.crypto.tls import ServerCertificate
-from node.common.ports.backups import BackupRunner
 from node.common.ports.hooks import HookEdges
-from node.common.ports.identity import ShowVoucher
 from node.common.ports.journal import Journal
 from node.common.ports.large_files import Bucket
 from node.common.ports.list_index import IndexFolder
@@ -20,6 +19,7 @@ from node.common.ports.sockets import Sockets
 from node.common.ports.system import Clock, Entropy, Signer, StampFile
 from node.common.ports.transport import Direct, Transport
 from node.common.ports.uses import UseFile
+from node.service.backups.runner import BackupRunner
 from node.service.pulls.service import CommitsAdapter, without_workers
 
 

@@ -30,7 +30,7 @@ from node.config import Config
 from node.records.catalog.restoration import has_taken_over
 from node.runtime.adapters import Adapters
 from node.runtime.telemetry.traces import Traces
-from node.service.disk import Disk
+from node.service.health.disk import Disk
 
 
 class Base:

@@ -9,12 +9,12 @@ from node.service.backups.trials import BackupTrials
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
 from node.service.facade import Service
+from node.service.hooks.mail_choices import MailChoices
 from node.service.hooks.mirrors import MirrorService
 from node.service.hooks.webhooks import HookService
 from node.service.lfs.archives import LargeFileArchives
 from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.locks import LockService
-from node.service.mail_choices import MailChoices
 from node.service.offboarding.offboarding import Offboarding
 from node.service.outposts.service import OutpostService
 from node.service.quorum_loss.recoverer import RecoveryService

@@ -28,10 +28,10 @@ from node.service.cluster.link_survey import LinkSurvey
 from node.service.cluster.problems import NodeProblems
 from node.service.cluster.readiness import NodeReadiness
 from node.service.cluster.status import DataStatus, NodeStatus
-from node.service.degradation import Degradation
 from node.service.delivery.sender import Sender
-from node.service.sick_network import SickNetwork
-from node.service.slow_disk import SlowDisk
+from node.service.health.degradation import Degradation
+from node.service.health.sick_network import SickNetwork
+from node.service.health.slow_disk import SlowDisk
 
 
 class Replication:

@@ -54,14 +54,13 @@ from node.common.crypto.host_keys import HostKeys
 from node.common.crypto.keys import KeyRefused, Keyring, public_text, read_private
 from node.common.crypto.peer_tls import PeerTls
 from node.common.crypto.renewal import repair_pair
-from node.common.crypto.tls import CertificateRefused, ServerCertificate
+from node.common.crypto.tls import CertificateRefused
 from node.common.logs import configure
 from node.common.net.bulk.threads import allow_threads
 from node.common.net.dialer import Dialer
 from node.common.net.resolver import ADDRESSES
 from node.common.net.sockets import SystemSockets
 from node.common.platform import descriptors
-from node.common.platform.capacity import Capacity
 from node.common.platform.interpreter import watch_python
 from node.common.platform.system import VERSION, SystemClock, SystemEntropy
 from node.common.ports.epochs import Origins
@@ -73,6 +72,8 @@ from node.common.ports.transport import Direct, DirectEndpoint, Respondent, Tran
 from node.common.tasks import cancel_all
 from node.common.text.files import InvalidFile, read_toml
 from node.config import Config, plain
+from node.config.capacity import Capacity
+from node.config.keys import server_certificate
 from node.migrations.first_settings import STAYS_OPEN, migrate_settings
 from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
@@ -208,7 +209,7 @@ class _Keys:
             if repaired:
                 log.warning("certificate repaired", key=str(config.tls_key))
         self.signer = _keyring(config)
-        self.certificate = ServerCertificate.of(config)
+        self.certificate = server_certificate(config)
         self.hook_keys = (
             HookKeys(config.hook_key).current if config.uses_hook_key else lambda: (b"",)
         )

@@ -6,7 +6,7 @@ from node.cluster.housekeeping.pack_scheduler import PackScheduler
 from node.cluster.housekeeping.usage import Usage
 from node.cluster.membership.addresses import AddressFinder
 from node.cluster.membership.node_list import NodeListKeeper
-from node.common.platform.capacity import Capacity
+from node.config.capacity import Capacity
 from node.migrations.hooks import migrated
 from node.protocol.messages import Ping
 from node.runtime.base import Base

@@ -13,6 +13,7 @@ from node.service.cluster.link_survey import LinkSurvey
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
 from node.service.cluster.status import NodeStatus
+from node.service.hooks.mail_choices import MailChoices
 from node.service.hooks.mirrors import MirrorService
 from node.service.hooks.webhooks import HookService
 from node.service.lfs.archives import LargeFileArchives
@@ -20,7 +21,6 @@ from node.service.lfs.files import LargeFileService
 from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
-from node.service.mail_choices import MailChoices
 from node.service.metadata.store import MetadataStore
 from node.service.offboarding.offboarding import Offboarding
 from node.service.outposts.service import OutpostService

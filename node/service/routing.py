@@ -29,8 +29,8 @@ from node.common.ports.errors import Busy, NodeError
 from node.protocol.model.ids import NodeId, RepoId, TxnId, as_forwarded
 from node.records.access.credentials.signed import Form
 from node.records.access.records import ACCESS_REPOSITORY
-from node.service.degradation import Cause, Degradation
-from node.service.disk import Disk
+from node.service.health.degradation import Cause, Degradation
+from node.service.health.disk import Disk
 
 TRIES = 3
 """The number of voters tried per round.

@@ -23,7 +23,7 @@ from pathlib import Path
 
 import msgspec
 
-from node.common.ports.identity import FoundingRecord
+from node.cluster.peers.founding import FoundingRecord
 from node.protocol.recovery.founding import foreign
 from node.records.catalog.nodes import NodeList, decode_nodes, encode_nodes
 from node.storage.files import fsync, write_all

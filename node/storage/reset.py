@@ -11,8 +11,8 @@ from pathlib import Path
 
 import msgspec
 
+from node.cluster.peers.founding import FoundingRecord
 from node.common.ports.errors import StorageError
-from node.common.ports.identity import FoundingRecord
 from node.storage.files import fsync, rewrite_all
 from node.storage.lock import LOCK_NAME, DataDirectoryLock
 from node.storage.node_list import DiskFolder, remove

@@ -29,14 +29,14 @@ from node.common.answers.nodes import (
     UnbuiltCandidate,
 )
 from node.common.answers.problems import ProblemKind
-from node.common.platform.machine import Sample, Sampler
 from node.common.platform.system import VERSION
 from node.protocol.model.reasons import Reason, code_of
 from node.records.pulls.queue import waits_since_ms
 from node.service.backups.report import oldest_age_s
 from node.service.cluster.status import NodeState
-from node.service.degradation import Cause
 from node.service.facade import Service
+from node.service.health.degradation import Cause
+from node.service.health.machine import Sample, Sampler
 from node.service.metadata.required import NAMED_MAX
 
 ACCESS_UNKNOWN = "this node cannot confirm access rights with its peers"

@@ -20,9 +20,9 @@ from api.rest.router import ServiceRoutes, route
 from node.common.answers.nodes import Authorities, Ssh
 from node.common.crypto.authority import CA, read_certificates
 from node.common.crypto.certificates import issued_by_cluster
+from node.common.crypto.fingerprints import fingerprint_of_line
 from node.common.crypto.keys import KeyRefused
 from node.common.text.hosts import canonical_host
-from node.records.access.credentials.ssh_keys import fingerprint_of_line
 
 SSH_PATH = "/-/ssh"
 

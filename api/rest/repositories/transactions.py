@@ -14,12 +14,11 @@ from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, TXN_PATTERN
 from api.rest.router import ServiceRoutes, route
 from node.common.answers.history import Rejection, TransactionState
 from node.common.answers.outcomes import TimedVote
-from node.common.ports.errors import AccessRefused
 from node.common.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import Base, OutcomeKind, VoterReport
 from node.protocol.model.ids import TxnId
 from node.protocol.model.names import RepositoryName, check_txn_id
-from node.records.access.rules import Credential, Right, Ruling, right_of
+from node.records.access.rules import AccessRefused, Credential, Right, Ruling, right_of
 from node.service.access.authorizer import Access
 from node.service.facade import Service
 from node.service.read.reads import Consistency

@@ -11,7 +11,7 @@ from api.web.page_request import Page, PageRequest
 from node.records.access.addresses import check_address
 from node.records.access.mail_edits import TooManyConfirmations
 from node.records.access.records import Record, RecordRefused, User
-from node.service.mail_choices import MailNotSent, Subscription
+from node.service.hooks.mail_choices import MailNotSent, Subscription
 
 
 async def _ask(req: PageRequest, fields: Fields) -> None:

@@ -6,12 +6,12 @@ from starlette.responses import Response
 from api.web import forms, page_request, paging, shown
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
-from node.common.ports.errors import AccessRefused, RepositoryAbsent
+from node.common.ports.errors import RepositoryAbsent
 from node.records.access.edit import HookAbsent
 from node.records.access.hooks.hook_events import EVENTS, PUSH
 from node.records.access.hooks.hooks import Format, hook_name
 from node.records.access.protection.protect import full_pattern
-from node.records.access.rules import Ruling
+from node.records.access.rules import AccessRefused, Ruling
 
 FORMATS: dict[str, Format | None] = {"gitquorum": None, "github": "github", "slack": "slack"}
 EVENT_LABELS = {

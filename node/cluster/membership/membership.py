@@ -35,10 +35,10 @@ from node.cluster.membership.restorer import Restorer
 from node.cluster.membership.states import BEHAVIOR, Standing, State
 from node.cluster.membership.upgrade import Upgrade
 from node.cluster.membership.vouchers import Vouchers
+from node.cluster.peers.founding import ShowVoucher
 from node.cluster.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.ports.errors import RejoinRefused, StorageError, TransportError
-from node.common.ports.identity import ShowVoucher
 from node.common.tasks import Tasks
 from node.protocol.messages import Ping, Pong, Seen
 from node.protocol.model.ids import NodeId

@@ -10,10 +10,10 @@ from contextlib import suppress
 
 import structlog
 
+from node.cluster.peers.founding import FoundingRecord, NodeFolder
 from node.cluster.peers.identity import ClusterIdentity
 from node.cluster.peers.nodes import Nodes
 from node.common.ports.epochs import Epochs
-from node.common.ports.identity import FoundingRecord, NodeFolder
 from node.config import Config
 from node.protocol.model.reasons import Reason
 from node.protocol.recovery.epochs import JournalEpoch, MemberState

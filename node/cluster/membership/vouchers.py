@@ -16,10 +16,10 @@ from math import inf
 
 import msgspec
 
+from node.cluster.peers.founding import ShowVoucher
 from node.cluster.replica.parts import ClusterView, Environment
 from node.common.jobs import Periodic
 from node.common.ports.errors import StorageError, TransportError
-from node.common.ports.identity import ShowVoucher
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.founding import Founders
 from node.protocol.unset import UNSET, Unset

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 
 import structlog
 
+from node.cluster.peers.founding import FoundingRecord, NodeFolder
 from node.common.ports.epochs import Epochs
-from node.common.ports.identity import FoundingRecord, NodeFolder
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.founding import Founders, cluster_id, foreign

@@ -19,12 +19,12 @@ from cryptography.hazmat.primitives.serialization import (
     load_ssh_private_key,
 )
 
+from node.common.crypto.fingerprints import fingerprint_of_line
 from node.common.crypto.key_files import state_of
 from node.common.crypto.keys import KeyRefused, read_secret
 from node.common.text.files import decode
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId
-from node.records.access.credentials.ssh_keys import fingerprint_of_line
 
 PAIR = ("ssh-ed25519", "ecdsa-sha2-nistp256")
 

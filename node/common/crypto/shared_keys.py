@@ -15,12 +15,11 @@ import msgspec
 
 from node.common.crypto.authority import CA, Authority, read_authorities, write_authorities
 from node.common.crypto.certificates import issued_by_cluster
+from node.common.crypto.fingerprints import fingerprint_of_line
 from node.common.crypto.hook_keys import fingerprint, new_hook_key, read_hook_keys, write_hook_keys
 from node.common.crypto.host_keys import PAIR, HostKey, new_host_keys, read_host_keys
 from node.common.crypto.key_files import locked, replace_file
 from node.common.crypto.keys import KeyRefused
-from node.config import Config
-from node.records.access.credentials.ssh_keys import fingerprint_of_line
 
 Kind = Literal["ca", "hook", "ssh"]
 KINDS: tuple[Kind, ...] = ("ca", "hook", "ssh")
@@ -74,20 +73,6 @@ class KeyFiles:
     """The certificate and its key. The CA's files are beside the certificate."""
     unused: tuple[Kind, ...] = ()
     peers_need_ca: bool = False
-
-    @classmethod
-    def of(cls, config: Config) -> KeyFiles:
-        used: dict[Kind, object] = {"hook": config.uses_hook_key, "ssh": config.ssh_url}
-        tls = None
-        if config.tls_certificate and config.tls_key:
-            tls = (config.tls_certificate, config.tls_key)
-        return cls(
-            hook_key=config.hook_key,
-            ssh_host_keys=config.ssh_host_keys,
-            tls=tls,
-            unused=tuple(kind for kind, setting in used.items() if not setting),
-            peers_need_ca=config.mutual_tls == "off" and len(config.members) > 1,
-        )
 
     def path(self, kind: Kind) -> Path:
         if kind == "ca":

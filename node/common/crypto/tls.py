@@ -26,7 +26,6 @@ from node.common.crypto.keys import KeyRefused
 from node.common.crypto.validity import Validity
 from node.common.net.tls import server_context
 from node.common.text.files import InvalidFile, read_text
-from node.config import Config
 from node.protocol.model.times import Now
 
 POLL_S = 1.0
@@ -56,13 +55,6 @@ class ServerCertificate:
         self._context, self._validity = self._load()
         self._refusal = ""
         self._checked_at = time.monotonic()
-
-    @classmethod
-    def of(cls, config: Config) -> ServerCertificate | None:
-        """Loads the configured certificate. Returns ``None`` if the node does not use TLS."""
-        if config.tls_certificate is None or config.tls_key is None:
-            return None
-        return cls(config.tls_certificate, config.tls_key)
 
     @property
     def context(self) -> ssl.SSLContext:

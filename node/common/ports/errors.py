@@ -32,7 +32,6 @@ NodeError
 ├── Busy                        a limit on concurrent work was reached
 │   ├── ShortOfMemory           git processes used too much memory in total
 │   └── TooSlow                 a slow client lost its slot to another client
-├── AccessRefused               the caller may not do this
 └── ReadRefused                 a repository cannot be read; includes this node's position if known
     ├── RepositoryAbsent        never existed, or was deleted
     └── ReadUnavailable         no majority answered in time, or this replica is set aside
@@ -51,7 +50,6 @@ from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.reasons import Reason, Sentence
 from node.protocol.model.table import Unreadable
-from node.records.access.rules import Decision
 
 
 class NodeError(Exception):
@@ -299,15 +297,6 @@ class ShortOfMemory(Busy):
 
 class TooSlow(Busy):
     """A client read its response too slowly, so its slot was given to another client."""
-
-
-class AccessRefused(NodeError):
-    """The caller lacks permission, or this node cannot check permissions.
-    ``decision`` is safe to show to the caller."""
-
-    def __init__(self, decision: Decision) -> None:
-        super().__init__(decision.reason)
-        self.decision = decision
 
 
 class ReadRefused(NodeError):

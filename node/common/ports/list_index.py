@@ -6,7 +6,6 @@ from typing import Protocol
 
 from node.protocol.model.ids import Oid, Position, RefName
 from node.protocol.model.refs import Ref, RefTable
-from node.records.catalog.index import Changes
 
 
 class IndexFile(Protocol):
@@ -32,7 +31,7 @@ class IndexFile(Protocol):
 
     async def save(
         self,
-        changes: Changes,
+        changes: dict[str, bool],
         blobs: Mapping[Oid, bytes],
         references: Mapping[Oid, int],
         position: Position | None,

@@ -6,9 +6,9 @@ from typing import Any, cast
 
 from node.common.answers import access as answers
 from node.common.answers.records import ShownKey, ShownToken
+from node.common.crypto.fingerprints import fingerprint_of_line
 from node.common.text.printable import printable
 from node.records.access.changes import SettingChange
-from node.records.access.credentials.ssh_keys import fingerprint_of_line
 from node.records.access.hooks.hooks import RETRY_PREFIX
 from node.records.access.protection.fields import ALLOWING, FIELDS
 

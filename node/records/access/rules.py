@@ -11,6 +11,7 @@ from datetime import date, datetime
 from enum import Enum, IntEnum
 from typing import NamedTuple
 
+from node.common.ports.errors import NodeError
 from node.protocol.model.ids import NodeId, OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.times import UNDECIDED
@@ -514,6 +515,15 @@ class Decision(NamedTuple):
     who: Who
     reason: str = ""
     """A sentence that tells the client why it was refused, and what to do."""
+
+
+class AccessRefused(NodeError):
+    """The caller lacks permission, or this node cannot check permissions.
+    ``decision`` is safe to show to the caller."""
+
+    def __init__(self, decision: Decision) -> None:
+        super().__init__(decision.reason)
+        self.decision = decision
 
 
 def decide(

@@ -12,7 +12,7 @@ from typing import Literal
 
 from node.cluster.replica.transactions.times import PHASES
 from node.common.ports import mirrors
-from node.service.degradation import Cause
+from node.service.health.degradation import Cause
 
 PREFIX = "gitquorum_"
 

@@ -37,7 +37,7 @@ from node.cluster.repair.read_repair import ReadRepair
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.reads import Reader, refuse_if_set_aside
 from node.cluster.replica.replicas import Replicas
-from node.common.ports.errors import AccessRefused, ListUnreadable, NodeError, ReadUnavailable
+from node.common.ports.errors import ListUnreadable, NodeError, ReadUnavailable
 from node.common.ports.list_index import IndexFolder
 from node.common.ports.system import StampFile
 from node.common.tasks import Tasks
@@ -61,6 +61,7 @@ from node.records.access.records import ACCESS_REPOSITORY
 from node.records.access.rules import (
     CLUSTER,
     UNDECIDED_EXPIRY,
+    AccessRefused,
     Credential,
     Decision,
     Right,

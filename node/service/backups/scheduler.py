@@ -16,7 +16,6 @@ from node.cluster.peers.choice import acting_order
 from node.cluster.replica.parts import ClusterView, Environment
 from node.common.crypto.keys import KeyRefused
 from node.common.jobs import Periodic
-from node.common.ports.backups import BackupJob, BackupResult, BackupRunner
 from node.common.ports.errors import NodeError
 from node.common.tasks import cancel_all
 from node.protocol.model.ids import NodeId
@@ -32,6 +31,7 @@ from node.records.catalog.backup_schedules import (
     folder_key,
     is_backup_due,
 )
+from node.service.backups.runner import BackupJob, BackupResult, BackupRunner
 from node.service.backups.schedules import BackupSchedules
 from node.service.cluster.readiness import NodeReadiness
 

@@ -6,9 +6,9 @@ trial runs as a scheduled backup does, in a child of this node. It says nothing 
 
 import asyncio
 
-from node.common.ports.backups import BackupJob, BackupRunner
 from node.protocol.model.ids import NodeId
 from node.records.catalog.backup_schedules import Plan
+from node.service.backups.runner import BackupJob, BackupRunner
 
 TRIAL_S_MAX = 200.0
 """The six timeouts of a silent bucket fit into it, and the command waits a little longer."""

@@ -16,7 +16,7 @@ from node.protocol.events import Submitted
 from node.protocol.messages import Delegate, Delegated
 from node.protocol.model.ids import NodeId
 from node.protocol.unset import UNSET
-from node.service.disk import Disk
+from node.service.health.disk import Disk
 
 REMEMBERED_MAX = 1024
 REMEMBERED_S = 2 * STAGE_S

@@ -32,7 +32,7 @@ from node.records.catalog.nodes import UNNAMED_HOME, Invitation, NodeList, NodeR
 from node.records.catalog.references import reference_in
 from node.service.cluster.balancers import REMOVAL_NOTICE_S
 from node.service.cluster.readiness import NodeReadiness
-from node.service.disk import Disk
+from node.service.health.disk import Disk
 
 INVITATION_S = 30 * 60
 PAGE = 1000

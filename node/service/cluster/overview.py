@@ -29,7 +29,7 @@ from node.protocol.model.quorum import VoterSet
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.catalog.references import reference_in
 from node.records.catalog.repositories import Event
-from node.service.disk import Disk
+from node.service.health.disk import Disk
 
 CHANGES_MAX = 1000
 """How many recent changes are searched for changes that are visible to the viewer."""

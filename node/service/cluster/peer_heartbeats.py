@@ -19,8 +19,8 @@ from node.protocol.unset import UNSET
 from node.service.access.authorizer import Access
 from node.service.cluster.balancers import REMOVAL_NOTICE_S, REMOVAL_S
 from node.service.cluster.readiness import NodeReadiness
-from node.service.degradation import Degradation
-from node.service.disk import Disk
+from node.service.health.degradation import Degradation
+from node.service.health.disk import Disk
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from node.common.ports.errors import NodeError
 from node.common.tasks import Tasks
 from node.protocol.messages import Commit, Prepare, TransportReply, TransportRequest
 from node.protocol.model.ids import NodeId
-from node.service.disk import Disk
+from node.service.health.disk import Disk
 
 log = structlog.get_logger()
 

@@ -42,10 +42,10 @@ from node.service.cluster.peer_heartbeats import PeerHeartbeats
 from node.service.cluster.peer_history import PeerHistory
 from node.service.cluster.peer_transfers import PeerTransfers
 from node.service.delivery.sender import Sender
+from node.service.health.sick_network import SickNetwork
 from node.service.lfs.borrowed import BorrowedFiles
 from node.service.pulls.attention.open_pulls import OpenPulls
 from node.service.read.directory import Directory
-from node.service.sick_network import SickNetwork
 
 
 @dataclass(frozen=True, slots=True)

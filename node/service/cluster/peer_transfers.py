@@ -31,7 +31,7 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.reasons import code_of
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
-from node.service.disk import Disk
+from node.service.health.disk import Disk
 from node.service.lfs import in_bucket
 
 CHUNK_BYTES = 128 * 1024

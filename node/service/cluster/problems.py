@@ -11,7 +11,7 @@ from node.protocol.model.reasons import Reason, reworded
 from node.records.access.records import ACCESS_REPOSITORY
 from node.service.access.authorizer import Access
 from node.service.cluster.readiness import NodeReadiness
-from node.service.disk import Disk
+from node.service.health.disk import Disk
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,9 +13,9 @@ from node.records.access.records import ACCESS_REPOSITORY
 from node.service.access.authorizer import Access
 from node.service.cluster.arrival import Arrival
 from node.service.cluster.balancers import STOP_NOTICE_S, Balancers
-from node.service.degradation import Degradation
-from node.service.disk import Disk
-from node.service.list_gate import ListGate
+from node.service.health.degradation import Degradation
+from node.service.health.disk import Disk
+from node.service.health.list_gate import ListGate
 
 
 @dataclass(frozen=True, slots=True)

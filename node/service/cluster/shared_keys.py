@@ -12,9 +12,10 @@ from node.cluster.peers.nodes import Nodes
 from node.common.crypto.key_exchange import Address, KeyAnswer, KeyRequest
 from node.common.crypto.key_files import state_of
 from node.common.crypto.keys import KeyRefused, decrypt, public_text, read_private
-from node.common.crypto.shared_keys import KeyChange, KeyFiles
+from node.common.crypto.shared_keys import KeyChange
 from node.common.ports.system import Signer
 from node.config import Config
+from node.config.keys import key_files
 from node.protocol.model.ids import NodeId
 
 log = structlog.get_logger()
@@ -53,7 +54,7 @@ class SharedKeyService:
             raise KeyRefused(f"the request reached {self.config.me}, but is meant for another node")
 
     def _answer(self, request: KeyRequest, members: dict[str, Address]) -> KeyAnswer:
-        files = KeyFiles.of(self.config)
+        files = key_files(self.config)
         private = read_private(self.config.private_key)
         if request.change:
             try:

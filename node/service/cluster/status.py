@@ -18,9 +18,9 @@ from node.protocol.model.times import Now
 from node.service.cluster.ignored_settings import IgnoredSettings
 from node.service.cluster.problems import NodeProblems
 from node.service.cluster.readiness import NodeReadiness
-from node.service.degradation import Cause
 from node.service.delivery.sender import Sender
-from node.service.disk import Disk
+from node.service.health.degradation import Cause
+from node.service.health.disk import Disk
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,7 +35,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.records.access.rules import Credential, Right
 from node.service.access.authorizer import Access
-from node.service.disk import Disk
+from node.service.health.disk import Disk
 from node.service.lfs import in_bucket
 from node.service.lfs.losses import LostFiles
 from node.service.lfs.relatives import Relatives

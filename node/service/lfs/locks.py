@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from functools import partial
 
 from node.cluster.replica.parts import Environment
-from node.common.ports.errors import AccessRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import RefName
@@ -14,6 +13,7 @@ from node.protocol.model.lock_paths import other_spelling
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.records.access.rules import (
+    AccessRefused,
     Credential,
     Decision,
     Right,

@@ -3,12 +3,11 @@ rights, rules and locks (H6)."""
 
 from collections.abc import Mapping, Sequence
 
-from node.common.ports.errors import AccessRefused
 from node.common.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import NODE_PREFIXES, RepositoryName
-from node.records.access.rules import Decision, Right, Ruling, Who
+from node.records.access.rules import AccessRefused, Decision, Right, Ruling, Who
 from node.service.access.authorizer import Access
 from node.service.outposts.credentials import Credentials
 from node.service.outposts.ref_history import Admission, Move

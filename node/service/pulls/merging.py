@@ -24,14 +24,14 @@ from math import inf
 
 from msgspec.structs import replace
 
-from node.common.ports.errors import AccessRefused, EditRefused
+from node.common.ports.errors import EditRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.reasons import Reason
 from node.records.access.mail import commit_address
 from node.records.access.merge_settings import merge_settings
-from node.records.access.rules import Decision, Right, Ruling, Who
+from node.records.access.rules import AccessRefused, Decision, Right, Ruling, Who
 from node.records.pulls import people
 from node.records.pulls.commits import CommitOptions, Identity, Landing
 from node.records.pulls.edits import Edited, check_body, check_open, checked_title, custom, joined

@@ -8,13 +8,13 @@ from typing import Literal
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from node.common.ports.errors import AccessRefused, EditRefused
+from node.common.ports.errors import EditRefused
 from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.register import Register
 from node.protocol.model.reserved_refs import NAMES_RESERVED
 from node.records.access.actors import Actor
-from node.records.access.rules import Decision, Right, Ruling
+from node.records.access.rules import AccessRefused, Decision, Right, Ruling
 from node.records.pulls import people
 from node.records.pulls.edits import (
     Edited,

@@ -6,9 +6,9 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from node.common.ports.errors import AccessRefused, EditRefused
+from node.common.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
-from node.records.access.rules import Decision, Right, Ruling, right_of
+from node.records.access.rules import AccessRefused, Decision, Right, Ruling, right_of
 from node.records.pulls import people
 from node.records.pulls.commits import Diff, Place
 from node.records.pulls.edits import Edited, check_body, check_open, custom, invalid, review_of

@@ -20,14 +20,23 @@ from node.cluster.replica.parts import Environment
 from node.common.backoff import Backoff
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.pacing import Pacing
-from node.common.ports.errors import AccessRefused, Busy, RepositoryIncomplete
+from node.common.ports.errors import Busy, RepositoryIncomplete
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.records.access.records import SYSTEM
-from node.records.access.rules import Credential, Decision, Right, Ruling, Who, client_of, right_of
+from node.records.access.rules import (
+    AccessRefused,
+    Credential,
+    Decision,
+    Right,
+    Ruling,
+    Who,
+    client_of,
+    right_of,
+)
 from node.records.pulls import intents
 from node.records.pulls.commits import Commits
 from node.records.pulls.edits import Edited, check_unwritten

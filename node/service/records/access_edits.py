@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 
 from node.cluster.peers.catalog import Catalog
 from node.common.combiner import Combiner
-from node.common.ports.errors import AccessRefused, Busy, RepositoryAbsent
+from node.common.ports.errors import Busy, RepositoryAbsent
 from node.common.ports.journal import LevelStore
 from node.common.tasks import Tasks
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -66,6 +66,7 @@ from node.records.access.records import (
 )
 from node.records.access.rules import (
     CLUSTER,
+    AccessRefused,
     Credential,
     Decision,
     Right,

@@ -25,7 +25,6 @@ from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.transfer.distribute import Distributor
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.ports.errors import (
-    AccessRefused,
     DiskFull,
     HistorySkipped,
     NodeError,
@@ -52,7 +51,7 @@ from node.protocol.model.reserved_refs import for_copy
 from node.protocol.repack import is_empty, size_of
 from node.records.access.protection.protect import of_owner
 from node.records.access.records import SYSTEM
-from node.records.access.rules import Credential, Right, Who, client_of
+from node.records.access.rules import AccessRefused, Credential, Right, Who, client_of
 from node.records.catalog.repositories import Resolved
 from node.service.access.authorizer import Access
 from node.service.read.contents import RepositoryContents

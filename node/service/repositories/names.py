@@ -17,13 +17,7 @@ from msgspec import structs
 from node.cluster.peers.catalog import live_listing
 from node.cluster.replica.history import HistoryReader
 from node.cluster.replica.parts import ClusterView, Environment
-from node.common.ports.errors import (
-    AccessRefused,
-    Busy,
-    NodeError,
-    ReadUnavailable,
-    RepositoryAbsent,
-)
+from node.common.ports.errors import Busy, NodeError, ReadUnavailable, RepositoryAbsent
 from node.common.tasks import Tasks, side_by_side
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
@@ -38,6 +32,7 @@ from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.records.access.rules import (
     CLUSTER,
     SELF,
+    AccessRefused,
     Creation,
     Credential,
     Decision,

@@ -13,11 +13,11 @@ from itertools import islice
 
 from node.cluster.peers.catalog import Catalog
 from node.cluster.replica.parts import Environment
-from node.common.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable
+from node.common.ports.errors import Busy, NodeError, ReadUnavailable
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.records.access.records import Group, RecordRefused, User
-from node.records.access.rules import Credential, Right
+from node.records.access.rules import AccessRefused, Credential, Right
 from node.records.access.state import AccessState
 from node.records.access.terms import Term
 from node.records.catalog import owner_edits, repository_edits, used_names

@@ -15,7 +15,7 @@ from urllib.parse import unquote, urlsplit
 
 import structlog
 
-from node.common.ports.errors import AccessRefused, NodeError
+from node.common.ports.errors import NodeError
 from node.config import Config, Issuer
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import NameRefused, check_owner
@@ -27,6 +27,7 @@ from node.records.access.rules import (
     CLUSTER,
     RIGHTS,
     SELF,
+    AccessRefused,
     Credential,
     Login,
     Right,

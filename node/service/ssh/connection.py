@@ -17,9 +17,9 @@ from typing import override
 import asyncssh
 from asyncssh.kex import get_kex_algs
 
+from node.common.crypto.fingerprints import fingerprint_of
 from node.common.net import tcp
 from node.common.platform.system import TCP_NOTSENT_LOWAT
-from node.records.access.credentials.ssh_keys import fingerprint_of
 from node.service.ssh import ipc
 from node.service.ssh.ipc import Broke, Goodbye, Known, Offered, Proved
 from node.service.ssh.relay import relay

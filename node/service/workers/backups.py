@@ -5,7 +5,7 @@ ends when that pipe closes, and therefore does not outlive the node.
 
 A scheduled backup is a client of the cluster, with an operator's rights. So it is started as a
 program, which the import contracts do not see. The two sides exchange only the types in
-``node/common/ports/backups.py``.
+``node/service/backups/runner.py``.
 """
 
 import asyncio
@@ -21,8 +21,8 @@ from pathlib import Path
 import msgspec
 import psutil
 
-from node.common.ports.backups import BackupJob, BackupResult
 from node.common.tasks import cancel_all
+from node.service.backups.runner import BackupJob, BackupResult
 
 CHILD = "node.cli.command.schedule.child"
 TEMPORARY = ".backup-tmp"

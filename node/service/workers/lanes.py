@@ -20,7 +20,7 @@ from cachetools import FIFOCache
 
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.counts import Load
-from node.common.platform.capacity import Capacity
+from node.config.capacity import Capacity
 from node.service.workers.jobs import Job
 
 WAITING = 512

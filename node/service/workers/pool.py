@@ -18,10 +18,10 @@ from typing import Any, NamedTuple, cast
 import msgspec
 
 from node.common.lru_cache import LruCache
-from node.common.platform.capacity import Capacity
 from node.common.platform.interpreter import REINSTALL
 from node.common.ports.errors import Busy
 from node.common.tasks import Tasks
+from node.config.capacity import Capacity
 from node.service.workers.jobs import GIT_S, HEAD_BYTES, SIGNED_IN_S, Job, Limits, Result, framed
 from node.service.workers.lanes import Lanes, Slot, Spent
 

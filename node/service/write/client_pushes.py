@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from node.cluster.peers.catalog import Catalog
-from node.common.ports.errors import AccessRefused, HistorySkipped
+from node.common.ports.errors import HistorySkipped
 from node.common.ports.journal import Journal
 from node.common.ports.objects import Quarantine
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -23,7 +23,7 @@ from node.protocol.model.metadata_refs import (
 from node.protocol.model.names import RESTORED_REFS_OPTION, RepositoryName
 from node.protocol.model.reasons import Reason
 from node.protocol.model.reserved_refs import NAMES_RESERVED
-from node.records.access.rules import Credential, Decision, Right, Ruling, Who
+from node.records.access.rules import AccessRefused, Credential, Decision, Right, Ruling, Who
 from node.records.catalog.repositories import Resolved
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads

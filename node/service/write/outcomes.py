@@ -18,14 +18,13 @@ from node.cluster.replica.transactions.lookup import Shown, TransactionLookup
 from node.cluster.replica.transactions.recorder import first_try, from_history
 from node.cluster.replica.transactions.settling import Fate, Settling
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.common.ports.errors import AccessRefused
 from node.common.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import Base, OutcomeKind
 from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, Position, TxnId, has_checksum
 from node.protocol.model.names import looks_like_txn
 from node.records.access.records import ACCESS_REPOSITORY, Name
-from node.records.access.rules import SELF, Credential, Right, Ruling, client_of
+from node.records.access.rules import SELF, AccessRefused, Credential, Right, Ruling, client_of
 from node.service.access.authorizer import Access
 from node.service.routing import require_local
 

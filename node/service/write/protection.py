@@ -13,12 +13,11 @@ from typing import NamedTuple, Protocol
 
 from node.cluster.replica.replicas import Replicas
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.common.platform.capacity import Capacity
-from node.common.ports.errors import AccessRefused
 from node.common.ports.journal import Journal
 from node.common.ports.objects import Quarantine
 from node.common.tasks import offloaded
 from node.config import Config
+from node.config.capacity import Capacity
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import TEMPORARY_PREFIXES, RepositoryName
@@ -41,6 +40,7 @@ from node.records.access.protection.protect import (
 )
 from node.records.access.rules import (
     CLUSTER,
+    AccessRefused,
     Credential,
     Decision,
     Right,

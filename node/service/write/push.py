@@ -34,7 +34,6 @@ from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.transactions.times import Stopwatch
 from node.cluster.replica.transfer.distribute import Distributor
 from node.common.ports.errors import (
-    AccessRefused,
     Busy,
     DiskFailed,
     DiskFull,
@@ -56,8 +55,8 @@ from node.protocol.repack import size_of
 from node.protocol.transit import carried
 from node.protocol.unset import UNSET
 from node.records.access.records import ACCESS_REPOSITORY
-from node.records.access.rules import client_of
-from node.service.disk import Disk
+from node.records.access.rules import AccessRefused, client_of
+from node.service.health.disk import Disk
 from node.service.read.reads import Reads
 from node.service.write.command import PushRequest, Refusals
 from node.service.write.lfs_pointers import (

@@ -10,7 +10,6 @@ from dataclasses import replace
 from node.cluster.replica.parts import ClusterView, Environment
 from node.cluster.replica.replicas import Replicas
 from node.common.ports.errors import (
-    AccessRefused,
     Busy,
     NodeError,
     PreReceiveFailed,
@@ -24,7 +23,7 @@ from node.protocol.messages import HistoryEntry, PushQuery, PushReport
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.records.access.rules import Ruling
+from node.records.access.rules import AccessRefused, Ruling
 from node.records.catalog.repositories import has_other_end
 from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Arrival

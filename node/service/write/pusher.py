@@ -3,14 +3,13 @@
 
 from collections.abc import Sequence
 
-from node.common.ports.errors import AccessRefused
 from node.common.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import INCOMPLETE_PREFIXES
 from node.protocol.model.reserved_refs import refusal_of, refused_updates
 from node.protocol.unset import UNSET, Unset
-from node.records.access.rules import Credential, Decision, Right, Ruling, Who
+from node.records.access.rules import AccessRefused, Credential, Decision, Right, Ruling, Who
 from node.records.catalog.repositories import has_other_end
 from node.service.access.authorizer import Access
 from node.service.write.command import Command, PushRequest, Refusals, select

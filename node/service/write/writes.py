@@ -22,7 +22,6 @@ from node.cluster.replica.transactions.times import Stopwatch
 from node.common.batcher import Batcher
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.ports.errors import (
-    AccessRefused,
     Busy,
     HistorySkipped,
     NodeError,
@@ -43,10 +42,10 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.protocol.unset import UNSET
-from node.records.access.rules import Creation, Credential, Right, Who, client_of
+from node.records.access.rules import AccessRefused, Creation, Credential, Right, Who, client_of
 from node.records.catalog.repositories import folder_of
 from node.service.access.authorizer import Access
-from node.service.disk import Disk
+from node.service.health.disk import Disk
 from node.service.read.reads import Consistency, Reads
 from node.service.routing import require_sole_copy
 from node.service.write.queued import QueuedWrite

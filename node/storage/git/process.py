@@ -37,8 +37,8 @@ from typing import IO
 from node.common.counts import Histogram
 from node.common.net.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES
 from node.common.net.bulk.pipes import BulkPipe
-from node.common.platform.capacity import machine_bytes
 from node.common.ports.errors import ShortOfMemory, UnsupportedEnvironment
+from node.config.capacity import machine_bytes
 from node.protocol.model.object_format import ObjectFormat
 from node.storage.errors import refusal
 from node.storage.git.locations import QUARANTINE

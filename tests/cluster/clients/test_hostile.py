@@ -24,9 +24,9 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from api.git.pkt import pkt
 from broker.kinds import BY_MESSAGE, REQUESTS
 from node.common.crypto.keys import Keyring, public_text, read_private
-from node.common.platform.capacity import Capacity, machine_bytes, machine_cores
 from node.common.ports.transport import TaggedMessage
 from node.config import Config
+from node.config.capacity import Capacity, machine_bytes, machine_cores
 from node.protocol.messages import (
     Abort,
     Claim,

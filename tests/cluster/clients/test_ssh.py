@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import PrivateFormat
 
 from node.cli.client.errors import Exit
+from node.common.crypto.fingerprints import fingerprint_of_line
 from node.common.crypto.host_keys import new_pair, read_host_keys
-from node.records.access.credentials.ssh_keys import fingerprint_of_line
 from node.storage.files import write_private_text
 from tests.support.cluster.harness import NODES, PATIENCE_S, Ran, Work, git, git_environment, run
 from tests.support.cluster.over_ssh import SshCluster

@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from node.common.platform.capacity import machine_bytes, machine_cores
+from node.config.capacity import machine_bytes, machine_cores
 from tests.support.cluster.scraping import scraped
 
 pytestmark = pytest.mark.cluster

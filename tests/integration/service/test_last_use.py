@@ -5,9 +5,9 @@ import json
 
 import pytest
 
+from node.common.crypto.fingerprints import fingerprint_of_line
 from node.common.ports.errors import StorageError
 from node.common.ports.uses import Coverage
-from node.records.access.credentials.ssh_keys import fingerprint_of_line
 from node.records.access.rules import Credential, Right
 from node.storage.uses import FILE, SqliteUses
 from tests.support.github import Api

@@ -6,9 +6,10 @@ from types import SimpleNamespace
 import pytest
 from structlog.testing import capture_logs
 
-from node.common.ports.errors import AccessRefused, EditRefused, FetchFailed
+from node.common.ports.errors import EditRefused, FetchFailed
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
+from node.records.access.rules import AccessRefused
 from node.records.pulls import queue
 from node.service.pulls.merging import Merges
 from node.service.pulls.queue import auto_merges

@@ -5,7 +5,6 @@ from functools import partial
 
 import pytest
 
-from node.common.ports.errors import AccessRefused
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
@@ -13,7 +12,7 @@ from node.protocol.model.metadata_refs import RESTORE_OPTION, STATUSES_PREFIX
 from node.protocol.model.names import RESTORE_KEY_PREFIX, RESTORED_REFS_OPTION, RepositoryName
 from node.records.access.protection.protect import refused
 from node.records.access.records import decode, encode, tag_of
-from node.records.access.rules import Credential, Ruling, identify
+from node.records.access.rules import AccessRefused, Credential, Ruling, identify
 from node.service.write.command import Command
 from tests.support.in_process.runtime import (
     MAIN,

@@ -5,8 +5,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from node.common.ports.errors import AccessRefused
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import AccessRefused
 from node.records.pulls.errors import NotMergeable
 from node.service.access.authorizer import Access
 from node.service.pulls import merging, turns, writes

@@ -7,9 +7,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from node.common.ports.errors import AccessRefused, QuotaExceeded, ReadUnavailable
+from node.common.ports.errors import QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import AccessRefused
 from node.service.write.command import Command
 from node.service.write.quotas import QuotaService, stored_bytes
 from tests.support.asgi import ask

@@ -8,12 +8,13 @@ import pytest
 
 from node.cli.backup.folder.backup_set import Outline
 from node.cluster.replica.host import ReplicaHost
-from node.common.ports.errors import AccessRefused, NodeError, ReadUnavailable, StorageError
+from node.common.ports.errors import NodeError, ReadUnavailable, StorageError
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import preferred
 from node.records.access.archive import Archives, blobs_in, blocks_of, content_of
 from node.records.access.records import ACCESS_REPOSITORY, tag_of
+from node.records.access.rules import AccessRefused
 from node.service.archives import archiver
 from node.service.outposts.credentials import Credentials
 from node.service.outposts.ref_history import Admission

@@ -7,13 +7,12 @@ import re
 
 import pytest
 
-from node.common.ports.errors import AccessRefused
 from node.config import Issuer
 from node.protocol.model.names import RepositoryName
 from node.records.access.credentials.links import further_label
 from node.records.access.credentials.tokens import sha256_of
 from node.records.access.records import RecordRefused
-from node.records.access.rules import Credential
+from node.records.access.rules import AccessRefused, Credential
 from node.service.records.access_edits import AccessEdits, TokenRequest
 from tests.support.github import WEB, Api
 from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster, simulated

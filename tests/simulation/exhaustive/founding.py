@@ -24,8 +24,8 @@ from typing import NamedTuple
 from structlog.testing import capture_logs
 
 from node.cluster.membership import recall
+from node.cluster.peers.founding import FoundingRecord
 from node.cluster.peers.identity import ClusterIdentity
-from node.common.ports.identity import FoundingRecord
 from node.config import Config, Member
 from node.protocol.recovery import founding as rules
 from node.protocol.recovery.epochs import (

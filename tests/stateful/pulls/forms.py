@@ -6,8 +6,8 @@ These steps have their own random numbers, so they do not change which other ste
 import random
 from dataclasses import dataclass
 
-from node.common.ports.errors import AccessRefused
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import AccessRefused
 from node.records.pulls.errors import AlreadyWritten, PullAbsent
 from node.service.pulls.writes import Caller
 from node.service.read.reads import Consistency

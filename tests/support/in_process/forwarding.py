@@ -14,7 +14,7 @@ from api.server.connection import Connections
 from api.server.server import listen, serve
 from api.ssh.call import SshContext
 from api.web.app import Web
-from node.common.crypto.tls import ServerCertificate
+from node.config.keys import server_certificate
 from node.protocol.model.names import RepositoryName
 from tests.support.fakes.service import make_config
 from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster
@@ -102,7 +102,7 @@ async def forwarding_site(folder, nodes=NODES, *, limits=None, tls=False, **sett
     certificate = context = None
     if tls:
         chain, key = certify(folder)
-        certificate = ServerCertificate.of(make_config(folder, tls_certificate=chain, tls_key=key))
+        certificate = server_certificate(make_config(folder, tls_certificate=chain, tls_key=key))
         context = ssl.create_default_context(cafile=chain)
     host = "https://localhost" if tls else "http://127.0.0.1"
     async with AsyncExitStack() as stack:

@@ -13,7 +13,7 @@ from api.app import create_app
 from api.server.connection import Connections
 from api.server.limits import Limits
 from api.server.server import listen, serve
-from node.common.crypto.tls import ServerCertificate
+from node.config.keys import server_certificate
 from tests.support.fakes.service import FakeService, make_config
 from tests.support.in_process.stalls import ignore_stalls
 from tests.support.values.certificates import certify
@@ -100,7 +100,7 @@ async def serving(
     started = asyncio.Event()
     port = listener.getsockname()[1]
     app = app or create_app(service, config)
-    certificate = ServerCertificate.of(config)
+    certificate = server_certificate(config)
     serving = serve(
         app,
         config,

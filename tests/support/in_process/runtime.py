@@ -28,11 +28,11 @@ from node.cluster.membership.recall import recall
 from node.cluster.peers.epochs import SeenEpochs
 from node.cluster.replica.host import ReplicaHost
 from node.common.crypto.keys import Keyring, public_text
-from node.common.crypto.tls import ServerCertificate
 from node.common.ports.errors import StorageError
 from node.common.ports.hooks import HookEdges
 from node.common.ports.mirrors import MirrorEdges
 from node.config import Config, Member
+from node.config.keys import server_certificate
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
@@ -306,7 +306,7 @@ class Box:
             backups=self.backups,
             commits=lambda *parts: commits_for_writes(self.workers, *parts),
             index_folder=self.index_folder,
-            certificate=ServerCertificate.of(config),
+            certificate=server_certificate(config),
             bucket=S3Bucket(config) if config.lfs_store else None,
         )
 

@@ -10,11 +10,19 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-from node.common.ports.errors import AccessRefused
 from node.protocol.model.ids import NodeId
 from node.records.access.credentials.tokens import sha256_of
 from node.records.access.records import Name, tag_of
-from node.records.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who, decide
+from node.records.access.rules import (
+    CLUSTER,
+    AccessRefused,
+    Credential,
+    Decision,
+    Right,
+    Ruling,
+    Who,
+    decide,
+)
 from node.records.access.state import AccessState
 from node.service.access.authorizer import EVERYBODY, Access
 

@@ -12,14 +12,7 @@ import jwt
 import pytest
 from structlog.testing import capture_logs
 
-from node.common.ports.errors import (
-    AccessRefused,
-    Busy,
-    DiskFull,
-    PackRefused,
-    ReadUnavailable,
-    RepositoryAbsent,
-)
+from node.common.ports.errors import Busy, DiskFull, PackRefused, ReadUnavailable, RepositoryAbsent
 from node.config import Issuer
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import TINY_PACK_BYTES_MAX
@@ -29,7 +22,7 @@ from node.protocol.model.quorum import VoterSet
 from node.records.access import parts
 from node.records.access.credentials import operators
 from node.records.access.records import ACCESS_REPOSITORY, RecordRefused, User
-from node.records.access.rules import CLUSTER, Credential, Right, Ruling
+from node.records.access.rules import CLUSTER, AccessRefused, Credential, Right, Ruling
 from node.service.access.authorizer import FOLLOW_SHARE, QUERY_TIMEOUT_S
 from node.service.read.reads import Consistency
 from node.service.records.access_edits import TokenRequest

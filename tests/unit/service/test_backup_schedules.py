@@ -12,7 +12,6 @@ import pytest
 
 from node.common.crypto.hook_keys import encrypt_secret, new_hook_key, write_hook_keys
 from node.common.crypto.keys import KeyRefused
-from node.common.ports.backups import BackupResult
 from node.records.access.basis import BasisChanged
 from node.records.catalog import restoration
 from node.records.catalog.backup_schedules import (
@@ -30,6 +29,7 @@ from node.records.catalog.backup_schedules import (
     folder_key,
 )
 from node.service.backups.report import report
+from node.service.backups.runner import BackupResult
 from node.service.backups.scheduler import ABSENT_S
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 from tests.support.waiting import until

@@ -10,7 +10,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import History
 from node.protocol.unset import UNSET
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
-from node.service.degradation import Cause
+from node.service.health.degradation import Cause
 from node.service.routing import Elsewhere, RoutedRequest, require_local
 from tests.support.in_process.runtime import NAME, A, B, C, cluster_with_repository, simulated
 from tests.support.metrics import Figures

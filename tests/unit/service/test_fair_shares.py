@@ -12,8 +12,8 @@ from api.git.budget import BYTES_MAX, SMALL_BYTES, Budget, Share
 from node.cluster.replica import old_records
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.fair_shares import FairShares
-from node.common.platform.capacity import Capacity
 from node.common.tasks import cancel_all
+from node.config.capacity import Capacity
 from node.service.access import last_uses
 from node.service.delivery import sender
 from node.service.lfs import missing

@@ -6,10 +6,11 @@ import pytest
 
 from node.cluster.repair.backfill import Backfill
 from node.cluster.replica.host import ReplicaHost
-from node.common.ports.errors import AccessRefused, RepositoryAbsent
+from node.common.ports.errors import RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Delegate
 from node.protocol.recovery import snapshot
+from node.records.access.rules import AccessRefused
 from node.service.cluster import delegated
 from node.service.records.writer import RecordWriter
 from node.service.write.writes import Writes

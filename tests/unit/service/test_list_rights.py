@@ -6,9 +6,9 @@ from api.rest.repositories.reads import RepositoryRoutes
 from node.cli.deploy import authority
 from node.cluster.membership.welcome import welcome
 from node.common.crypto.certificates import AUTHORITY_NAME
-from node.common.ports.errors import AccessRefused
 from node.protocol.model.ids import ZERO_OID
 from node.records.access.records import ACCESS_REPOSITORY
+from node.records.access.rules import AccessRefused
 from node.records.catalog.repositories import entry_tag
 from node.service.access.authorizer import EVERYBODY
 from node.service.write.command import Command

@@ -4,14 +4,14 @@ import asyncio
 
 import pytest
 
-from node.common.ports.errors import AccessRefused, ReadUnavailable, RepositoryAbsent
+from node.common.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Prepare
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.reasons import Reason
 from node.protocol.model.table import SMALL_MAX, Table
 from node.records.access.records import ACCESS_REPOSITORY
-from node.records.access.rules import Credential
+from node.records.access.rules import AccessRefused, Credential
 from node.records.catalog import repository_edits as naming
 from node.records.catalog.repository_edits import NameTaken
 from node.service.read.reads import Consistency

@@ -2,12 +2,11 @@
 
 import pytest
 
-from node.common.ports.errors import AccessRefused
 from node.protocol.consensus.outcome import Base, OutcomeKind
 from node.protocol.model.ids import RepoId, TxnId
 from node.protocol.model.names import RepositoryName
 from node.records.access.records import ACCESS_REPOSITORY
-from node.records.access.rules import Credential
+from node.records.access.rules import AccessRefused, Credential
 from tests.support.in_process.runtime import NAME, OPERATOR, A, B, C, InProcessCluster, simulated
 from tests.support.values.access import user
 

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from node.cli.diagnose.audit.rights import Rights
-from node.common.ports.errors import AccessRefused, Busy
+from node.common.ports.errors import Busy
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.records.access.credentials.tokens import sha256_of
@@ -15,7 +15,7 @@ from node.records.access.edit import TokenExists
 from node.records.access.entries import PART_PREFIX
 from node.records.access.log import concerns
 from node.records.access.records import ACCESS_REPOSITORY, RecordRefused, for_logs
-from node.records.access.rules import Credential, Right, Ruling
+from node.records.access.rules import AccessRefused, Credential, Right, Ruling
 from node.service.read.reads import Consistency
 from node.service.records import access_edits, part_removal
 from node.service.records.access_edits import TokenRequest

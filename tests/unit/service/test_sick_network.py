@@ -11,9 +11,9 @@ from node.common.ports.errors import NodeError, PeerRefused, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import PROBE_BYTES_MAX, Delegate, LinkProbe, LinkReport, Prepare
 from node.protocol.model.ids import NodeId
-from node.service.degradation import Cause
+from node.service.health.degradation import Cause
+from node.service.health.sick_network import REST_S, SickNetwork
 from node.service.read.reads import Consistency
-from node.service.sick_network import REST_S, SickNetwork
 from tests.support.fakes.fakes import LATENCY_S
 from tests.support.in_process.runtime import NAME, A, B, C, cluster_with_repository, simulated
 from tests.support.metrics import Figures

@@ -5,13 +5,13 @@ import asyncio
 
 import pytest
 
-from node.common.ports.errors import AccessRefused, Busy
+from node.common.ports.errors import Busy
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.events import Submitted
 from node.protocol.messages import Commit, PushQuery, Query, Vote
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import RefName, TxnId
-from node.records.access.rules import Credential
+from node.records.access.rules import AccessRefused, Credential
 from node.service.read.reads import Consistency
 from node.service.write.client_wait import ClientLeft, ClientWait
 from node.service.write.command import Command

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from node.common.ports.identity import FoundingRecord
+from node.cluster.peers.founding import FoundingRecord
 from node.storage.node_list import DiskFolder, make_state_folder
 from node.storage.reset import request_reset, reset_if_requested
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from node.common.ports.identity import FoundingRecord
+from node.cluster.peers.founding import FoundingRecord
 from node.records.catalog.nodes import NodeList, NodeRecord
 from node.storage.node_list import DiskFolder, load_nodes
 from node.storage.reset import former_data, request_reset, reset_if_requested

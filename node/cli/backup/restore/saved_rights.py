@@ -16,9 +16,9 @@ from node.cli.backup.source import Source
 from node.cli.client import renames
 from node.cli.client.patches import GIVING, as_stored, possible_of
 from node.common.answers.records import ShownRecord
+from node.common.crypto.fingerprints import fingerprint_of_line
 from node.migrations.hooks import as_migrated
 from node.protocol.model.ids import RepoId
-from node.records.access.credentials.ssh_keys import fingerprint_of_line
 from node.records.access.log import by_part
 from node.records.access.records import ACCESS_REPOSITORY, NOT_EXPORTED, name_of
 from node.records.catalog.repositories import is_right

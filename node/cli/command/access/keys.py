@@ -20,9 +20,10 @@ from node.cli.command.options import Confirm, From, NodeUrl
 from node.cli.command.output import Output, table
 from node.common.answers.nodes import Pulse
 from node.common.answers.records import ShownKey, ShownRecord
+from node.common.crypto.fingerprints import fingerprint_of_line
 from node.common.text.files import decode, read_limited
 from node.protocol.model.names import NameRefused, check_token_name
-from node.records.access.credentials.ssh_keys import fingerprint_of_line, public_key
+from node.records.access.credentials.ssh_keys import public_key
 from node.records.access.descriptions import scope_of
 from node.records.access.protection.protect import full_pattern
 

@@ -14,7 +14,7 @@ import msgspec
 
 from node.cli.command.schedule.job import perform
 from node.cli.deploy.local.home import Home
-from node.common.ports.backups import BackupJob
+from node.service.backups.runner import BackupJob
 
 
 def main(node_folder: str) -> None:

@@ -22,9 +22,9 @@ from node.cli.client.rest import NodeSilent, acting_with
 from node.cli.command.backup.machine import disk_warning, shared_by
 from node.cli.deploy.credential_store import CredentialStore
 from node.cli.deploy.local.home import Home
-from node.common.ports.backups import BackupJob, BackupResult
 from node.common.ports.errors import BucketFailed, BucketUnavailable, NodeError
 from node.common.text.wording import counted, some
+from node.service.backups.runner import BackupJob, BackupResult
 
 SOURCES_MAX = 3
 """If this many nodes fail in turn, the cause is elsewhere."""

@@ -26,6 +26,7 @@ from node.common.crypto.key_files import state_of
 from node.common.crypto.keys import KeyRefused, encrypt, public_text, read_private
 from node.common.crypto.shared_keys import Holding, KeyChange, KeyFiles, Kind
 from node.config import Config, StoredConfig
+from node.config.keys import key_files
 from node.storage.node_list import load_nodes
 
 
@@ -72,7 +73,7 @@ def survey(home: Home) -> Survey:
         )
     return Survey(
         [
-            _here(each.name, KeyFiles.of(StoredConfig.from_file(each / "node.toml")))
+            _here(each.name, key_files(StoredConfig.from_file(each / "node.toml")))
             for each in folders
         ],
         layout="compose",
@@ -91,7 +92,7 @@ def _of_nodes(home: Home) -> Survey:
             f"{home.folder} contains no current cluster member: "
             "run this command on another node's machine"
         )
-    here = {place.id: _here(place.id, KeyFiles.of(config)) for place, config in configs.items()}
+    here = {place.id: _here(place.id, key_files(config)) for place, config in configs.items()}
     urls = [place.url for place in configs]
     reason = ""
     if home.exists and members == here.keys():  # all nodes are on this machine

@@ -8,9 +8,10 @@ from node.cli.deploy.local.home import Cluster, ClusterNode, Home
 from node.cli.diagnose.doctor.statuses import Statuses
 from node.common.crypto.host_keys import read_host_keys
 from node.common.crypto.keys import KeyRefused, read_hook_key, read_private
-from node.common.crypto.tls import CertificateRefused, ServerCertificate
+from node.common.crypto.tls import CertificateRefused
 from node.config import Config, StoredConfig, plain
 from node.config.access import LONG_ACCESS_AGE_S
+from node.config.keys import server_certificate
 from node.service.checks.check import Check, Compared, by_answer
 
 
@@ -24,7 +25,7 @@ def node_configuration(node: ClusterNode) -> Check:
     try:
         config = settings.from_file(node.config)
         read_private(config.private_key)
-        certificate = ServerCertificate.of(config)
+        certificate = server_certificate(config)
     except KeyRefused as error:
         return Check(
             "configuration",

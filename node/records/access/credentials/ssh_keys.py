@@ -1,8 +1,6 @@
 """Users' SSH keys: the accepted key types, and the fingerprint that identifies a key."""
 
-from base64 import b64decode, b64encode
 from datetime import date, datetime
-from hashlib import sha256
 from typing import Annotated, Literal
 
 import msgspec
@@ -14,6 +12,7 @@ lazy from cryptography.hazmat.primitives.serialization import (
     load_ssh_public_key,
 )
 
+from node.common.crypto.fingerprints import fingerprint_of_line
 from node.records.access.protection.ref_patterns import check_limit
 
 KINDS = (
@@ -57,20 +56,6 @@ class Key(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     @property
     def fingerprint(self) -> str:
         return fingerprint_of_line(self.key)
-
-
-def fingerprint_of(blob: bytes) -> str:
-    """Returns the fingerprint as ``ssh-keygen -l`` prints it."""
-    return "SHA256:" + b64encode(sha256(blob).digest()).decode().rstrip("=")
-
-
-def fingerprint_of_line(line: str) -> str:
-    """Returns the fingerprint of the key in a ``.pub`` line, or an empty string if the line
-    contains no key."""
-    try:
-        return fingerprint_of(b64decode(line.split()[1], validate=True))
-    except ValueError, IndexError:
-        return ""
 
 
 def public_key(text: str) -> str:

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from node.cluster.peers.clocks import ClusterClock
-from node.common.ports.errors import AccessRefused, EditRefused
+from node.common.ports.errors import EditRefused
 from node.protocol.model.register import Register
-from node.records.access.rules import Decision, Right, Ruling, Who
+from node.records.access.rules import AccessRefused, Decision, Right, Ruling, Who
 from node.records.pulls import intents, queue
 from node.records.pulls.commits import Commits
 from node.records.pulls.edits import Edited, check_open

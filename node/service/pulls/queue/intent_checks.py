@@ -14,13 +14,13 @@ from collections.abc import Collection
 from contextlib import aclosing, suppress
 
 from node.cluster.replica.history import HistoryReader
-from node.common.ports.errors import AccessRefused, EditRefused, HistorySkipped
+from node.common.ports.errors import EditRefused, HistorySkipped
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.records.access.merge_settings import merge_settings
 from node.records.access.protection.protect import refused
-from node.records.access.rules import Credential, Right, Ruling, Who, right_of
+from node.records.access.rules import AccessRefused, Credential, Right, Ruling, Who, right_of
 from node.records.catalog.repositories import Event
 from node.records.pulls import notes, people
 from node.records.pulls.commits import Commits, Diff

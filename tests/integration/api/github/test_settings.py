@@ -13,10 +13,9 @@ from starlette.routing import compile_path
 
 from api.github.settings.routes import ROUTES
 from node.common.crypto.hook_keys import new_hook_key
-from node.common.ports.errors import AccessRefused
 from node.records.access.hooks.hooks import Hook
 from node.records.access.records import decode, encode
-from node.records.access.rules import Credential
+from node.records.access.rules import AccessRefused, Credential
 from tests.support.fakes.hooks import KEY
 from tests.support.github import WEB, Api, file, validate
 from tests.support.in_process.runtime import A

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from node.common.ports.errors import AccessRefused
 from node.common.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
@@ -19,6 +18,7 @@ from node.protocol.model.metadata_refs import (
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Draft
+from node.records.access.rules import AccessRefused
 from node.service.metadata import chains, retention, statuses
 from node.service.read.reads import Consistency
 from node.service.write.command import Command

@@ -16,8 +16,8 @@ from node.cli.command.backup.destination import destination_of
 from node.cli.command.options import StoreOptions
 from node.cli.command.schedule.job import perform
 from node.cli.deploy.local.home import Home
-from node.common.ports.backups import BackupJob
 from node.records.catalog.backup_schedules import Plan
+from node.service.backups.runner import BackupJob
 from tests.support.backup_bucket import URL, backup_bucket
 from tests.support.exits import refused
 from tests.support.fakes.s3 import APPENDER, bucket

@@ -8,10 +8,11 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
+from node.common.crypto.fingerprints import fingerprint_of_line
 from node.common.crypto.host_keys import new_pair
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import RepoId
-from node.records.access.credentials.ssh_keys import fingerprint_of_line, public_key
+from node.records.access.credentials.ssh_keys import public_key
 from node.records.access.edit import KeyTaken, edited, stamped
 from node.records.access.records import RecordRefused, keys_of
 from node.records.access.rules import Credential, Right, Ruling, decide

@@ -9,6 +9,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from node.common.crypto.fingerprints import fingerprint_of_line
 from node.common.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import ZERO_OID
@@ -16,7 +17,6 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import conflict_of
 from node.protocol.unset import UNSET
 from node.records.access import parts
-from node.records.access.credentials.ssh_keys import fingerprint_of_line
 from node.records.access.rules import Credential, Login
 from node.service.records import access_edits
 from node.service.records.access_edits import TokenRequest

@@ -9,14 +9,14 @@ from unittest.mock import patch
 
 import pytest
 
-from node.common.ports.errors import AccessRefused, PackRefused, ReadUnavailable
+from node.common.ports.errors import PackRefused, ReadUnavailable
 from node.common.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.lfs import LfsUpdate
 from node.records.access.records import RecordRefused
-from node.records.access.rules import Credential
+from node.records.access.rules import AccessRefused, Credential
 from node.service.outposts import reconciler
 from node.service.outposts.carrier import Carrier
 from node.service.write.command import Command

@@ -7,8 +7,8 @@ import os
 import psutil
 import pytest
 
-from node.common.ports.backups import BackupJob
 from node.records.catalog.backup_schedules import Plan
+from node.service.backups.runner import BackupJob
 from node.service.workers import backups
 from tests.support.processes import is_alive
 from tests.support.waiting import until

@@ -7,8 +7,8 @@ import psutil
 import pytest
 from msgspec.structs import replace
 
-from node.common.platform.capacity import GIB, Capacity
 from node.common.ports.errors import Busy
+from node.config.capacity import GIB, Capacity
 from node.service.workers import pool
 from node.service.workers.budget import SLOW_NICE
 from node.service.workers.html.job import PageJob

@@ -10,7 +10,7 @@ import pytest
 
 from api.app import create_app
 from node.cluster.peers.heartbeats import PeerState
-from node.common.platform.machine import Sampler, read_sample
+from node.service.health.machine import Sampler, read_sample
 from tests.support.asgi import ask
 from tests.support.fakes.service import SECOND, FakeService, make_config
 

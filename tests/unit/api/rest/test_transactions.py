@@ -7,11 +7,11 @@ from contextlib import suppress
 import pytest
 
 from api.rest.repositories.transactions import find, state_of
-from node.common.ports.errors import AccessRefused, RepositoryAbsent
+from node.common.ports.errors import RepositoryAbsent
 from node.protocol.consensus.outcome import Base
 from node.protocol.model.ids import NodeId, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
-from node.records.access.rules import Credential
+from node.records.access.rules import AccessRefused, Credential
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 from tests.support.values.access import user
 

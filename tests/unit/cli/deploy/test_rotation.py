@@ -38,6 +38,7 @@ from node.common.crypto.key_exchange import KeyAnswer, KeyRequest
 from node.common.crypto.keys import KeyRefused, Keyring, public_text, read_private
 from node.common.crypto.shared_keys import KINDS, KeyChange, KeyFiles, new_key
 from node.config import Config
+from node.config.keys import key_files
 from node.records.catalog.nodes import NodeRecord
 from node.service.cluster.shared_keys import SharedKeyService
 from tests.support.fakes.command_cluster import Recorder
@@ -111,7 +112,7 @@ class Machines:
         return code
 
     def keys(self, kind):
-        return [KeyFiles.of(config).read()[kind].fingerprints for config in self.configs.values()]
+        return [key_files(config).read()[kind].fingerprints for config in self.configs.values()]
 
     def findings(self, number=1):
         return check_keys(Home(self.folders[number]))

@@ -9,8 +9,8 @@ import pytest
 
 from node.cluster.membership.recall import OLDER_THAN_GROWTH
 from node.cluster.membership.vouchers import FORGOTTEN
+from node.cluster.peers.founding import FoundingRecord
 from node.common.ports.errors import NodeError, RejoinRefused
-from node.common.ports.identity import FoundingRecord
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import LOWEST
 from node.protocol.model.names import RepositoryName

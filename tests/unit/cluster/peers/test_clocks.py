@@ -3,9 +3,9 @@ credential lives longer."""
 
 import pytest
 
-from node.common.ports.errors import AccessRefused, ReadUnavailable
+from node.common.ports.errors import ReadUnavailable
 from node.records.access.credentials import operators, sessions
-from node.records.access.rules import SELF, Credential, Right, Ruling
+from node.records.access.rules import SELF, AccessRefused, Credential, Right, Ruling
 from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.regions import Regions

@@ -6,7 +6,7 @@ import itertools
 import pytest
 
 from node.cluster.peers.outages import Patience
-from node.common.ports.errors import AccessRefused, NoAnswer, NoMajority
+from node.common.ports.errors import NoAnswer, NoMajority
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import (
     Claim,
@@ -21,7 +21,7 @@ from node.protocol.messages import (
 )
 from node.protocol.model.ids import TxnId, as_forwarded
 from node.protocol.model.reasons import Reason
-from node.records.access.rules import Ruling
+from node.records.access.rules import AccessRefused, Ruling
 from node.service.read.reads import Consistency
 from node.service.write.client_wait import ClientWait
 from node.service.write.command import Command

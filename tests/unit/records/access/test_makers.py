@@ -4,9 +4,9 @@ import json
 
 import pytest
 
+from node.common.crypto.fingerprints import fingerprint_of_line
 from node.records.access.actors import Actor
 from node.records.access.credentials import makers
-from node.records.access.credentials.ssh_keys import fingerprint_of_line
 from node.records.access.credentials.tokens import Token, sha256_of
 from node.records.access.edit import edited, stamped
 from node.records.access.hooks.hooks import Hook

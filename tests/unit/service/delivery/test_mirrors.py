@@ -6,12 +6,13 @@ from dataclasses import replace
 import pytest
 
 from node.cli.backup.restore.omissions import omissions
-from node.common.ports.errors import AccessRefused, ReadUnavailable
+from node.common.ports.errors import ReadUnavailable
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX, RepositoryName
 from node.records.access.descriptions import words
 from node.records.access.edit import HookAbsent, HookExists
 from node.records.access.records import RecordRefused, as_json
+from node.records.access.rules import AccessRefused
 from node.records.catalog.restoration import Restoration
 from node.service.offboarding.offboarding import OffboardingRequest
 from node.service.read.reads import Consistency

@@ -3,10 +3,10 @@ It stops when its creator loses access, unless another admin adopts it."""
 
 import pytest
 
-from node.common.ports.errors import AccessRefused
 from node.records.access.edit import HookAbsent
 from node.records.access.hooks import hook_listing
 from node.records.access.records import RecordRefused
+from node.records.access.rules import AccessRefused
 from node.service.hooks import upkeep as hook_upkeep
 from tests.support.in_process.hook_owners import listed, pushed, undelete
 from tests.support.in_process.runtime import OPERATOR, A, B, C, simulated

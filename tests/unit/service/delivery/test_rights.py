@@ -6,11 +6,11 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from node.common.ports.errors import AccessRefused, Busy
+from node.common.ports.errors import Busy
 from node.records.access.edit import HookAbsent, HookExists
 from node.records.access.hooks.hooks import HOOKS_MAX
 from node.records.access.records import RecordRefused, as_json
-from node.records.access.rules import Credential
+from node.records.access.rules import AccessRefused, Credential
 from node.service.delivery.delivery import Superseded
 from node.service.hooks import upkeep
 from tests.support.fakes.hooks import HANGS

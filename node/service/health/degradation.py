@@ -16,9 +16,9 @@ from node.cluster.replica.host import ReplicaHost
 from node.protocol.messages import Condition
 from node.protocol.model.ids import NodeId
 from node.protocol.model.reasons import Reason
-from node.service.disk import Disk
-from node.service.sick_network import SickNetwork
-from node.service.slow_disk import SlowDisk
+from node.service.health.disk import Disk
+from node.service.health.sick_network import SickNetwork
+from node.service.health.slow_disk import SlowDisk
 
 NODE_BEHIND_S = 10.0
 """A node is behind once it has lacked a committed change for this long."""

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.common.platform import capacity
-from node.common.platform.capacity import GIB, MIB, Capacity, machine_bytes, machine_cores
+from node.config import capacity
+from node.config.capacity import GIB, MIB, Capacity, machine_bytes, machine_cores
 from node.service.workers.lanes import Lanes
 
 

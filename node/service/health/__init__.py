@@ -1,0 +1,1 @@
+"""Watches this node's disk, network and machine, and decides whether it is fit to serve."""
