@@ -114,7 +114,7 @@ class Peers:
         self.pongs: dict[NodeId, Pong] = {}
         """Each peer's last answer to a heartbeat. It is kept when the peer fails or is removed."""
         self.network_is_faulty = False
-        """The verdict of ``service/sick_network.py`` on this node's own links."""
+        """The verdict of ``health/sick_network.py`` on this node's own links."""
         self._copied_at: dict[NodeId, float] = {}
         self._offering = Counter[NodeId]()
         self._on_suspicion: list[Callable[[frozenset[NodeId]], None]] = []

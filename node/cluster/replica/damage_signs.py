@@ -1,5 +1,5 @@
 """A queue of damage reports. A component adds a report when it cannot read or write a repository on
-disk. ``maintenance/repair/read_repair.py`` consumes the queue."""
+disk. ``cluster/repair/read_repair.py`` consumes the queue."""
 
 import asyncio
 from collections.abc import Iterator

@@ -53,7 +53,7 @@ class Storage:
     changes: FeedSubscribers
     inspections: Inspections
     skipped: asyncio.Event
-    """Set when a snapshot has skipped history, to wake ``maintenance/repair/backfill.py``."""
+    """Set when a snapshot has skipped history, to wake ``cluster/repair/backfill.py``."""
     deferred_syncs: set[RepoId] = field(default_factory=set)
     """The repositories that are deferring a sync (``syncer.py``)."""
 

@@ -6,7 +6,7 @@ were applied but not synced when the process ended are written again, as are tor
 in doubt (F4). The same code runs after a SIGKILL and after a power cut.
 
 Only repositories that are unsynced or in doubt can have had writes in progress, so startup examines
-only those. The scrub examines the rest (``maintenance/repair/leftovers.py``). However, a node that
+only those. The scrub examines the rest (``cluster/repair/leftovers.py``). However, a node that
 has lost its journal examines every folder.
 
 Startup continues even if a change's objects are nowhere on this disk. This happens after a crash

@@ -53,7 +53,7 @@ RESTORED_PUSH_KEY_PREFIX = "restored "
 """Marks such a push in history. Clients' keys never contain a space."""
 IMPORTED_REFS_OPTION = b"imported-refs"
 """The push option with which ``gitquorum repo import`` writes refs. It only marks the push, and
-``service/pulls/pushers.py`` decides when the mark counts."""
+``approvals/pushers.py`` decides when the mark counts."""
 IMPORTED_PUSH_KEY_PREFIX = "imported "
 RESTORE_HEADER = "X-Gitquorum-Restore"
 """Marks the uploads of ``gitquorum restore``, which may exceed the limits on size. Only a cluster

@@ -1,2 +1,2 @@
-"""Who may do what: accounts, groups, tokens and rights, as pure functions of the records in
-``gitquorum/access``."""
+"""Who may do what: accounts, groups, tokens, rights and protection rules, as pure functions of the
+records in ``gitquorum/access``."""

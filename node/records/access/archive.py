@@ -10,7 +10,7 @@ The file is a MessagePack array of blocks. A block has the first bytes of its bl
 compressed blobs. A reader hashes each blob, so a damaged archive cannot falsify a record.
 
 A range can have further archives with what was saved from a damaged one. A tag whose file is not
-listed names an archive whose loss was accepted (``archive_repair.py``).
+listed names an archive whose loss was accepted (``archives/repair.py``).
 """
 
 import re

@@ -344,7 +344,7 @@ def _needs_cluster_admin(before: Record | None, after: Record | None) -> bool:
 
 
 def _vouches_for_address(before: User, after: User) -> bool:
-    """An account may remove its address, but gets one only by a link (``service/mail_choices.py``).
+    """An account may remove its address, but gets one only by a link (``hooks/mail_choices.py``).
     It cannot reset the rate limit of those links either, or choose another address for commits."""
     return (
         after.email not in ("", before.email)

@@ -1,8 +1,8 @@
 """Once a push's objects are validated, checks its refs against the repository's rules, and then
 runs the operator's program.
 
-``access/protect.py`` evaluates the rules. git checks ancestry only for branches that this client
-may not rewind, and statuses are read only for refs whose rules require them
+``protection/protect.py`` evaluates the rules. git checks ancestry only for branches that this
+client may not rewind, and statuses are read only for refs whose rules require them
 (``metadata/required.py``).
 """
 

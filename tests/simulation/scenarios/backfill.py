@@ -1,5 +1,5 @@
 """Fills in a test node's skipped history, newest version first, like
-``maintenance/repair/backfill.py`` (K10)."""
+``cluster/repair/backfill.py`` (K10)."""
 
 from dataclasses import replace
 from itertools import takewhile

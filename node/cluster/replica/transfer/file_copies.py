@@ -2,7 +2,7 @@
 serves stored files (L1).
 
 A copy counts only once it is complete, verified and durable.
-``maintenance/repair/lfs_reconciler.py`` decides which to keep.
+``cluster/repair/lfs_reconciler.py`` decides which to keep.
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 """Asks for automatic merges, cancels them, and describes how far they are.
 
-These only write and read the intent. ``queue_runner.py`` does the rest, on one of the voters.
+These only write and read the intent. ``runner.py`` does the rest, on one of the voters.
 """
 
 from collections.abc import Sequence
