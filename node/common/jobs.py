@@ -186,7 +186,7 @@ class WorkQueue[K: Hashable](Job):
     A key waits at most once, and never runs twice at the same time. A key that fails pauses alone.
 
     - ``keys_max`` limits the keys that wait or run.
-    - ``at_once`` is the number of workers. Each rests for ``rest_s`` after a key.
+    - ``at_once`` is the number of workers.
     - ``retry`` gives the pause after a failure, and ``jitter`` may shorten it.
     - After ``attempts_max`` failures in a row, the key is dropped.
     """
@@ -199,7 +199,6 @@ class WorkQueue[K: Hashable](Job):
         keys_max: int,
         retry: Backoff,
         at_once: int = 1,
-        rest_s: float = 0.0,
         attempts_max: float = inf,
         jitter: Callable[[float], float] = lambda pause_s: pause_s,
         expected: Errors = NodeError,
@@ -210,7 +209,6 @@ class WorkQueue[K: Hashable](Job):
         self._keys_max = keys_max
         self._retry = retry
         self._at_once = at_once
-        self._rest_s = rest_s
         self._attempts_max = attempts_max
         self._jitter = jitter
         self._expected = expected
@@ -267,7 +265,7 @@ class WorkQueue[K: Hashable](Job):
         while True:
             await self._changes.until(self._has_next)
             await self._run_next()
-            await asyncio.sleep(self._rest_s)
+            await asyncio.sleep(0)  # the work may never yield to other tasks
 
     def _size(self) -> int:
         only_running = sum(key not in self._due and key not in self._later for key in self._running)

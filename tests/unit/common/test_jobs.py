@@ -193,17 +193,6 @@ async def test_a_key_runs_again_unless_it_is_discarded_during_its_run(result):
 
 
 @simulated
-async def test_a_worker_rests_after_each_key():
-    work = Work(takes_s=1)
-    queue = WorkQueue("test", work, keys_max=10, retry=RETRY, rest_s=2)
-    async with running(queue):
-        for key in "abc":
-            queue.add(key)
-        await asyncio.sleep(100)
-    assert work.times == [0, 3, 6]
-
-
-@simulated
 async def test_running_until_idle_skips_the_pauses():
     work = Work()
     await Periodic("test", work, every_s=3600).run_until_idle()
