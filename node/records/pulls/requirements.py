@@ -189,7 +189,7 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
         must_fast_forward,
         owned=() if for_guest else owned,
         lacks_owners_file=(
-            not for_guest and _needs_owners(facts) and not facts.assessment.ownership.file
+            not for_guest and _requires_owners(facts.rules) and not facts.assessment.ownership.file
         ),
     )
 
@@ -367,10 +367,6 @@ def _is_listed(access: AccessState, facts: MergeFacts, approver: str) -> bool:
     )
 
 
-def _needs_owners(facts: MergeFacts) -> bool:
-    return _requires_owners(facts.rules)
-
-
 def _requires_owners(rules: Sequence[Rule]) -> bool:
     return any(rule.protection.needs_owners for rule in rules)
 
@@ -399,7 +395,7 @@ def _sole_author(access: AccessState, facts: MergeFacts, merger: str) -> str | N
 def _may_own(access: AccessState, facts: MergeFacts, name: str) -> bool:
     """An owner's approval counts for its paths, although a rule lists other approvers. Without an
     assessment, anybody may be an owner."""
-    if not _needs_owners(facts):
+    if not _requires_owners(facts.rules):
         return False
     owned = _owned(access, facts, [name], merger=name)
     return not facts.assessment or any(
@@ -410,7 +406,7 @@ def _may_own(access: AccessState, facts: MergeFacts, name: str) -> bool:
 def _owned(
     access: AccessState, facts: MergeFacts, approvers: Sequence[str], merger: str
 ) -> tuple[Approval, ...]:
-    if not (facts.assessment and _needs_owners(facts)):
+    if not (facts.assessment and _requires_owners(facts.rules)):
         return ()
     owners = _owners(access, facts, merger)
     approvals = owners.approvals(facts.assessment.ownership, approvers)

@@ -5,7 +5,7 @@ from collections.abc import Sequence, Set
 
 from node.protocol.model.ids import RefName
 from node.protocol.model.register import Register
-from node.records.access.protection.protect import Rule, covering, lists_client, needs_review
+from node.records.access.protection.protect import lists_client, needs_review
 from node.records.access.rules import Who, right_of
 from node.records.pulls.records import Pull, Summary
 from node.service.access.authorizer import Access
@@ -57,24 +57,20 @@ class Advice:
         """Whether this client can move the branch only by merging a pull request."""
         state = self._access.state
         has = right_of(state, who, register.repository)
-        rules = self._rules(register, ref)
+        rules = self._reader.rules_on(register, ref)
         return any(needs_review(state, who, has, rule.protection) for rule in rules)
 
     def needs_statuses(self, register: Register, who: Who, ref: RefName) -> bool:
-        return bool(self._reader.required_statuses(register, who, self._rules(register, ref)))
+        rules = self._reader.rules_on(register, ref)
+        return bool(self._reader.required_statuses(register, who, rules))
 
     def is_reserved(self, register: Register, who: Who, ref: RefName) -> bool:
         """Whether a rule keeps the branch for some writers, and this client is not among them."""
         return any(
             "write" not in rule.protection.push
             and not self._lists(register, who, rule.protection.push)
-            for rule in self._rules(register, ref)
+            for rule in self._reader.rules_on(register, ref)
         )
-
-    def _rules(self, register: Register, ref: RefName) -> Sequence[Rule]:
-        if self._access.open:
-            return []
-        return covering(self._access.state, register.repository, register.head, register.refs, ref)
 
     def _lists(self, register: Register, who: Who, names: Sequence[str]) -> bool:
         state = self._access.state

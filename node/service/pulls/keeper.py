@@ -20,8 +20,6 @@ from functools import partial
 from itertools import batched
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from node.cluster.replica.parts import Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.ports.errors import Busy, EditRefused
@@ -34,9 +32,8 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
 from node.records.pulls.kept import latest_commits, named_commits
-from node.records.pulls.records import Pull
 from node.service.metadata.store import MetadataStore
-from node.service.pulls.reads import tip_of
+from node.service.pulls.reads import at_tips, tip_of
 from node.service.pulls.store import (
     CLOSED_REFS,
     OPEN_REFS,
@@ -77,7 +74,7 @@ class Plan:
     def record(self, register: Register, stored: StoredPull) -> Record:
         if register.marked != self.marked:
             raise Busy("another sweep has just begun: try again")
-        pull = _at_tips(register, stored.pull)
+        pull = at_tips(register, stored.pull)
         wanted = named_commits(pull) if self.keeps_replaced else latest_commits(pull)
         safe = {*stored.kept, *tips_of(register, pull)}
         kept = {oid for oid in wanted if oid in safe or oid in self.found}
@@ -139,7 +136,7 @@ class CommitKeeper:
                 outdated.setdefault(open_ref(each.number), []).append(each.number)
 
         def record(register: Register, stored: StoredPull) -> Record:
-            pull = _at_tips(register, stored.pull)
+            pull = at_tips(register, stored.pull)
             return Record(pull, stored.comment_oids, self._store.kept(register, stored, pull))
 
         await self._rewrite(name, outdated, record)
@@ -163,7 +160,7 @@ class CommitKeeper:
         merges: list[_Merge] = []
         for ref in indexes:
             for stored in await self._records(register, ref):
-                pull = _at_tips(register, stored.pull)
+                pull = at_tips(register, stored.pull)
                 commits = named_commits(pull)
                 named |= commits
                 unkept |= commits.difference(stored.kept)
@@ -305,13 +302,3 @@ def _require_unreached(prefix: str, containing: Set[Oid], tips: Mapping[RefName,
             f"{prefix} is still in the history of {refs[0]}{more}: "
             "rewrite or delete each such ref first"
         )
-
-
-def _at_tips(register: Register, pull: Pull) -> Pull:
-    if not pull.is_open:
-        return pull
-    return replace(
-        pull,
-        head_oid=tip_of(register, pull.head) or pull.head_oid,
-        base_oid=tip_of(register, pull.base) or pull.base_oid,
-    )

@@ -129,7 +129,7 @@ class Merges:
                 # An approver who was disabled through another node must not count.
                 await self._access.require_fresh()
                 fresh_until = now() + RIGHTS_FRESH_S
-            return await self._merge(caller, attempt, stored, options)
+            return await self._merge(attempt, stored, options)
 
         return await self._writer.run(caller, Right.WRITE, once)
 
@@ -142,8 +142,9 @@ class Merges:
         assert intent is not None
         await self._writer.take_branch(attempt, stored.pull.base_ref)
         await self._access.require_fresh()
-        attempt = dataclasses.replace(attempt, who=await self._writer.admit(caller, Right.WRITE))
-        return await self._merge(caller, attempt, stored, _options_of(intent), intent)
+        who = await self._writer.admit(caller, Right.WRITE)
+        attempt = dataclasses.replace(attempt, caller=caller, who=who)
+        return await self._merge(attempt, stored, _options_of(intent), intent)
 
     async def result_on(self, attempt: Attempt, pull: Pull, parent: Oid) -> Landing:
         """Returns what the record's intent would land if the base were at ``parent``."""
@@ -155,7 +156,6 @@ class Merges:
 
     async def _merge(
         self,
-        caller: Caller,
         attempt: Attempt,
         stored: StoredPull,
         options: MergeOptions,
@@ -199,11 +199,11 @@ class Merges:
             state="merged", closed_ms=attempt.now_ms, size=landing.size, evidence=evidence
         )
         move = _Move(pull.base_ref, pull.base_oid, landing, pull.head_ref, True, recheck)
-        written = await self._push(caller, attempt, stored, edited, move)
+        written = await self._push(attempt, stored, edited, move)
         is_merged = written and written.outcome and written.outcome.kind is OutcomeKind.COMMITTED
         if is_merged and merge_settings(self._access.state, register.repository).deletes_branches:
             attempt.turns.release_hidden()
-            await self._branches.delete_merged(caller, pull.number)
+            await self._branches.delete_merged(attempt.caller, pull.number)
         return written
 
     async def _as_tested(
@@ -308,13 +308,14 @@ class Merges:
                 edited.change(pushed_oid=landing.commit)
             edited.change(head_oid=landing.commit, updaters=joined(pull.updaters, [attempt.login]))
             move = _Move(pull.head_ref, pull.head_oid, landing, pull.base_ref, is_merge=False)
-            return await self._push(caller, attempt, stored, edited, move)
+            return await self._push(attempt, stored, edited, move)
 
         return await self._writer.run(caller, Right.WRITE, once)
 
     async def _push(
-        self, caller: Caller, attempt: Attempt, stored: StoredPull, edited: Edited, move: _Move
+        self, attempt: Attempt, stored: StoredPull, edited: Edited, move: _Move
     ) -> Written[Edited] | None:
+        caller = attempt.caller
         register = attempt.register
         prepared = await self._writer.prepare(attempt, stored, edited)
         other = register.refs[move.other].oid

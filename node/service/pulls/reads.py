@@ -90,6 +90,16 @@ def tip_of(register: Register, branch: str) -> Oid | None:
     return found.oid if found else None
 
 
+def at_tips(register: Register, pull: Pull) -> Pull:
+    if not pull.is_open:
+        return pull
+    return replace(
+        pull,
+        head_oid=tip_of(register, pull.head) or pull.head_oid,
+        base_oid=tip_of(register, pull.base) or pull.base_oid,
+    )
+
+
 class PullReader:
     """Methods raise ``NodeError``. The caller checks rights."""
 
@@ -130,11 +140,7 @@ class PullReader:
         if pull.intent and self._is_copy(register, pull.intent.origin):
             pull = intents.ended(pull, intents.Why("restored"), pull.updated_ms)
         pull = with_base(pull, await self.base_of(register, pull.base))
-        return replace(
-            pull,
-            head_oid=tip_of(register, pull.head) or pull.head_oid,
-            base_oid=tip_of(register, pull.base) or pull.base_oid,
-        )
+        return at_tips(register, pull)
 
     async def with_push_times(self, register: Register, pulls: Sequence[Pull]) -> list[Pull]:
         """Counts a push as an update, as GitHub does. The results are only for showing."""
@@ -333,7 +339,7 @@ class PullReader:
             makers=await self._makers_in(register, pull) if pull.reviews else {},
             method=method,
             is_head_protected=self._is_head_protected(register, pull, who),
-            head_rules=self.rules(register, replace(pull, base=pull.head)),
+            head_rules=self.rules_on(register, pull.head_ref),
         )
 
     def _is_head_protected(self, register: Register, pull: Pull, who: Who) -> bool:
@@ -347,7 +353,7 @@ class PullReader:
                 return False
             return lists_client(state, who, has, rule.push)
 
-        rules = covering(state, register.repository, register.head, register.refs, pull.head_ref)
+        rules = self.rules_on(register, pull.head_ref)
         return not all(allows_push(rule.protection) for rule in rules)
 
     async def _is_passing(self, register: Register, commit: Oid) -> bool:
@@ -375,11 +381,13 @@ class PullReader:
     def rules(
         self, register: Register, pull: Pull, *, is_automatic: bool = False
     ) -> Sequence[Rule]:
+        rules = self.rules_on(register, pull.base_ref)
+        return list(map(without_exemptions, rules)) if is_automatic else rules
+
+    def rules_on(self, register: Register, ref: RefName) -> Sequence[Rule]:
         if self._access.open:
             return []
-        state = self._access.state
-        rules = covering(state, register.repository, register.head, register.refs, pull.base_ref)
-        return list(map(without_exemptions, rules)) if is_automatic else rules
+        return covering(self._access.state, register.repository, register.head, register.refs, ref)
 
     def required_statuses(
         self, register: Register, who: Who, rules: Iterable[Rule]

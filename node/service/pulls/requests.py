@@ -117,25 +117,19 @@ class Requests:
             await self._adopt(attempt, edited, forks)
             edited.pull = await self._owners.added_to(register, edited.pull, attempt.commits)
             return await self._writer.submit(
-                caller,
-                Right.WRITE,
-                attempt,
-                value=edited,
-                before=None,
-                edited=edited,
-                counter=counter,
+                attempt, value=edited, before=None, edited=edited, counter=counter
             )
 
         return await self._writer.run(caller, Right.WRITE, once)
 
     async def _check_unopened(self, attempt: Attempt, head: str) -> None:
         """The pull request that this key has opened may be closed by now."""
-        if not attempt.key:
+        if not attempt.caller.key:
             return
         wanted = Selection("all", head=head)
         latest = await self._reader.select(attempt.register, wanted, slice(SEARCHED_MAX))
         for pull in latest.pulls:
-            check_unwritten(pull, attempt.key)
+            check_unwritten(pull, attempt.caller.key)
 
     async def edit(self, caller: Caller, number: int, changes: Changes) -> Written[Edited]:
         async def once(attempt: Attempt) -> Written[Edited] | None:
@@ -170,13 +164,7 @@ class Requests:
                 size = await self._reader.size_of(register, pull, attempt.commits)
                 edited.change(closed_ms=attempt.now_ms, size=size)
             return await self._writer.submit(
-                caller,
-                Right.WRITE,
-                attempt,
-                value=edited,
-                before=stored,
-                edited=edited,
-                counter=counter,
+                attempt, value=edited, before=stored, edited=edited, counter=counter
             )
 
         return await self._writer.run(caller, Right.WRITE, once)
@@ -303,7 +291,7 @@ class Requests:
                 return Written(counter.last, attempt.register, None)
             counter = replace(counter, last=last, skipped=counter.skipped + last - counter.last)
             return await self._writer.submit(
-                caller, Right.ADMIN, attempt, value=last, before=None, edited=None, counter=counter
+                attempt, value=last, before=None, edited=None, counter=counter
             )
 
         return await self._writer.run(caller, Right.ADMIN, once)

@@ -91,14 +91,16 @@ class Caller:
 class Attempt:
     """What one attempt to write has read."""
 
+    caller: Caller
+    right: Right
+    """What the caller needs for this write."""
     register: Register
     who: Who
     now_ms: int
     commits: Commits
     turns: HeldTurns
-    key: str | None = None
     receipt: Receipt | None = None
-    """It is set as the attempt proceeds, if there is a key."""
+    """It is set as the attempt proceeds, if the caller has a key."""
 
     @property
     def login(self) -> str:
@@ -220,7 +222,7 @@ class PullWriter:
                 raise RepositoryIncomplete(reason)
             who = await self.admit(caller, right)
             commits.begin_attempt()
-            attempt = Attempt(register, who, clock.bounds().best_ms, commits, turns, caller.key)
+            attempt = Attempt(caller, right, register, who, clock.bounds().best_ms, commits, turns)
             try:
                 written = await once(attempt)
             except Overtaken:
@@ -257,9 +259,9 @@ class PullWriter:
     async def read(self, attempt: Attempt, number: int) -> StoredPull:
         """Returns the record that the attempt is to change. Raises ``AlreadyWritten`` too."""
         stored = await self._reader.get(attempt.register, number)
-        if attempt.key:
-            check_unwritten(stored.pull, attempt.key)
-            attempt.receipt = Receipt(attempt.key, number * IDS_PER_REQUEST)
+        if attempt.caller.key:
+            check_unwritten(stored.pull, attempt.caller.key)
+            attempt.receipt = Receipt(attempt.caller.key, number * IDS_PER_REQUEST)
         return stored
 
     async def edit[Value](
@@ -283,16 +285,12 @@ class PullWriter:
             value = await change(attempt, stored, edited)
             if edited.pull == pull and not edited.comments:
                 return Written(value, attempt.register, None)
-            return await self.submit(
-                caller, right, attempt, value=value, before=stored, edited=edited
-            )
+            return await self.submit(attempt, value=value, before=stored, edited=edited)
 
         return await self.run(caller, right, once)
 
     async def submit[Value](
         self,
-        caller: Caller,
-        right: Right,
         attempt: Attempt,
         *,
         value: Value,
@@ -300,6 +298,7 @@ class PullWriter:
         edited: Edited | None,
         counter: Counter | None = None,
     ) -> Written[Value] | None:
+        caller = attempt.caller
         register = attempt.register
         who = attempt.who
         mentions = NewMentions()
@@ -309,7 +308,7 @@ class PullWriter:
         note = await note_for(self._reader.store, register, before, edited, mentions.names)
         size_bytes = size_of(prepared.built.pack) if _adds_text(before, edited) else 0
         with await self._quotas.reserve(caller.name.key, size_bytes):
-            admit = partial(self.admit, caller, right)
+            admit = partial(self.admit, caller, attempt.right)
             outcome = await self._metadata.submit(
                 caller.name, admit, register, prepared.built, atomic=True, note=note
             )
@@ -337,8 +336,10 @@ class PullWriter:
         if edited:
             edited.pull = without_ended_requests(edited.pull)
             edited.change(updated_ms=max(attempt.now_ms, edited.pull.updated_ms + 1))
-        if edited and attempt.key:
-            attempt.receipt = edited.add_receipt(attempt.key, before.pull if before else None)
+        if edited and attempt.caller.key:
+            attempt.receipt = edited.add_receipt(
+                attempt.caller.key, before.pull if before else None
+            )
         store = self._reader.store
         return await store.prepare(attempt.register, attempt.now_ms, before, edited, counter)
 

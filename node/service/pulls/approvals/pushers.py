@@ -110,7 +110,7 @@ class Pushers:
         is_restored = False
         async with aclosing(self._history.backward(register, versions)) as entries:
             async for entry in entries:
-                for request, update in _moves(entry.change, ref):
+                for request, update in moves_of(entry.change, ref):
                     is_marked = bool(copied_by(register, request))
                     is_restored = is_marked and update.old == ZERO_OID and not has_existed
                     if not update.deletes:
@@ -152,7 +152,7 @@ def _with(earlier: Mapping[str, PusherFacts], later: Iterable[_Push]) -> dict[st
     return pushers
 
 
-def _moves(change: Change, ref: RefName) -> Iterator[tuple[Request, RefUpdate]]:
+def moves_of(change: Change, ref: RefName) -> Iterator[tuple[Request, RefUpdate]]:
     """Yields the change's moves of the ref, newest first."""
     for request in reversed(change.requests):
         for update in request.updates:

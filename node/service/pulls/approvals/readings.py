@@ -68,7 +68,7 @@ class Readings:
             return
 
         async def once(attempt: Attempt) -> Written[None] | None:
-            return await self._write(name, attempt, pull.number, reading)
+            return await self._write(attempt, pull.number, reading)
 
         with suppress(NodeError):
             await require_local(name.key)
@@ -80,9 +80,7 @@ class Readings:
             f"you have read; try again, or compare {pull.base}...{pull.head}"
         )
 
-    async def _write(
-        self, name: RepositoryName, attempt: Attempt, number: int, reading: Reading
-    ) -> Written[None] | None:
+    async def _write(self, attempt: Attempt, number: int, reading: Reading) -> Written[None] | None:
         register = attempt.register
         stored = await self._store.get(register, number)
         pull = stored.pull
@@ -102,7 +100,7 @@ class Readings:
         await attempt.turns.take_hidden(written_refs(stored, edited, None))
         prepared = await self._store.prepare(register, attempt.now_ms, stored, edited)
         outcome = await self._metadata.submit(
-            name, as_cluster, register, prepared.built, atomic=True
+            attempt.caller.name, as_cluster, register, prepared.built, atomic=True
         )
         if outcome.kind is OutcomeKind.COMMITTED:
             prepared.remember()

@@ -84,7 +84,7 @@ class OwnerRequests:
 
     async def added_to(self, register: Register, pull: Pull, commits: Commits) -> Pull:
         """Returns the record with the owners that have not been asked yet. Raises ``NodeError``."""
-        if self._is_on and not pull.draft and self._reader.has_branches(register, pull):
+        if not self._access.open and not pull.draft and self._reader.has_branches(register, pull):
             with suppress(EditRefused):  # the change is too large
                 ownership = await commits.owners(register, pull.base_oid, pull.head_oid)
                 rules = (each.protection for each in self._reader.rules(register, pull))
@@ -98,10 +98,6 @@ class OwnerRequests:
                 )
         return pull
 
-    @property
-    def _is_on(self) -> bool:
-        return not self._access.open
-
     def on_change(self, repository: RepoId, effect: Apply | None) -> None:
         """Notes the branches that a commit has moved.
         If this node has not applied it, the voters that have do the work."""
@@ -109,7 +105,7 @@ class OwnerRequests:
             return
         register = effect.register
         has_pulls = any(ref in register.refs for ref in OPEN_REFS)
-        if not (has_pulls and self._me in register.voters.nodes and self._is_on):
+        if not (has_pulls and self._me in register.voters.nodes and not self._access.open):
             return
         branches = [
             update.ref.removeprefix(_HEADS)

@@ -27,6 +27,7 @@ from node.records.pulls.commits import Commits, Diff
 from node.records.pulls.intents import Why
 from node.records.pulls.records import Intent, Method, Pull
 from node.service.access.authorizer import Access
+from node.service.pulls.approvals.pushers import moves_of
 
 CHANGES_MAX = 65_536
 """How many changes one search reads."""
@@ -151,13 +152,10 @@ class IntentChecks:
         with suppress(HistorySkipped):
             async with aclosing(self._history.backward(register, versions)) as entries:
                 async for entry in entries:
-                    for request in reversed(entry.change.requests):
-                        for update in request.updates:
-                            if update.ref != pull.head_ref or update.old == update.new:
-                                continue
-                            actors |= dict.fromkeys(notes.actors_of(request))
-                            if update.old == intent.head:
-                                return list(actors)
+                    for request, update in moves_of(entry.change, pull.head_ref):
+                        actors |= dict.fromkeys(notes.actors_of(request))
+                        if update.old == intent.head:
+                            return list(actors)
         return []
 
     def _is_giver(self, register: Register, pull: Pull, intent: Intent, actor: str) -> bool:

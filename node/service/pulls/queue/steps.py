@@ -99,7 +99,6 @@ class Look:
 class _Pass:
     """One attempt at a step."""
 
-    caller: Caller
     attempt: Attempt
     look: Look
     revision: object
@@ -136,7 +135,7 @@ class QueueSteps:
 
         async def once(attempt: Attempt) -> Written[None] | None:
             look.unreported.clear()
-            return await self._first_step(_Pass(caller, attempt, look, self._access.revision))
+            return await self._first_step(_Pass(attempt, look, self._access.revision))
 
         outcome = (await self._writer.run(caller, Right.WRITE, once)).outcome
         look.has_written = outcome is not None and outcome.kind is OutcomeKind.COMMITTED
@@ -212,7 +211,7 @@ class QueueSteps:
         if not count:
             log.warning(
                 "automatic merge delayed",
-                repository=run.caller.name.key,
+                repository=run.attempt.caller.name.key,
                 number=number,
                 error=str(error),
                 exc_info=is_ours,
@@ -323,9 +322,7 @@ class QueueSteps:
 
     async def _write(self, run: _Pass, stored: StoredPull, pull: Pull) -> Written[None] | None:
         edited = Edited(pull)
-        return await self._writer.submit(
-            run.caller, Right.WRITE, run.attempt, value=None, before=stored, edited=edited
-        )
+        return await self._writer.submit(run.attempt, value=None, before=stored, edited=edited)
 
 
 def _own_inputs(register: Register, pull: Pull, revision: object) -> object:
@@ -341,7 +338,7 @@ def _own_inputs(register: Register, pull: Pull, revision: object) -> object:
 
 def _giver(run: _Pass, pull: Pull) -> Caller:
     assert pull.intent is not None
-    return Caller(run.caller.name, credential_of(pull.intent))
+    return Caller(run.attempt.caller.name, credential_of(pull.intent))
 
 
 def _behind(place: Place, slot: Slot, intent: Intent, look: Look) -> Place:
