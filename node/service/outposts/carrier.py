@@ -176,7 +176,7 @@ class Carrier:
         commands = [Command(update.ref, update.old, update.new) for update in push.updates]
         async with aclosing(pack):
             name = RepositoryName.parse(target.repository)
-            size = sum(each.pack.size_bytes for each in source.packs.values())
+            size = source.pack_bytes
             request = PushRequest(
                 name, commands, pack, atomic=True, stores=stores, source_bytes=size, note=push.note
             )

@@ -7,9 +7,6 @@ determines which case applies after each change to the holder's record. Methods 
 
 from contextlib import aclosing
 
-from node.cluster.replica.history import HistoryReader
-from node.cluster.replica.old_records import OldRecords
-from node.cluster.replica.replicas import Replicas
 from node.protocol.model.ids import RepoId
 from node.records.access.credentials.succession import (
     Held,
@@ -30,15 +27,8 @@ from node.service.outposts.ref_history import Admission
 
 
 class Credentials:
-    def __init__(
-        self,
-        history: HistoryReader,
-        replicas: Replicas,
-        old_records: OldRecords,
-        access: Access,
-        home: RepoId,
-    ) -> None:
-        self._records = RecordHistory(history, replicas, old_records, client="the outposts")
+    def __init__(self, records: RecordHistory, access: Access, home: RepoId) -> None:
+        self._records = records
         self._access = access
         self._home = home
 

@@ -34,7 +34,7 @@ from node.protocol.model.outpost_refs import (
     oid_of,
     receipt_ref,
 )
-from node.protocol.model.refs import Draft
+from node.protocol.model.refs import Draft, RefTable
 from node.protocol.model.register import Register
 
 Contains = Callable[[Oid, Oid], bool]
@@ -232,14 +232,7 @@ class Ends:
     def _keep(self, draft: Draft, ref: RefName, loser: Oid) -> list[RefUpdate]:
         if loser == ZERO_OID:
             return []
-        for name in conflict_refs(self.region, ref, loser):
-            if oid_of(self.home.refs, name) == loser:
-                break
-            update = RefUpdate(name, ZERO_OID, loser)
-            if not draft.refuses(update):
-                draft.apply(update)
-                return [update]
-        return []
+        return keep_value(draft, self.home.refs, conflict_refs(self.region, ref, loser), loser)
 
     def _with_receipt(self, updates: Iterable[RefUpdate], receipt: Receipt) -> Push:
         name = self.receipt_ref
@@ -281,6 +274,18 @@ class Ends:
         if not values.has_ancestry:
             return True
         return not (contains(home, outpost) or contains(outpost, home))
+
+
+def keep_value(draft: Draft, home: RefTable, names: Iterable[RefName], oid: Oid) -> list[RefUpdate]:
+    """Stores the value under the first of the names that is free, unless an earlier one has it."""
+    for name in names:
+        if oid_of(home, name) == oid:
+            break
+        update = RefUpdate(name, ZERO_OID, oid)
+        if not draft.refuses(update):
+            draft.apply(update)
+            return [update]
+    return []
 
 
 def _moving(updates: Iterable[RefUpdate]) -> list[RefUpdate]:

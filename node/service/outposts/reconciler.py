@@ -41,6 +41,7 @@ from node.records.catalog.repositories import Event, Outpost
 from node.records.catalog.repository_edits import Tags
 from node.records.pulls import notes
 from node.service.access.authorizer import Access
+from node.service.access.record_history import RecordHistory
 from node.service.outposts.ancestry import Verdicts
 from node.service.outposts.authors import Authors
 from node.service.outposts.carrier import Carrier
@@ -105,7 +106,9 @@ class Reconciler:
         self._unequal = DifferingRefs(tables=2)
         self._history = HistoryReader(storage.journal, cluster.peers)
         self._moves = Moves(self._history)
-        self._credentials = self._credentials_for_home()
+        self._records = RecordHistory(
+            self._history, parts.replicas, parts.old_records, client="the outposts"
+        )
         self._files = FileSync(self._history, parts.carrier)
         self._verdicts = Verdicts(storage.store, parts.carrier)
         self._page = PAGE
@@ -118,15 +121,6 @@ class Reconciler:
         self._sending = False
         """Whether a round is sending to home.
         If this flag is still set between rounds, the last round failed while sending."""
-
-    def _credentials_for_home(self) -> Credentials:
-        return Credentials(
-            history=self._history,
-            replicas=self._parts.replicas,
-            old_records=self._parts.old_records,
-            access=self._parts.access,
-            home=self._home.key,
-        )
 
     @property
     def refusal(self) -> PackRefused | None:
@@ -151,7 +145,6 @@ class Reconciler:
         if home_id != self._home.key:  # home was recovered
             self._home = RepositoryName.parse(home_id)
             self._job = self._env.entropy.txn_id()
-            self._credentials = self._credentials_for_home()
 
         outpost = await self._open(settings)
         moves = await self._survey(outpost)
@@ -305,7 +298,7 @@ class Reconciler:
             locks=self._parts.locks,
             home=self._home,
             outpost=ends.outpost.repository,
-            credentials=self._credentials,
+            credentials=Credentials(self._records, self._parts.access, self._home.key),
         )
         if not self._parts.access.open:
             await self._parts.access.refresh()

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from node.cluster.replica.history import HistoryReader
 from node.common.ports.errors import ReadUnavailable
 from node.protocol.model.change import Request
-from node.protocol.model.ids import ZERO_OID, Oid, RefName
-from node.protocol.model.outpost_refs import common_ref, is_receipt
+from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.outpost_refs import common_ref, is_receipt, oid_of
 from node.protocol.model.register import Register
 from node.records.access.records import SYSTEM
 
@@ -51,10 +51,7 @@ class Moves:
     async def of(self, outpost: Register, refs: Collection[RefName]) -> Mapping[RefName, Move]:
         """Returns the pushes that moved each ref away from its common value.
         Refs still at their common value are omitted."""
-        wanted: dict[RefName, Oid] = {}
-        for ref in refs:
-            common = outpost.refs.get(common_ref(ref))
-            wanted[ref] = common.oid if common else ZERO_OID
+        wanted = {ref: oid_of(outpost.refs, common_ref(ref)) for ref in refs}
 
         moves: dict[RefName, Move] = {}
         await self._search(outpost, outpost.position.version, self._version, wanted, moves)

@@ -13,14 +13,14 @@ from node.common.ports.objects import ObjectStore
 from node.common.tasks import offloaded
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID, RefName
+from node.protocol.model.ids import RefName
 from node.protocol.model.names import CONFLICTS_PREFIX
 from node.protocol.model.outpost_refs import conflict_refs, is_unsent, receipt_ref, visible
 from node.protocol.model.refs import Draft
 from node.protocol.model.register import Register
 from node.protocol.model.reserved_refs import for_copy
 from node.service.outposts.carrier import Carrier
-from node.service.outposts.decisions import Push
+from node.service.outposts.decisions import Push, keep_value
 
 PAGE = 1000
 
@@ -95,14 +95,8 @@ class Salvage:
         for ref in refs:
             oid = self._outpost.refs[ref].oid
             own = [ref] if ref.startswith(CONFLICTS_PREFIX) else []
-            for name in (*own, *conflict_refs(self._region, ref, oid)):
-                if name in self._home.refs and self._home.refs[name].oid == oid:
-                    break
-                update = RefUpdate(name, ZERO_OID, oid)
-                if not draft.refuses(update):
-                    draft.apply(update)
-                    updates.append(update)
-                    break
+            names = (*own, *conflict_refs(self._region, ref, oid))
+            updates += keep_value(draft, self._home.refs, names, oid)
         return updates
 
     async def _push(self, updates: Sequence[RefUpdate]) -> None:

@@ -15,6 +15,7 @@ from node.protocol.model.register import preferred
 from node.records.access.archive import Archives, blobs_in, blocks_of, content_of
 from node.records.access.records import ACCESS_REPOSITORY, tag_of
 from node.records.access.rules import AccessRefused
+from node.service.access.record_history import RecordHistory
 from node.service.archives import archiver
 from node.service.outposts.credentials import Credentials
 from node.service.outposts.ref_history import Admission
@@ -104,13 +105,13 @@ async def test_an_unreachable_archive_is_an_error_and_a_lost_one_is_noted(tmp_pa
         box = cluster[A]
         logged = await access_log(box)
         runtime = box.runtime
-        credentials = Credentials(
+        records = RecordHistory(
             runtime.replication.history,
             runtime.replication.replicas,
             runtime.replication.old_records,
-            box.service.access,
-            WEB,
+            client="the outposts",
         )
+        credentials = Credentials(records, box.service.access, WEB)
         admission = Admission(f"{WEB}/ci", logged[0].version, at_ms=0)
         await archive(cluster)
         await wait_collected(box, first)
