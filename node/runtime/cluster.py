@@ -88,7 +88,7 @@ class Repairs:
             files=self.large_files,
         )
         self.history_rotation = HistoryRotation(env, storage.journal.integrity, replicas)
-        self.read_repair = ReadRepair(env.clock, storage, replicas, checker, self.scrub)
+        self.read_repair = ReadRepair(env.clock, storage, replicas, checker, self.scrub, repair)
         self.anti_entropy = AntiEntropy(
             env, storage.journal, cluster, replicas, membership, base.tasks
         )

@@ -100,11 +100,11 @@ class GarbageCollector:
     def may_free_enough(self, register: Register) -> bool:
         """Whether the repository is large enough for a garbage collection. This cheap check avoids
         loading small repositories."""
-        return bool(self._env.config.sweep_share) and _pack_bytes(register) >= FREED_BYTES_MIN
+        return bool(self._env.config.sweep_share) and register.pack_bytes >= FREED_BYTES_MIN
 
     async def consider(self, register: Register) -> None:
         """Marks the repository for garbage collection if that would free enough space."""
-        size = _pack_bytes(register)
+        size = register.pack_bytes
         if obstacle_to_collection(self._env.config, self._storage.store, register):
             return
         keeps_from = await oldest_kept(self._env, self._storage.journal, self._peers, register)
@@ -284,7 +284,3 @@ def _stored(register: Register) -> tuple[PackRef, ...]:
     """Returns the packs added after the garbage collection mark.
     The collection does not remove them."""
     return register.needs(register.marked).packs
-
-
-def _pack_bytes(register: Register) -> int:
-    return sum(each.pack.size_bytes for each in register.packs.values())

@@ -39,7 +39,7 @@ from node.cluster.peers.founding import ShowVoucher
 from node.cluster.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.ports.errors import RejoinRefused, StorageError, TransportError
-from node.common.tasks import Tasks
+from node.common.tasks import Tasks, cancel_all
 from node.protocol.messages import Ping, Pong, Seen
 from node.protocol.model.ids import NodeId
 from node.protocol.model.reasons import Reason, reason_of, received
@@ -589,8 +589,7 @@ class Membership:
             if not sources and not self._identity.founders:
                 await self._identity.join((self._epochs.epoch.journal,))
             if self._task is not None:
-                self._task.cancel()
-                await asyncio.gather(self._task, return_exceptions=True)
+                await cancel_all([self._task])
                 await self._save_flag_again()
             self._begin(sources)
 
@@ -651,6 +650,5 @@ class Membership:
 
     async def close(self) -> None:
         if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+            await cancel_all([self._task])
         await self.restorer.leave("")

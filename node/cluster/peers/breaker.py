@@ -98,7 +98,6 @@ class _PeerCircuit:
     spoke_at: float = float("-inf")
     """When the peer last answered a request other than a ping."""
     opened: int = 0
-    refused: int = 0
 
 
 class Breakers:
@@ -189,10 +188,7 @@ class Breakers:
             peer.circuit is Circuit.HALF_OPEN and peer.was_failing and peer.trials >= TRIALS_MAX
         )
         crowded = crowded and self._enough_without(frozenset(self._unclosed))
-        if failing or crowded:
-            peer.refused += 1
-            return False
-        return True
+        return not (failing or crowded)
 
     # ------------------------------------------------------------ results of requests
 

@@ -38,6 +38,7 @@ from node.protocol.messages import (
 from node.protocol.model.change import Needs, PackRef
 from node.protocol.model.ids import ORIGIN, Digest, NodeId, RepoId
 from node.protocol.model.register import Register
+from node.protocol.repack import size_of
 
 DOWNLOADS_MAX = 8
 """The maximum number of concurrent pack downloads per repository."""
@@ -130,11 +131,7 @@ class FileRepair:
         """Downloads a few packs at a time.
         Stops as soon as a pack is unavailable from every peer."""
         register = (await self._replicas.get(repository)).disk_register
-        small = {
-            pack.sha256: pack
-            for pack in packs
-            if pack.size_bytes + pack.index_size_bytes <= TINY_PACK_BYTES_MAX
-        }
+        small = {pack.sha256: pack for pack in packs if size_of(pack) <= TINY_PACK_BYTES_MAX}
         if len(small) > DOWNLOADS_MAX:
             missing = dict(small)
             versions = (

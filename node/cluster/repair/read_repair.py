@@ -28,6 +28,7 @@ from weakref import WeakValueDictionary
 import structlog
 from cachetools import FIFOCache
 
+from node.cluster.repair.repairer import Repair
 from node.cluster.repair.replica_check import ReplicaChecker
 from node.cluster.repair.scrub import Scrub
 from node.cluster.replica.parts import Storage
@@ -143,12 +144,14 @@ class ReadRepair:
         replicas: Replicas,
         checker: ReplicaChecker,
         scrub: Scrub,
+        repair: Repair,
     ) -> None:
         self._clock = clock
         self._storage = storage
         self._replicas = replicas
         self._checker = checker
         self._scrub = scrub
+        self._repair = repair
         self._checks: dict[tuple[RepoId, Pauses | None], asyncio.Task[Examined | None]] = {}
         """The running checks. Each repository has at most one check of changed files (key
         ``None``). It also has at most one full check per kind of symptom, so disk errors never wait
@@ -183,7 +186,7 @@ class ReadRepair:
             ReadUnavailable: the repair takes longer than ``HEAL_S``, or is not possible now.
         """
         fresh_to = self._fresh_to.get(register.repository, 0.0) if lately else 0.0
-        if self._clock.now() >= fresh_to or self._scrub.repairing(register.repository):
+        if self._clock.now() >= fresh_to or self._repair.running(register.repository):
             async with _patience(register.repository):
                 await self._ensure_intact(register, fresh_to)
 
@@ -210,7 +213,7 @@ class ReadRepair:
                 # Usually the object never existed, so the client does not wait for a full check.
                 self.doubt(register, said)
                 await self.settled(repository)
-                await self._scrub.repaired(repository)
+                await self._repair.ended(repository)
             return pauses is self._disk or self.repair_number(repository) != before
 
     def doubt(self, register: Register, sign: str) -> None:
@@ -241,7 +244,7 @@ class ReadRepair:
     def repair_number(self, repository: RepoId) -> int:
         """A number that changes with every repair of the repository, so that answers from before a
         repair are not reused."""
-        return self._scrub.repair_number(repository)
+        return self._repair.repair_number(repository)
 
     async def wait_in_service(self, repository: RepoId) -> bool:
         """Waits for a set-aside replica to be repaired. Returns whether a repair was running.
@@ -250,14 +253,14 @@ class ReadRepair:
         if replica is not None and not replica.aside:
             return False
         async with _patience(repository):
-            return await self._scrub.repaired(repository)
+            return await self._repair.ended(repository)
 
     # ------------------------------------------------------------ checks
 
     async def _ensure_intact(self, register: Register, fresh_to: float = 0.0) -> None:
         repository = register.repository
         while True:
-            await self._scrub.repaired(repository)
+            await self._repair.ended(repository)
             if self._clock.now() < fresh_to:
                 return
             before = self.repair_number(repository)
@@ -272,7 +275,7 @@ class ReadRepair:
             check = self._running((repository, None), partial(self._touched, register, suspicion))
             if not suspicion.files:
                 await asyncio.wait([check], timeout=ROUTINE_S)
-                if not (check.done() or self._scrub.repairing(repository)):
+                if not (check.done() or self._repair.running(repository)):
                     return
             examined = await asyncio.shield(check)
             if examined is None:
@@ -337,7 +340,7 @@ class ReadRepair:
         if not findings:
             return "", False
         # If another check has also found damage, check again after its repair.
-        while await self._scrub.repaired(repository):
+        while await self._repair.ended(repository):
             findings = await self._checker.quick_check(
                 repository, {each.pack.name for each in findings if each.pack}
             )

@@ -19,6 +19,7 @@ from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
+from node.protocol.repack import size_of
 
 PACKS_PAGE = 64
 
@@ -227,14 +228,12 @@ class ReplicaChecker:
     ) -> list[PackRef]:
         """Verifies all tiny packs in one job. Returns the unverified packs.
         Checking one of those costs seven jobs."""
-        small = [
-            pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= TINY_PACK_BYTES_MAX
-        ]
+        small = [pack for pack in packs if size_of(pack) <= TINY_PACK_BYTES_MAX]
         if not small:
             return list(packs)
         whole = await self._storage.store.checker.intact_packs(register.name, small)
         if whole:
-            await spend(sum(pack.size_bytes + pack.index_size_bytes for pack in whole))
+            await spend(sum(map(size_of, whole)))
         return [pack for pack in packs if pack not in whole]
 
 

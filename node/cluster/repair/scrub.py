@@ -18,8 +18,7 @@ verified on a slower schedule (``lfs_reconciler.py``).
 import asyncio
 import math
 from collections import deque
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from weakref import WeakValueDictionary
@@ -238,7 +237,7 @@ class Scrub:
         """Raises ``NotAMember`` while the node rejoins, because no repair may run while the node
         relearns its data."""
         self._replicas.check()
-        async with self._locked(repository):
+        async with self._lock_of(repository):
             self._replicas.check()
             now = self._env.clock.wall_ms()
             causes = (Cause.DAMAGED, Cause.INTERNAL_ERROR)
@@ -263,17 +262,6 @@ class Scrub:
         self._denied[repository] = str(error)
         self._alarms.record(repository, str(error))
         self._later(repository)
-
-    def repairing(self, repository: RepoId) -> bool:
-        return self._repair.running(repository)
-
-    async def repaired(self, repository: RepoId) -> bool:
-        """Waits for the running repair of this repository. Returns whether a repair was running."""
-        return await self._repair.ended(repository)
-
-    def repair_number(self, repository: RepoId) -> int:
-        """A number that changes with every successful repair of this repository."""
-        return self._repair.repair_number(repository)
 
     # ------------------------------------------------------------ background tasks
 
@@ -462,7 +450,7 @@ class Scrub:
             if repository == _FILE:
                 await self._file()
             else:
-                async with self._locked(repository):
+                async with self._lock_of(repository):
                     fsck = fsck or repository in self._again
                     await self._one(repository, fsck=fsck, requested=requested)
                 if requested and repository not in self._again:
@@ -487,11 +475,8 @@ class Scrub:
         await asyncio.sleep(0)
         return checked
 
-    @asynccontextmanager
-    async def _locked(self, repository: RepoId) -> AsyncIterator[None]:
-        lock = self._locks.setdefault(repository, asyncio.Lock())
-        async with lock:
-            yield
+    def _lock_of(self, repository: RepoId) -> asyncio.Lock:
+        return self._locks.setdefault(repository, asyncio.Lock())
 
     async def _one(
         self,
@@ -562,7 +547,7 @@ class Scrub:
         erased this node's promises, so the file is rewritten. If the node is already rejoining, the
         check is repeated after the rejoin, because relearned data must not be stored in a file that
         is being rewritten."""
-        async with self._locked(_FILE):
+        async with self._lock_of(_FILE):
             await self._check_journal_file(whole_bytes_max)
 
     async def _check_journal_file(self, whole_bytes_max: float) -> None:

@@ -12,7 +12,7 @@ from node.common.ports.errors import HistorySkipped, ListUnreadable, NodeError
 from node.common.tasks import Tasks
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.effects import Apply
-from node.protocol.messages import Commit, HistoryEntry
+from node.protocol.messages import Commit
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import REPLACING, Change, ChangeKind
 from node.protocol.model.ids import NodeId, Position, RepoId
@@ -161,9 +161,8 @@ class Commits:
         self._activity.files.activity.set()
 
     async def _settle_records(self, change: Change, certificate: Certificate | None) -> None:
-        entry = HistoryEntry(change, certificate, self._env.clock.wall_ms())
         if certificate:
             by = f"decided by {certificate.ballot.node} at ballot {certificate.ballot}"
         else:
             by = "found in history"
-        await self._activity.transactions.settle(change, OutcomeKind.COMMITTED, by, entry)
+        await self._activity.transactions.settle(change, OutcomeKind.COMMITTED, by, certificate)

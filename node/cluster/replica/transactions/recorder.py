@@ -20,6 +20,7 @@ from node.common.ports.system import Clock
 from node.protocol.consensus.acceptor import AcceptOp
 from node.protocol.consensus.outcome import DELEGATED, Outcome, OutcomeKind, VoterReport
 from node.protocol.messages import HistoryEntry, Refused, Vote
+from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import MAINTENANCE, Change, ChangeKind, Request
 from node.protocol.model.ids import Ballot, NodeId, RepoId, TxnId
 
@@ -163,20 +164,18 @@ class Transactions:
         if times is not None:
             times.accepted(op.ballot.node, disk_s, self._clock.now(), sent=sent)
 
-    def on_reply(self, peer: NodeId, reply: Vote | Refused) -> VoterReport | None:
-        """Record a peer's reply to a prepare, and return the peer's report. Late replies are
-        recorded too, even after the transactions have ended. Return ``None`` if the reply is a
-        duplicate, or if it answers a claim or an abort."""
+    def on_reply(self, peer: NodeId, reply: Vote | Refused) -> None:
+        """Record a peer's reply to a prepare, even after the transactions have ended. Ignore a
+        duplicate, and the reply to a claim or an abort."""
         times = self._ballots.get((reply.repository, reply.ballot.round, reply.ballot.attempt))
         if times is None:
-            return None
+            return
         report = times.record_reply(peer, reply, self._clock.now())
         if report is None:
-            return None
+            return
         self._report.heard(peer, reply, report.after_ms or 0.0)
         for record in times.incomplete:
             self._keep(replace(record, votes=with_times(record.votes, times.heard)))
-        return report
 
     def decided(self, repository: RepoId, ballot: Ballot) -> None:
         """Record that this node has counted a quorum."""
@@ -278,7 +277,7 @@ class Transactions:
         return told
 
     async def settle(
-        self, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None = None
+        self, change: Change, kind: OutcomeKind, by: str, certificate: Certificate | None = None
     ) -> None:
         """Record the outcome of transactions that no client is waiting for. It comes from history
         or from a settled doubt.
@@ -301,7 +300,7 @@ class Transactions:
             if record is None or certain(record):
                 continue
 
-            told = self._settled(record, change, kind, by, entry)
+            told = self._settled(record, change, kind, by, certificate)
             self._keep(told)
             if submitted != request.txn and first is not None and not certain(first):
                 reason = f"{kind.value}; tried again as {request.txn}"
@@ -323,9 +322,8 @@ class Transactions:
         change: Change,
         kind: OutcomeKind,
         by: str,
-        entry: HistoryEntry | None,
+        certificate: Certificate | None,
     ) -> TransactionRecord:
-        certificate = entry.certificate if entry else None
         votes = record.votes
         if certificate:
             votes = tuple(VoterReport(vote.node, "yes") for vote in certificate.votes)

@@ -120,11 +120,8 @@ class Distributor:
         own = int(self._config.me in voters.nodes)  # this node counts only if it is a voter (P15)
         needed = quorum - own
         problems: list[str] = [self._peers.describe_unreachable(node) for node in sorted(suspected)]
-        if len(peers) < needed:
-            return Reason.NO_QUORUM.worded(
-                f"quorum not reachable ({own + len(peers)}/{quorum}): {', '.join(problems)}; "
-                "nothing was sent"
-            )
+        if refusal := self._peers.missing_quorum(voters.nodes, quorum):
+            return Reason.NO_QUORUM.worded(refusal)
 
         size = sum(pack.size_bytes for pack in message.packs) / 1e6
         if peers:
@@ -215,8 +212,7 @@ class Distributor:
         except TransportError as error:
             return Reason.TRANSFER_FAILED.worded(f"{peer} {error}")
         finally:
-            asking.cancel()
-            await asyncio.gather(asking, return_exceptions=True)
+            await cancel_all([asking])
             for key in keys:
                 self._transfers[key].discard(transfer)
                 if not self._transfers[key]:

@@ -16,6 +16,7 @@ from typing import Any
 import structlog
 
 from node.cluster.peers.peers import Peers
+from node.cluster.replica.transactions.recorder import first_try
 from node.cluster.replica.transfer.moves import Transfers
 from node.cluster.replica.transfer.recent_damage import RecentDamage
 from node.common.ports.errors import (
@@ -30,10 +31,10 @@ from node.common.ports.errors import (
 )
 from node.common.ports.large_files import FileStore, IncomingFile
 from node.common.ports.stored import Stored
-from node.common.tasks import Tasks
+from node.common.tasks import Tasks, cancel_all
 from node.config import Config
 from node.protocol.messages import DownloadFile, StageFile, StoreFiles
-from node.protocol.model.change import Change, Request
+from node.protocol.model.change import Change
 from node.protocol.model.ids import NodeId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.reasons import Reason
@@ -76,7 +77,8 @@ class FileCopies:
         self._fetches: dict[LargeFile, asyncio.Task[str]] = {}
         self._following: dict[str, asyncio.Task[str]] = {}
         self._keeping: dict[str, asyncio.Task[None]] = {}
-        """This dictionary and ``_following`` are keyed by upload ID."""
+        """This dictionary and ``_following`` are keyed by upload ID, which is the ID of the
+        transaction's first attempt."""
         self._tasks = Tasks()
 
     async def close(self) -> None:
@@ -156,7 +158,7 @@ class FileCopies:
     def committed(self, change: Change) -> None:
         """Request the files of a committed change.
         The change takes effect without waiting for them (L1)."""
-        for upload in map(_upload_of, change.requests):
+        for upload in map(first_try, change.txns):
             if upload in self._keeping:
                 self._keeping[upload].cancel()
         self._rely_on_uploads(change)
@@ -166,7 +168,7 @@ class FileCopies:
         """Let fetches wait for this change's uploads, which are complete and valid.
         Uploads of other changes may be slow."""
         for request in change.requests:
-            task = self._following.get(_upload_of(request))
+            task = self._following.get(first_try(request.txn))
             if task is None or not request.lfs:
                 continue
             for file in request.lfs.adds:
@@ -281,8 +283,7 @@ class FileCopies:
                     raise NoAnswer(f"{holder} stopped answering heartbeats")
         finally:
             if not coming.done():
-                coming.cancel()
-                await asyncio.gather(coming, return_exceptions=True)
+                await cancel_all([coming])
 
     # ------------------------------------------------------------ serving
 
@@ -365,11 +366,6 @@ class FileCopies:
             "no reachable node has this large file; try again, and tell an admin to run: "
             "gitquorum doctor"
         )
-
-
-def _upload_of(request: Request) -> str:
-    """Return the request's upload ID: its transaction ID without the retry suffix."""
-    return request.txn.partition(".")[0]
 
 
 async def checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:

@@ -19,6 +19,7 @@ LARGE = PackRef("pack-" + "a" * 40, Digest("b" * 64), 324_000_000, Digest("c" * 
 
 class FakePeers(SimpleNamespace):
     take_recovered = Peers.take_recovered
+    missing_quorum = Peers.missing_quorum
 
     def __init__(self, ask, *, suspected=frozenset(), silent=frozenset()) -> None:
         super().__init__(
