@@ -6,6 +6,7 @@ reflog, as any other does.
 """
 
 from contextlib import suppress
+from dataclasses import dataclass
 from itertools import batched, takewhile
 
 from node.cluster.housekeeping.garbage_collection import (
@@ -44,30 +45,23 @@ async def parent_of(journal: Journal, register: Register) -> str:
     return ""
 
 
+@dataclass(frozen=True, slots=True)
 class ForkCleanup:
     """Cleans this node's forks."""
 
-    def __init__(
-        self,
-        env: Environment,
-        storage: Storage,
-        peers: Peers,
-        replacing: PackReplacement,
-        collector: GarbageCollector,
-    ) -> None:
-        self._env = env
-        self._storage = storage
-        self._peers = peers
-        self._replacing = replacing
-        self._collector = collector
+    env: Environment
+    storage: Storage
+    peers: Peers
+    replacing: PackReplacement
+    collector: GarbageCollector
 
     async def clean(self, register: Register) -> None:
         """Begins a garbage collection, or drops large files, if the fork needs that.
         Raises ``NodeError``."""
-        parent = await parent_of(self._storage.journal, register)
+        parent = await parent_of(self.storage.journal, register)
         if not parent or register.marked_packs:
             return
-        fork = await self._replacing.newest_on_disk(register)
+        fork = await self.replacing.newest_on_disk(register)
         filled = await self._filled_at(fork)
         if not fork.marked and await self._has_surplus(fork):
             await self._mark(fork, filled)
@@ -79,7 +73,7 @@ class ForkCleanup:
         version = fork.deleted_at_version
         while version < fork.position.version:
             limit = min(HISTORY_PAGE, fork.position.version - version)
-            page = await history_page(self._storage.journal, fork, version, limit)
+            page = await history_page(self.storage.journal, fork, version, limit)
             inherited = list(takewhile(lambda entry: entry.change.requests[0].parent, page))
             version += len(inherited)
             if len(inherited) < len(page):
@@ -88,38 +82,38 @@ class ForkCleanup:
 
     async def _has_surplus(self, fork: Register) -> bool:
         created = fork.deleted_at_version + 1
-        roots = await roots_of(self._storage.journal, fork, created, fork.position.version)
-        surplus = await self._replacing.repacker.surplus(fork.name, fork.needs(0).packs, roots)
+        roots = await roots_of(self.storage.journal, fork, created, fork.position.version)
+        surplus = await self.replacing.repacker.surplus(fork.name, fork.needs(0).packs, roots)
         return bool(surplus.packs)
 
     async def _mark(self, fork: Register, filled: int) -> None:
-        obstacle = obstacle_to_collection(self._env.config, self._storage.store, fork)
+        obstacle = obstacle_to_collection(self.env.config, self.storage.store, fork)
         if obstacle:
             raise NotReplaced(obstacle)
-        await self._collector.prepare(fork)
-        oldest = await oldest_kept(self._env, self._storage.journal, self._peers, fork)
+        await self.collector.prepare(fork)
+        oldest = await oldest_kept(self.env, self.storage.journal, self.peers, fork)
         # A collection drops no large file that is newer than this version.
-        await self._replacing.submit(ChangeKind.MARK, fork, keeps_from=max(oldest, filled))
+        await self.replacing.submit(ChangeKind.MARK, fork, keeps_from=max(oldest, filled))
 
     async def _drop_orphans(self, fork: Register, parent_id: RepoId, filled: int) -> None:
         """Drops the inherited files that have no pointer here, and that a new fork would not get.
         A collection in the fork's first days has removed their pointers, and kept them."""
         orphans = {name for name, each in fork.files.items() if each.version <= filled}
         if orphans:
-            orphans -= await self._replacing.repacker.pointed_to(fork.name, fork.needs(0).packs, ())
+            orphans -= await self.replacing.repacker.pointed_to(fork.name, fork.needs(0).packs, ())
         if orphans:
             orphans &= await self._withheld_files(parent_id)
         names = sorted(orphans)
         for drops in batched(names, FILES_PER_REQUEST_MAX, strict=False):
             update = LfsUpdate(drops=drops, searched=fork.position.version)
-            await self._replacing.submit(ChangeKind.DROP, fork, lfs=update)
+            await self.replacing.submit(ChangeKind.DROP, fork, lfs=update)
 
     async def _withheld_files(self, parent_id: RepoId) -> set[Digest]:
-        loaded = await self._storage.journal.load(parent_id, self._env.config.voters)
+        loaded = await self.storage.journal.load(parent_id, self.env.config.voters)
         if not loaded.register.exists:
             return set()
-        parent = await self._replacing.newest_on_disk(loaded.register)
-        surplus = await self._replacing.repacker.surplus(
+        parent = await self.replacing.newest_on_disk(loaded.register)
+        surplus = await self.replacing.repacker.surplus(
             parent.name, parent.needs(0).packs, forked_roots(parent), with_files=True
         )
         return set(surplus.files)

@@ -7,6 +7,7 @@ downloaded from any voter, and verified against the checksums recorded in their 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from functools import partial
 
 from node.cluster.peers.peers import Peers
@@ -44,22 +45,15 @@ DOWNLOADS_MAX = 8
 """The maximum number of concurrent pack downloads per repository."""
 
 
+@dataclass(frozen=True, slots=True)
 class FileRepair:
     """Repairs the damage found by a check of the repository's files."""
 
-    def __init__(
-        self,
-        config: Config,
-        storage: Storage,
-        peers: Peers,
-        replicas: Replicas,
-        checker: ReplicaChecker,
-    ) -> None:
-        self._config = config
-        self._storage = storage
-        self._peers = peers
-        self._replicas = replicas
-        self._checker = checker
+    config: Config
+    storage: Storage
+    peers: Peers
+    replicas: Replicas
+    checker: ReplicaChecker
 
     async def run(
         self, repository: RepoId, findings: Sequence[Finding], actions: list[str]
@@ -79,20 +73,20 @@ class FileRepair:
             await self._download_packs(repository, list(packs.values()), actions)
         parts = {finding.part for finding in findings if finding.pack is None}
         if parts - {PART_INDEX, PART_GRAPH}:
-            async with self._checker.paused(repository) as register:
-                await self._durably(repository, self._storage.store.repairer.repair_refs(register))
+            async with self.checker.paused(repository) as register:
+                await self._durably(repository, self.storage.store.repairer.repair_refs(register))
             actions.append("refs, HEAD and configuration written from the journal")
         if PART_INDEX in parts:
-            async with self._checker.paused(repository) as register:
+            async with self.checker.paused(repository) as register:
                 name = register.name
-            await self._storage.store.repairer.repair_index(name)
+            await self.storage.store.repairer.repair_index(name)
             # The repository's bitmap is gone and must be rebuilt (K5).
-            self._storage.inspections.report(register, Inspection.CHECKED)
+            self.storage.inspections.report(register, Inspection.CHECKED)
             actions.append("multi-pack index rebuilt")
         if PART_GRAPH in parts:
-            register = await self._checker.register(repository)
-            await self._storage.store.repairer.drop_graph(register.name)
-            self._storage.inspections.report(register, Inspection.CHECKED)
+            register = await self.checker.register(repository)
+            await self.storage.store.repairer.drop_graph(register.name)
+            self.storage.inspections.report(register, Inspection.CHECKED)
             actions.append("commit-graph removed, to be rebuilt")
 
     async def rewrite_all(self, register: Register) -> None:
@@ -101,11 +95,11 @@ class FileRepair:
         data may still be readable from the cache. Other packs need no rewrite: they are links to
         staged files, which are synced before they get their final names."""
         repository = register.repository
-        unsynced = dict(await self._storage.journal.unsynced())
+        unsynced = dict(await self.storage.journal.unsynced())
         try:
             await write_register(
-                self._storage.journal,
-                self._storage.store,
+                self.storage.journal,
+                self.storage.store,
                 register,
                 unsynced.get(repository, register.position.version),
             )
@@ -114,7 +108,7 @@ class FileRepair:
         await self.sync(register)
 
     async def sync(self, register: Register) -> None:
-        await self._durably(register.repository, self._storage.store.sync(register.name))
+        await self._durably(register.repository, self.storage.store.sync(register.name))
 
     async def _durably(self, repository: RepoId, work: Awaitable[object]) -> None:
         """Marks the journal as failed if an fsync fails.
@@ -122,7 +116,7 @@ class FileRepair:
         try:
             await work
         except DiskFailed as error:
-            self._storage.journal.fail(f"{repository} could not be made durable: {error}")
+            self.storage.journal.fail(f"{repository} could not be made durable: {error}")
             raise
 
     async def _download_packs(
@@ -130,7 +124,7 @@ class FileRepair:
     ) -> None:
         """Downloads a few packs at a time.
         Stops as soon as a pack is unavailable from every peer."""
-        register = (await self._replicas.get(repository)).disk_register
+        register = (await self.replicas.get(repository)).disk_register
         small = {pack.sha256: pack for pack in packs if size_of(pack) <= TINY_PACK_BYTES_MAX}
         if len(small) > DOWNLOADS_MAX:
             missing = dict(small)
@@ -153,7 +147,7 @@ class FileRepair:
         """Pauses changes, and yields the on-disk register. Only its listed packs may be restored
         (K3). If this node restored a deleted or collected pack, it would accept pushes that all
         other nodes reject. Raises ``Unrepaired``."""
-        async with self._checker.paused(register.repository) as now:
+        async with self.checker.paused(register.repository) as now:
             if now.deleted_at_version != register.deleted_at_version:
                 raise Unrepaired(f"{register.name} was deleted during the repair")
             yield now
@@ -165,11 +159,11 @@ class FileRepair:
         from ``missing``. Used when many packs are missing, for example after a folder was lost.
         Peers in ``failed`` are skipped."""
         question = History(register.repository, since, HISTORY_PAGE)
-        for peer in sources(self._config, self._peers, register):
+        for peer in sources(self.config, self.peers, register):
             if not missing or peer in failed:
                 continue
             try:
-                page = await self._peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
+                page = await self.peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
             except TransportError:
                 failed.add(peer)
                 continue
@@ -183,7 +177,7 @@ class FileRepair:
             if found:
                 async with self._undeleted(register) as now:
                     listed = [(pack, inline) for pack, inline in found if pack.name in now.packs]
-                    await self._storage.store.repairer.restore_small(register.name, listed)
+                    await self.storage.store.repairer.restore_small(register.name, listed)
 
             if not any(
                 pack.sha256 in missing for entry in page.entries for pack in entry.change.packs
@@ -192,23 +186,21 @@ class FileRepair:
 
     async def _download_pack(self, register: Register, pack: PackRef) -> None:
         failures: list[str] = []
-        for peer in sources(self._config, self._peers, register):
+        for peer in sources(self.config, self.peers, register):
 
             def read(index: bool, offset: int, peer: NodeId = peer) -> AsyncIterator[bytes]:
                 message = Download(register.repository, pack, index, offset)
-                return self._peers.download(
-                    peer, message, stall_s=self._config.stage_stall_timeout_s
-                )
+                return self.peers.download(peer, message, stall_s=self.config.stage_stall_timeout_s)
 
             try:
-                await self._storage.store.repairer.restage(pack, read)
+                await self.storage.store.repairer.restage(pack, read)
             except (TransportError, PackRefused) as error:
                 failures.append(f"{peer}: {error}")
             else:
                 async with self._undeleted(register) as now:
                     if pack.name in now.packs:
-                        await self._storage.store.repairer.restore_pack(register.name, pack)
-                await self._storage.store.discard(Needs(register.repository, ORIGIN, (pack,)))
+                        await self.storage.store.repairer.restore_pack(register.name, pack)
+                await self.storage.store.discard(Needs(register.repository, ORIGIN, (pack,)))
                 return
         raise Unrepaired(
             f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})"

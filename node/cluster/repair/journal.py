@@ -7,7 +7,7 @@ from history.
 
 import asyncio
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from node.cluster.repair.backfill import fill
 from node.cluster.repair.replica_check import ReplicaChecker
@@ -42,22 +42,20 @@ TRIES = 3
 An attempt fails if history grows during the rebuild."""
 
 
+@dataclass(frozen=True, slots=True)
 class JournalRepair:
     """Repairs the damage that a check of the journal has found."""
 
-    def __init__(
-        self, env: Environment, storage: Storage, cluster: ClusterView, checker: ReplicaChecker
-    ) -> None:
-        self._env = env
-        self._storage = storage
-        self._cluster = cluster
-        self._checker = checker
+    env: Environment
+    storage: Storage
+    cluster: ClusterView
+    checker: ReplicaChecker
 
     async def run(self, repository: RepoId, actions: list[str]) -> None:
         """Repairs history first, because everything else is verified against it."""
-        integrity = self._storage.journal.integrity
+        integrity = self.storage.journal.integrity
         await integrity.reindex()  # with a damaged index, rows seem to be missing
-        damages = await self._checker.damages(repository)
+        damages = await self.checker.damages(repository)
         parts = {damage.part for damage in damages}
         in_history = (DamagedPart.HISTORY, DamagedPart.CERTIFICATE)
         versions = {damage.version for damage in damages if damage.part in in_history}
@@ -81,7 +79,7 @@ class JournalRepair:
         """Backfills the history that a snapshot skipped, because rebuilding the register requires
         the full history."""
         try:
-            await fill(self._env, self._storage, self._cluster, repository, known={})
+            await fill(self.env, self.storage, self.cluster, repository, known={})
         except HistoryRefused as error:
             raise Unrepaired(str(error)) from error
 
@@ -97,7 +95,7 @@ class JournalRepair:
             last = await self._proved(repository, left[-1])
             entries = await self._entries(repository, last, adjacent)
             await asyncio.gather(
-                *map(self._storage.journal.integrity.repair_history, reversed(entries))
+                *map(self.storage.journal.integrity.repair_history, reversed(entries))
             )
             if len(entries) == 1:
                 which = f"version {left[-1]}"
@@ -108,10 +106,10 @@ class JournalRepair:
 
     async def _entries(self, repository: RepoId, last: Position, count: int) -> list[HistoryEntry]:
         """Fetches up to ``count`` committed changes from a peer, ending at position ``last``."""
-        in_force = await voters_at(self._storage.journal, self._cluster, repository, last.version)
-        for peer in history_sources(self._cluster, repository):
+        in_force = await voters_at(self.storage.journal, self.cluster, repository, last.version)
+        for peer in history_sources(self.cluster, repository):
             with suppress(TransportError, HistoryRefused):
-                page = await history_up_to(self._cluster.peers, peer, repository, last, count)
+                page = await history_up_to(self.cluster.peers, peer, repository, last, count)
                 voters = in_force
                 believed: list[HistoryEntry] = []
                 for entry in reversed(page):
@@ -126,23 +124,23 @@ class JournalRepair:
         """Returns the entry, dropping its certificate if the certificate is invalid."""
         await asyncio.sleep(0)
         proof = entry.certificate
-        verify = self._env.signer.verify_history
+        verify = self.env.signer.verify_history
         flawed = proof is not None and (
             proof.position != entry.change.position or proof.flaw(voters, verify) is not None
         )
         return replace(entry, certificate=None) if flawed else entry
 
     async def _proved(self, repository: RepoId, version: int) -> Position:
-        committed = await self._storage.journal.integrity.committed(repository)
+        committed = await self.storage.journal.integrity.committed(repository)
         if version == committed.version:
             return committed
-        (after,) = await self._storage.journal.history(repository, version, 1)
+        (after,) = await self.storage.journal.history(repository, version, 1)
         return after.change.base
 
     async def _value(self, repository: RepoId) -> Register:
         """Rebuilds the repository's register from its history."""
-        register = Register(repository, self._env.config.voters)
-        while entries := await self._storage.journal.history(
+        register = Register(repository, self.env.config.voters)
+        while entries := await self.storage.journal.history(
             repository, register.position.version, HISTORY_PAGE
         ):
             for entry in entries:
@@ -153,16 +151,16 @@ class JournalRepair:
     async def _repair_small(self, repository: RepoId, actions: list[str]) -> None:
         """Repairs damaged small packs in the journal: drops those already in the repository, and
         downloads the rest."""
-        journal = self._storage.journal
-        store = self._storage.store
-        register = (await journal.load(repository, self._env.config.voters)).register
+        journal = self.storage.journal
+        store = self.storage.store
+        register = (await journal.load(repository, self.env.config.voters)).register
         for pack in await journal.integrity.waited_for(repository):
             try:
                 await journal.inline_pack(pack)
             except JournalDamaged:
                 intact = False
                 if register.exists:
-                    spend = self._checker.pace.spend
+                    spend = self.checker.pace.spend
                     finding = await store.checker.verify_pack(register.name, pack, spend)
                     intact = finding is None
                 if intact:
@@ -176,7 +174,7 @@ class JournalRepair:
                     actions.append(f"{pack.name} downloaded into the journal")
 
     async def _small(self, register: Register, pack: PackRef) -> InlinePack:
-        for peer in sources(self._env.config, self._cluster.peers, register):
+        for peer in sources(self.env.config, self.cluster.peers, register):
             with suppress(TransportError):
                 content = await self._bytes(peer, Download(register.repository, pack, False))
                 index = await self._bytes(peer, Download(register.repository, pack, True))
@@ -186,7 +184,7 @@ class JournalRepair:
         raise Unrepaired(f"{pack.name} cannot be downloaded")
 
     async def _bytes(self, peer: NodeId, message: Download) -> bytes:
-        stream = self._cluster.peers.download(
-            peer, message, stall_s=self._env.config.stage_stall_timeout_s
+        stream = self.cluster.peers.download(
+            peer, message, stall_s=self.env.config.stage_stall_timeout_s
         )
         return b"".join([chunk async for chunk in stream])

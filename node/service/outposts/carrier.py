@@ -12,6 +12,7 @@ sent again.
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing
+from dataclasses import dataclass
 from itertools import batched
 from typing import Any
 
@@ -93,28 +94,18 @@ class _CarryingPusher(Pusher):
         return verdict
 
 
+@dataclass(frozen=True, slots=True)
 class Carrier:
     """Copies refs, objects and large files between this node's repositories."""
 
-    def __init__(
-        self,
-        env: Environment,
-        store: ObjectStore,
-        files: FileCopies,
-        replicas: Replicas,
-        distributor: Distributor,
-        relays: Relays,
-        writes: Writes,
-        pushes: Pushes,
-    ) -> None:
-        self._env = env
-        self._store = store
-        self._files = files
-        self._replicas = replicas
-        self._distributor = distributor
-        self._relays = relays
-        self._writes = writes
-        self._pushes = pushes
+    env: Environment
+    store: ObjectStore
+    files: FileCopies
+    replicas: Replicas
+    distributor: Distributor
+    relays: Relays
+    writes: Writes
+    pushes: Pushes
 
     async def push(
         self,
@@ -138,7 +129,7 @@ class Carrier:
         """Sends commits in pieces until the rest fits into one piece.
         Returns the commits that the target now has in full."""
         held = set[Oid]()
-        repacker = self._store.repacker
+        repacker = self.store.repacker
         no_refs = Push(())
         await self.write_out(source, target)
         while repacker:
@@ -159,7 +150,7 @@ class Carrier:
             held.add(piece.commit)
             # This node validates the next piece against its own copy of the target.
             if outcome.position:
-                replica = await self._replicas.get(target.repository)
+                replica = await self.replicas.get(target.repository)
                 await replica.wait_applied(outcome.position.version, HEAL_S)
         return held
 
@@ -181,7 +172,7 @@ class Carrier:
                 name, commands, pack, atomic=True, stores=stores, source_bytes=size, note=push.note
             )
             pusher = _CarryingPusher(self, source, target, actor, check)
-            return await self._pushes.run(request, pusher)
+            return await self.pushes.run(request, pusher)
 
     async def _pack(
         self, push: Push, source: Register, target: Register, tips: set[Oid], known: set[Oid]
@@ -194,7 +185,7 @@ class Carrier:
             return
 
         await self.write_out(source, target)
-        pack = self._store.reader.pack_between(source.name, target.name, tips, known)
+        pack = self.store.reader.pack_between(source.name, target.name, tips, known)
         pieces = pack
         if push.receipt:
             pieces = with_blob(pack, push.receipt.content, source.object_format)
@@ -205,7 +196,7 @@ class Carrier:
     async def write_out(self, *registers: Register) -> None:
         """Waits until the registers' objects are on disk, where git is about to read them (F2)."""
         for register in registers:
-            replica = await self._replicas.get(register.repository)
+            replica = await self.replicas.get(register.repository)
             if not await replica.write_out(register.position.version, HEAL_S, patient=True):
                 raise ReadUnavailable(f"this node cannot write the files of {register.name} now")
 
@@ -216,11 +207,11 @@ class Carrier:
         if not 0 < len(packs) <= PACKS_PER_REQUEST_MAX:
             return
         await self.write_out(source)
-        own = (await self._replicas.get(target.repository)).packs
+        own = (await self.replicas.get(target.repository)).packs
         linked = await own.link(packs, source.repository)
         problem = await own.stage(linked, (), source=source.repository)
         if not problem:
-            problem = await self._distributor.on_peers(
+            problem = await self.distributor.on_peers(
                 target, packs, lambda _: None, parent=source.repository
             )
         if problem:
@@ -231,7 +222,7 @@ class Carrier:
 
     async def upload(self, files: Collection[LargeFile], target: Register) -> None:
         """Uploads the given large files, skipping any that the target already has (H9)."""
-        listed = (await self._replicas.get(target.repository)).register.files
+        listed = (await self.replicas.get(target.repository)).register.files
         lacking = [file for file in files if file.sha256 not in listed]
         for batch in batched(lacking, FILES_PER_CHANGE, strict=False):
             for together in batched(batch, FILES_AT_ONCE, strict=False):
@@ -242,30 +233,30 @@ class Carrier:
             await self.change(ChangeKind.UPLOAD, target, lfs=LfsUpdate(adds=batch))
 
     async def _stage(self, file: LargeFile, target: Register) -> None:
-        other_voters = target.voters.others(self._env.config.me)
-        if other_voters or await self._store.files.lacking([file], durably=True):
-            async with aclosing(as_bytes(self._files.read(file, 0))) as pieces:
-                await self._relays.on_quorum(target, file, self._env.entropy.txn_id(), pieces)
+        other_voters = target.voters.others(self.env.config.me)
+        if other_voters or await self.store.files.lacking([file], durably=True):
+            async with aclosing(as_bytes(self.files.read(file, 0))) as pieces:
+                await self.relays.on_quorum(target, file, self.env.entropy.txn_id(), pieces)
 
     async def create(self, name: RepositoryName, object_format: ObjectFormat | None) -> None:
-        outcome = await self._writes.create_internal(name, SYSTEM, always, object_format)
+        outcome = await self.writes.create_internal(name, SYSTEM, always, object_format)
         _require(outcome)
 
     async def change(self, kind: ChangeKind, target: Register, **parts: Any) -> None:
         """Commits a change that updates no refs, with this node as its author."""
         name = RepositoryName.parse(target.repository)
         request = Request(
-            self._env.entropy.txn_id(),
+            self.env.entropy.txn_id(),
             SYSTEM,
-            self._env.config.me,
-            self._env.clock.wall_ms(),
+            self.env.config.me,
+            self.env.clock.wall_ms(),
             **parts,
         )
         alone = INLINE_TOTAL_BYTES_MAX + 1 if request.packs else 0
         write = WriteRequest(
             kind, name, request, always, inline_bytes=alone, after=target.deleted_at_version
         )
-        outcome = await self._writes.submit(write)
+        outcome = await self.writes.submit(write)
         _require(outcome)
 
 

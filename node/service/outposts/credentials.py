@@ -6,6 +6,7 @@ determines which case applies after each change to the holder's record. Methods 
 """
 
 from contextlib import aclosing
+from dataclasses import dataclass
 
 from node.protocol.model.ids import RepoId
 from node.records.access.credentials.succession import (
@@ -26,11 +27,11 @@ from node.service.access.record_history import RecordHistory, RecordLost
 from node.service.outposts.ref_history import Admission
 
 
+@dataclass(frozen=True, slots=True)
 class Credentials:
-    def __init__(self, records: RecordHistory, access: Access, home: RepoId) -> None:
-        self._records = records
-        self._access = access
-        self._home = home
+    records: RecordHistory
+    access: Access
+    home: RepoId
 
     async def of(self, admission: Admission) -> Credential:
         """Returns the push's credential for ``rules.decide``.
@@ -42,22 +43,22 @@ class Credentials:
 
     async def _follow(self, admission: Admission) -> Credential:
         recorded, _, label = admission.actor.rpartition("/")
-        if self._access.open or recorded in ("", "operator"):
+        if self.access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)
-        state = self._access.state
+        state = self.access.state
         holder: str
         if "/" in recorded:
             # The tokens of other repositories are ignored.
-            holder = state.lists.subject(self._home)
+            holder = state.lists.subject(self.home)
         else:
             holder = state.present_owner(recorded)
 
-        register = await self._records.register()
+        register = await self.records.register()
         since = admission.access_version
         if not since:  # old history does not record this version
-            since = await self._records.version_at(register, admission.at_ms)
+            since = await self.records.version_at(register, admission.at_ms)
         credential: Held | None = None
-        async with aclosing(self._records.edits(register, tag_of(recorded), since)) as edits:
+        async with aclosing(self.records.edits(register, tag_of(recorded), since)) as edits:
             async for before, after, at, actor, _ in edits:
                 credential = credential or held(before, label)
                 present = _present(state, holder, credential) if credential else ""

@@ -7,6 +7,7 @@ conflict refs are written, so no access rights are checked.
 """
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 
 from node.common.ports.errors import PackRefused, ReadUnavailable
 from node.common.ports.objects import ObjectStore
@@ -39,37 +40,35 @@ async def unsent_refs(outpost: Register) -> list[RefName]:
     return await offloaded(refs, lambda: [ref for ref in visible(refs) if is_unsent(refs, ref)])
 
 
+@dataclass(frozen=True, slots=True)
 class Salvage:
     """Writes conflict refs to the home repository, using local copies.
     Methods are idempotent and raise ``NodeError``."""
 
-    def __init__(
-        self, store: ObjectStore, carrier: Carrier, region: str, outpost: Register, home: Register
-    ) -> None:
-        self._store = store
-        self._carrier = carrier
-        self._region = region
-        self._outpost = outpost
-        self._home = home
+    store: ObjectStore
+    carrier: Carrier
+    region: str
+    outpost: Register
+    home: Register
 
     async def keep_unsent(self) -> int:
         """Saves the unsent pushes as conflict refs at home. Returns the number of those refs."""
-        return await self._keep(await unsent_refs(self._outpost))
+        return await self._keep(await unsent_refs(self.outpost))
 
     async def keep_forgotten(self) -> int:
         """Creates conflict refs for the values lost in the home repository's recovery.
         Returns the number of those refs."""
-        if not home_was_recovered(self._outpost, self._home):
+        if not home_was_recovered(self.outpost, self.home):
             return 0
-        refs = for_copy(self._outpost).refs
+        refs = for_copy(self.outpost).refs
         sent = await offloaded(
             refs, lambda: [ref for ref in visible(refs) if not is_unsent(refs, ref)]
         )
         return await self._keep(sent)
 
     async def _keep(self, refs: Sequence[RefName]) -> int:
-        outpost = self._outpost
-        home = self._home
+        outpost = self.outpost
+        home = self.home
         differing = await offloaded(
             refs, lambda: [ref for ref in refs if outpost.refs[ref] != home.refs.get(ref)]
         )
@@ -80,30 +79,30 @@ class Salvage:
         return len(lacking)
 
     async def _is_contained(self, ref: RefName) -> bool:
-        outpost = self._outpost
-        home = self._home
+        outpost = self.outpost
+        home = self.home
         if ref not in home.refs or ref.startswith("refs/tags/"):
             return False
-        await self._carrier.write_out(home, outpost)
-        return await self._store.reader.contains(
+        await self.carrier.write_out(home, outpost)
+        return await self.store.reader.contains(
             home.name, outpost.name, home.refs[ref].oid, outpost.refs[ref].oid
         )
 
     def _conflicts(self, refs: Iterable[RefName]) -> list[RefUpdate]:
-        draft = Draft(self._home.refs, self._home.head)
+        draft = Draft(self.home.refs, self.home.head)
         updates = list[RefUpdate]()
         for ref in refs:
-            oid = self._outpost.refs[ref].oid
+            oid = self.outpost.refs[ref].oid
             own = [ref] if ref.startswith(CONFLICTS_PREFIX) else []
-            names = (*own, *conflict_refs(self._region, ref, oid))
-            updates += keep_value(draft, self._home.refs, names, oid)
+            names = (*own, *conflict_refs(self.region, ref, oid))
+            updates += keep_value(draft, self.home.refs, names, oid)
         return updates
 
     async def _push(self, updates: Sequence[RefUpdate]) -> None:
         """Pushes the updates, splitting them in half if the pack is refused.
         Raises ``PackRefused`` if a single ref fails."""
         try:
-            outcome = await self._carrier.push(Push(tuple(updates)), self._outpost, self._home)
+            outcome = await self.carrier.push(Push(tuple(updates)), self.outpost, self.home)
         except PackRefused:
             if len(updates) == 1:
                 raise

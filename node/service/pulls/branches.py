@@ -4,6 +4,8 @@ A branch is deleted only at the pull request's last head, which the record keeps
 is lost, and the branch can be restored.
 """
 
+from dataclasses import dataclass
+
 import structlog
 
 from node.common.ports.errors import EditRefused, NodeError
@@ -27,20 +29,18 @@ from node.service.write.push import as_stream
 log = structlog.get_logger()
 
 
+@dataclass(frozen=True, slots=True)
 class Branches:
-    def __init__(
-        self, reads: Reads, reader: PullReader, pushes: ClientPushes, access: Access
-    ) -> None:
-        self._reads = reads
-        self._reader = reader
-        self._pushes = pushes
-        self._access = access
+    reads: Reads
+    reader: PullReader
+    pushes: ClientPushes
+    access: Access
 
     async def delete(self, caller: Caller, register: Register, number: int) -> Outcome | None:
         """Returns ``None`` if the branch is gone already, and never REJECTED.
         Raises ``NodeError``."""
-        who = await self._access.require(caller.by, Right.WRITE, register.repository)
-        pull = (await self._reader.get(register, number)).pull
+        who = await self.access.require(caller.by, Right.WRITE, register.repository)
+        pull = (await self.reader.get(register, number)).pull
         if tip_of(register, pull.head) is None:
             return None
         if why := await self.why_kept(register, pull, who):
@@ -48,7 +48,7 @@ class Branches:
 
         commands = [Command(pull.head_ref, pull.head_oid, ZERO_OID)]
         request = PushRequest(caller.name, commands, as_stream(EMPTY_PACK), txn=caller.take_txn())
-        outcome = await self._pushes.push(request, caller.by)
+        outcome = await self.pushes.push(request, caller.by)
         if outcome.kind is not OutcomeKind.REJECTED:
             return outcome
         if outcome.code_of(pull.head_ref) is Reason.REF_ABSENT:
@@ -63,8 +63,8 @@ class Branches:
 
         A protected branch is meant to last, so it stays even if the merger could delete it."""
         try:
-            register = await self._reads.read(merger.name, Consistency.LINEARIZABLE)
-            pull = (await self._reader.get(register, number)).pull
+            register = await self.reads.read(merger.name, Consistency.LINEARIZABLE)
+            pull = (await self.reader.get(register, number)).pull
             if not self._is_protected(register, pull):
                 await self.delete(Caller(merger.name, merger.by), register, number)
         except NodeError as error:
@@ -73,7 +73,7 @@ class Branches:
             )
 
     def _is_protected(self, register: Register, pull: Pull) -> bool:
-        state = self._access.state
+        state = self.access.state
         rules = covering(state, register.repository, register.head, register.refs, pull.head_ref)
         return any(rule.reserves_names for rule in rules)
 
@@ -86,13 +86,13 @@ class Branches:
             return f"{pull.head} has changed since #{pull.number} was {pull.state}"
         if pull.head_ref == register.head:
             return f"{pull.head} is the default branch"
-        for other in await self._reader.open_summaries(register):
+        for other in await self.reader.open_summaries(register):
             if _needs_branch(other, pull):
                 return f"#{other.number} still needs {pull.head}"
-        if self._access.open:
+        if self.access.open:
             return ""
         update = RefUpdate(pull.head_ref, pull.head_oid, ZERO_OID)
-        state = self._access.state
+        state = self.access.state
         found = refused(state, who, register.repository, register.head, [update], register.refs)
         why = found.anyway.get(pull.head_ref)
         return f"{pull.head} is {why}" if why else ""

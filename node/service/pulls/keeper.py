@@ -96,28 +96,18 @@ class _Merge(NamedTuple):
         return both - released
 
 
+@dataclass(frozen=True, slots=True)
 class CommitKeeper:
     """Methods raise ``NodeError``. The caller checks rights."""
 
-    def __init__(
-        self,
-        env: Environment,
-        storage: Storage,
-        replicas: Replicas,
-        reads: Reads,
-        contents: RepositoryContents,
-        metadata: MetadataStore,
-        store: PullStore,
-        turns: RefTurns,
-    ) -> None:
-        self._env = env
-        self._storage = storage
-        self._replicas = replicas
-        self._reads = reads
-        self._contents = contents
-        self._metadata = metadata
-        self._store = store
-        self._turns = turns
+    env: Environment
+    storage: Storage
+    replicas: Replicas
+    reads: Reads
+    contents: RepositoryContents
+    metadata: MetadataStore
+    store: PullStore
+    turns: RefTurns
 
     async def before_push(self, name: RepositoryName, updates: Sequence[RefUpdate]) -> None:
         """Records the last head of the open pull requests whose branches these updates delete."""
@@ -125,19 +115,19 @@ class CommitKeeper:
         deleted = {ref.removeprefix(_HEADS) for ref in refs_deleted if ref.startswith(_HEADS)}
         if not deleted:
             return
-        refs = (await self._replicas.get(name.key)).register.refs
+        refs = (await self.replicas.get(name.key)).register.refs
         if not any(ref in refs for ref in OPEN_REFS):
             return
 
-        register = await self._reads.read(name, Consistency.LINEARIZABLE)
+        register = await self.reads.read(name, Consistency.LINEARIZABLE)
         outdated: dict[RefName, list[int]] = {}
-        for each in await self._store.open_on(register, deleted):
+        for each in await self.store.open_on(register, deleted):
             if tip_of(register, each.head) not in (None, each.head_oid):
                 outdated.setdefault(open_ref(each.number), []).append(each.number)
 
         def record(register: Register, stored: StoredPull) -> Record:
             pull = at_tips(register, stored.pull)
-            return Record(pull, stored.comment_oids, self._store.kept(register, stored, pull))
+            return Record(pull, stored.comment_oids, self.store.kept(register, stored, pull))
 
         await self._rewrite(name, outdated, record)
 
@@ -188,14 +178,14 @@ class CommitKeeper:
         await self._rewrite(name, plan.outdated, plan.record)
 
     async def _records(self, register: Register, ref: RefName) -> list[StoredPull]:
-        return await self._store.load(register, await self._store.entries(register, [ref]))
+        return await self.store.load(register, await self.store.entries(register, [ref]))
 
     async def _found(self, register: Register, oids: Collection[Oid]) -> set[Oid]:
         """While a garbage collection runs, git still shows commits that are being removed (K3)."""
         if not oids:
             return set()
-        await self._contents.folder(register)
-        replica = await self._replicas.get(register.repository)
+        await self.contents.folder(register)
+        replica = await self.replicas.get(register.repository)
         if register.marked_packs or not await replica.is_collected():
             return set()
         return await self._listed(register, CommitList(oids))
@@ -243,8 +233,8 @@ class CommitKeeper:
         return found.pop()
 
     async def _listed(self, register: Register, wanted: CommitList) -> set[Oid]:
-        await self._contents.folder(register)
-        async with aclosing(self._storage.store.reader.export(register.name, wanted)) as pieces:
+        await self.contents.folder(register)
+        async with aclosing(self.storage.store.reader.export(register.name, wanted)) as pieces:
             output = b"".join([piece async for piece in pieces])
         return set(map(Oid, output.decode().split()))
 
@@ -256,7 +246,7 @@ class CommitKeeper:
     ) -> None:
         for ref, numbers in outdated.items():
             for batch in batched(numbers, RECORDS_PER_WRITE, strict=False):
-                with self._turns.writer(name.key) as turns:
+                with self.turns.writer(name.key) as turns:
                     await self._write(name, turns, ref, batch, record)
 
     async def _write(
@@ -268,25 +258,25 @@ class CommitKeeper:
         record: Callable[[Register, StoredPull], Record],
     ) -> None:
         """The records keep their times of update, and no webhook hears of the write."""
-        gives_up_at = self._env.clock.now() + self._env.config.timing.limit_s
+        gives_up_at = self.env.clock.now() + self.env.config.timing.limit_s
         pause_s = 0.0
         while True:
             await turns.take_hidden([index])
-            register = await self._reads.read(name, Consistency.LINEARIZABLE)
-            entries = [await self._store.entry(register, number) for number in numbers]
-            stored = await self._store.load(register, list(filter(None, entries)))
+            register = await self.reads.read(name, Consistency.LINEARIZABLE)
+            entries = [await self.store.entry(register, number) for number in numbers]
+            stored = await self.store.load(register, list(filter(None, entries)))
             records = list(map(partial(record, register), stored))
             if not records:  # the repository was replaced
                 return
-            now_ms = self._env.clock.bounds().best_ms
-            prepared = await self._store.prepare_records(register, now_ms, records)
-            outcome = await self._metadata.submit(
+            now_ms = self.env.clock.bounds().best_ms
+            prepared = await self.store.prepare_records(register, now_ms, records)
+            outcome = await self.metadata.submit(
                 name, as_cluster, register, prepared.built, atomic=True
             )
             if outcome.kind is OutcomeKind.COMMITTED:
                 prepared.remember()
                 return
-            if outcome.kind is not OutcomeKind.REJECTED or self._env.clock.now() > gives_up_at:
+            if outcome.kind is not OutcomeKind.REJECTED or self.env.clock.now() > gives_up_at:
                 break
             turns.release_hidden()
             pause_s = BACKOFF.after(pause_s)

@@ -96,24 +96,16 @@ class HookOutput:
         return f"{refusal}. {' '.join(self._text.split())}".rstrip(". ")
 
 
+@dataclass(frozen=True, slots=True)
 class Merges:
     """Methods raise ``NodeError``."""
 
-    def __init__(
-        self,
-        reader: PullReader,
-        writer: PullWriter,
-        pushes: ClientPushes,
-        statuses: RequiredStatuses,
-        branches: Branches,
-        access: Access,
-    ) -> None:
-        self._reader = reader
-        self._writer = writer
-        self._pushes = pushes
-        self._statuses = statuses
-        self._branches = branches
-        self._access = access
+    reader: PullReader
+    writer: PullWriter
+    pushes: ClientPushes
+    statuses: RequiredStatuses
+    branches: Branches
+    access: Access
 
     async def merge(self, caller: Caller, number: int, options: MergeOptions) -> Written[Edited]:
         """Raises ``NotMergeable`` and ``HeadMoved`` too."""
@@ -123,15 +115,15 @@ class Merges:
 
         async def once(attempt: Attempt) -> Written[Edited] | None:
             nonlocal fresh_until
-            stored = await self._writer.read(attempt, number)
-            await self._writer.take_branch(attempt, stored.pull.base_ref)
+            stored = await self.writer.read(attempt, number)
+            await self.writer.take_branch(attempt, stored.pull.base_ref)
             if now() >= fresh_until:
                 # An approver who was disabled through another node must not count.
-                await self._access.require_fresh()
+                await self.access.require_fresh()
                 fresh_until = now() + RIGHTS_FRESH_S
             return await self._merge(attempt, stored, options)
 
-        return await self._writer.run(caller, Right.WRITE, once)
+        return await self.writer.run(caller, Right.WRITE, once)
 
     async def land(
         self, caller: Caller, attempt: Attempt, stored: StoredPull
@@ -140,16 +132,16 @@ class Merges:
         the giver's credential. Raises ``NotMergeable`` too."""
         intent = stored.pull.intent
         assert intent is not None
-        await self._writer.take_branch(attempt, stored.pull.base_ref)
-        await self._access.require_fresh()
-        who = await self._writer.admit(caller, Right.WRITE)
+        await self.writer.take_branch(attempt, stored.pull.base_ref)
+        await self.access.require_fresh()
+        who = await self.writer.admit(caller, Right.WRITE)
         attempt = dataclasses.replace(attempt, caller=caller, who=who)
         return await self._merge(attempt, stored, _options_of(intent), intent)
 
     async def result_on(self, attempt: Attempt, pull: Pull, parent: Oid) -> Landing:
         """Returns what the record's intent would land if the base were at ``parent``."""
         assert pull.intent is not None
-        giver = people.present(self._access.state, pull.intent.giver)
+        giver = people.present(self.access.state, pull.intent.giver)
         options = self._commit_options(giver, pull, _options_of(pull.intent))
         options = replace(options, is_candidate=True)
         return await attempt.commits.land(attempt.register, parent, pull.head_oid, (), options)
@@ -163,21 +155,21 @@ class Merges:
     ) -> Written[Edited] | None:
         register = attempt.register
         is_automatic = intent is not None
-        pull = await self._reader.with_pushers(register, stored.pull)
+        pull = await self.reader.with_pushers(register, stored.pull)
         _check_base(pull, options.base)
         landing = None
-        if self._reader.has_branches(register, pull):
+        if self.reader.has_branches(register, pull):
             _check_head(pull, options.head)
             commit_options = self._commit_options(attempt.login, pull, options)
-            diffs = approved_diffs(self._access.state, pull)
+            diffs = approved_diffs(self.access.state, pull)
             landing = await attempt.commits.land(
                 register, pull.base_oid, pull.head_oid, diffs, commit_options
             )
         assessment = landing.assessment if landing else None
-        facts = await self._reader.facts(
+        facts = await self.reader.facts(
             register, pull, attempt.who, assessment, options.method, is_automatic=is_automatic
         )
-        judgment = judge(self._access.state, attempt.who, facts)
+        judgment = judge(self.access.state, attempt.who, facts)
         candidate = intent.candidate if intent else None
         if unmet := awaited(judgment) if candidate else judgment.unmet:
             raise NotMergeable(". ".join(each.reason for each in unmet))
@@ -188,8 +180,8 @@ class Merges:
             landing = await self._as_tested(attempt, facts, landing, candidate)
 
         def recheck(who: Who) -> None:
-            is_same = self._reader.rules(register, pull, is_automatic=is_automatic) == facts.rules
-            if not is_same or judge(self._access.state, who, facts) != judgment:
+            is_same = self.reader.rules(register, pull, is_automatic=is_automatic) == facts.rules
+            if not is_same or judge(self.access.state, who, facts) != judgment:
                 reason = "the rules or an approver's rights have just changed: try again"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
 
@@ -201,9 +193,9 @@ class Merges:
         move = _Move(pull.base_ref, pull.base_oid, landing, pull.head_ref, True, recheck)
         written = await self._push(attempt, stored, edited, move)
         is_merged = written and written.outcome and written.outcome.kind is OutcomeKind.COMMITTED
-        if is_merged and merge_settings(self._access.state, register.repository).deletes_branches:
+        if is_merged and merge_settings(self.access.state, register.repository).deletes_branches:
             attempt.turns.release_hidden()
-            await self._branches.delete_merged(attempt.caller, pull.number)
+            await self.branches.delete_merged(attempt.caller, pull.number)
         return written
 
     async def _as_tested(
@@ -213,21 +205,21 @@ class Merges:
         if (candidate.parent, candidate.tree) != (facts.base, landing.assessment.tree):
             raise NotMergeable("The candidate is not what a merge would give now: ask again")
         register = attempt.register
-        contexts = self._reader.required_statuses(register, attempt.who, facts.rules)
+        contexts = self.reader.required_statuses(register, attempt.who, facts.rules)
         after = candidate.after_status
-        if lacking := await self._statuses.lacking(register, candidate.commit, contexts, after):
+        if lacking := await self.statuses.lacking(register, candidate.commit, contexts, after):
             raise NotMergeable(f"The candidate lacks required statuses: {lacking}")
         return replace(landing, commit=candidate.commit, pack=b"")
 
     def _with_present_names(self, facts: MergeFacts) -> Pull:
         """The record becomes a part of the evidence, which has the names at the merge."""
-        present = partial(people.present, self._access.state)
+        present = partial(people.present, self.access.state)
         pushers = joined(facts.pull.pushers, *(each.accounts for each in facts.makers.values()))
         author = present(facts.pull.author)
         return replace(facts.pull, author=author, pushers=joined(map(present, pushers)))
 
     def _commit_options(self, committer: str, pull: Pull, options: MergeOptions) -> CommitOptions:
-        author = people.present(self._access.state, pull.author)
+        author = people.present(self.access.state, pull.author)
         title = options.title
         message = options.message
         if options.method == "merge":
@@ -239,7 +231,7 @@ class Merges:
         )
 
     def _identity(self, login: str) -> Identity:
-        return Identity(login, commit_address(self._access.state, login))
+        return Identity(login, commit_address(self.access.state, login))
 
     async def _evidence(
         self,
@@ -251,11 +243,11 @@ class Merges:
         intent: Intent | None,
     ) -> Evidence:
         register = attempt.register
-        contexts = self._reader.required_statuses(register, attempt.who, facts.rules)
+        contexts = self.reader.required_statuses(register, attempt.who, facts.rules)
         candidate = intent.candidate if intent else None
         tested = candidate.commit if candidate else facts.pull.head_oid
         after = candidate.after_status if candidate else 0
-        required, others = await self._statuses.counted(register, tested, contexts, after)
+        required, others = await self.statuses.counted(register, tested, contexts, after)
         statuses = tuple(
             CountedStatus(each.context, each.state, each.creator)
             for each in (*required, *others[:STATUSES_KEPT])
@@ -283,12 +275,12 @@ class Merges:
 
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
-            stored = await self._writer.read(attempt, number)
-            await self._writer.take_branch(attempt, stored.pull.head_ref)
-            pull = await self._reader.with_pushers(register, stored.pull)
+            stored = await self.writer.read(attempt, number)
+            await self.writer.take_branch(attempt, stored.pull.head_ref)
+            pull = await self.reader.with_pushers(register, stored.pull)
             check_open(pull, "its branch cannot be updated")
             _check_base(pull, base)
-            if not self._reader.has_branches(register, pull):
+            if not self.reader.has_branches(register, pull):
                 raise EditRefused(f"{pull.head} or {pull.base} was deleted")
             if head not in (None, pull.head_oid):
                 raise custom("expected head sha didn't match current head ref")
@@ -310,14 +302,14 @@ class Merges:
             move = _Move(pull.head_ref, pull.head_oid, landing, pull.base_ref, is_merge=False)
             return await self._push(attempt, stored, edited, move)
 
-        return await self._writer.run(caller, Right.WRITE, once)
+        return await self.writer.run(caller, Right.WRITE, once)
 
     async def _push(
         self, attempt: Attempt, stored: StoredPull, edited: Edited, move: _Move
     ) -> Written[Edited] | None:
         caller = attempt.caller
         register = attempt.register
-        prepared = await self._writer.prepare(attempt, stored, edited)
+        prepared = await self.writer.prepare(attempt, stored, edited)
         other = register.refs[move.other].oid
         commands = [
             Command(move.ref, move.old, Oid(move.landing.commit)),
@@ -335,12 +327,12 @@ class Merges:
             atomic=True,
             options=(MISSING_FILES_OPTION,),
             say=output.add,
-            note=await note_for(self._reader.store, register, stored, edited),
+            note=await note_for(self.reader.store, register, stored, edited),
             txn=caller.take_txn(),
             source_bytes=len(pack),
         )
         merged = move.ref if move.is_merge else None
-        outcome = await self._pushes.push_pull(
+        outcome = await self.pushes.push_pull(
             request, caller.by, merged, register.head, move.recheck
         )
         if outcome.kind is OutcomeKind.COMMITTED:

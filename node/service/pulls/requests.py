@@ -66,22 +66,15 @@ class Changes:
     """The fingerprints of the values that ``title``, ``body`` and ``base`` are meant to replace."""
 
 
+@dataclass(frozen=True, slots=True)
 class Requests:
     """Methods raise ``NodeError``, and return the pull request as it is stored."""
 
-    def __init__(
-        self,
-        reader: PullReader,
-        writer: PullWriter,
-        pushers: Pushers,
-        access: Access,
-        owners: OwnerRequests,
-    ) -> None:
-        self._reader = reader
-        self._writer = writer
-        self._pushers = pushers
-        self._access = access
-        self._owners = owners
+    reader: PullReader
+    writer: PullWriter
+    pushers: Pushers
+    access: Access
+    owners: OwnerRequests
 
     async def open(self, caller: Caller, proposal: Proposal) -> Written[Edited]:
         """The new record has its size, although that is kept current only once it is closed."""
@@ -90,12 +83,12 @@ class Requests:
 
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
-            if not self._access.open and not people.is_account(self._access.state, attempt.who):
+            if not self.access.open and not people.is_account(self.access.state, attempt.who):
                 reason = "only an account can open a pull request: give the bot an account"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
             attempt.require_branch(proposal.head)
             await self._check_unopened(attempt, proposal.head)
-            counter = await self._reader.store.counter(register)
+            counter = await self.reader.store.counter(register)
             if counter.last >= NUMBER_MAX:
                 raise EditRefused(f"a pull request's number can be at most {NUMBER_MAX:,}")
             counter = replace(counter, last=counter.last + 1, revision=counter.revision + 1)
@@ -115,28 +108,28 @@ class Requests:
             edited = Edited(pull)
             forks = await self._take_branches(attempt, edited)
             await self._adopt(attempt, edited, forks)
-            edited.pull = await self._owners.added_to(register, edited.pull, attempt.commits)
-            return await self._writer.submit(
+            edited.pull = await self.owners.added_to(register, edited.pull, attempt.commits)
+            return await self.writer.submit(
                 attempt, value=edited, before=None, edited=edited, counter=counter
             )
 
-        return await self._writer.run(caller, Right.WRITE, once)
+        return await self.writer.run(caller, Right.WRITE, once)
 
     async def _check_unopened(self, attempt: Attempt, head: str) -> None:
         """The pull request that this key has opened may be closed by now."""
         if not attempt.caller.key:
             return
         wanted = Selection("all", head=head)
-        latest = await self._reader.select(attempt.register, wanted, slice(SEARCHED_MAX))
+        latest = await self.reader.select(attempt.register, wanted, slice(SEARCHED_MAX))
         for pull in latest.pulls:
             check_unwritten(pull, attempt.caller.key)
 
     async def edit(self, caller: Caller, number: int, changes: Changes) -> Written[Edited]:
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
-            stored = await self._writer.read(attempt, number)
+            stored = await self.writer.read(attempt, number)
             attempt.require_branch(stored.pull.head)
-            pull = await self._reader.with_pushers(register, stored.pull)
+            pull = await self.reader.with_pushers(register, stored.pull)
             edited = Edited(_with_fields(pull, changes))
             check_seen(changes.seen, editable_fields(pull), editable_fields(edited.pull))
             if edited.pull == pull:
@@ -148,26 +141,24 @@ class Requests:
             counter = None
             is_reopened = edited.pull.is_open and not pull.is_open
             if is_reopened or (edited.pull.is_open and edited.pull.base != pull.base):
-                counter = await self._reader.store.counter(register)
+                counter = await self.reader.store.counter(register)
                 counter = replace(counter, revision=counter.revision + 1)
                 forks = await self._take_branches(attempt, edited)
-                edited.pull = await self._reader.with_pushers(register, edited.pull)
-                if is_reopened and people.is_among(
-                    self._access.state, attempt.login, [pull.author]
-                ):
+                edited.pull = await self.reader.with_pushers(register, edited.pull)
+                if is_reopened and people.is_among(self.access.state, attempt.login, [pull.author]):
                     await self._adopt(attempt, edited, forks)
                 if edited.pull.base != pull.base:
                     await self._note_new_base(attempt, edited, pull.base, forks)
             if counter or edited.pull.draft != pull.draft:
-                edited.pull = await self._owners.added_to(register, edited.pull, attempt.commits)
+                edited.pull = await self.owners.added_to(register, edited.pull, attempt.commits)
             if pull.is_open and not edited.pull.is_open:
-                size = await self._reader.size_of(register, pull, attempt.commits)
+                size = await self.reader.size_of(register, pull, attempt.commits)
                 edited.change(closed_ms=attempt.now_ms, size=size)
-            return await self._writer.submit(
+            return await self.writer.submit(
                 attempt, value=edited, before=stored, edited=edited, counter=counter
             )
 
-        return await self._writer.run(caller, Right.WRITE, once)
+        return await self.writer.run(caller, Right.WRITE, once)
 
     def _keep_merged_title(self, edited: Edited, title: str) -> None:
         evidence = edited.pull.evidence
@@ -182,7 +173,7 @@ class Requests:
         base = _required_tip(register, pull.base, "base")
         others = [
             each
-            for each in await self._reader.open_summaries(register)
+            for each in await self.reader.open_summaries(register)
             if each.number != pull.number
         ]
         for other in others:
@@ -213,10 +204,10 @@ class Requests:
         """Leaves out those whose last push has nothing that the base lacks, such as the person who
         has created a long-lived branch. It also leaves out an admin who has only imported it."""
         register = attempt.register
-        found = await self._pushers.since(register, pull.head_ref, [ZERO_OID, *forks])
+        found = await self.pushers.since(register, pull.head_ref, [ZERO_OID, *forks])
         pushers = dict(found.pushers)
         if any(each.is_imported for each in pushers.values()):
-            for login in await self._pushers.importers(register, pull.head_ref):
+            for login in await self.pushers.importers(register, pull.head_ref):
                 if self._is_admin(login, register):
                     pushers.pop(login, None)
         others = [login for login in pushers if login != pull.author]
@@ -225,10 +216,10 @@ class Requests:
             with suppress(EditRefused):  # a commit that is gone is not in the base
                 if await attempt.commits.fork(register, pull.base_oid, tip) == tip:
                     del pushers[login]
-        return await self._reader.with_makers(register, pushers)
+        return await self.reader.with_makers(register, pushers)
 
     def _is_admin(self, login: str, register: Register) -> bool:
-        has = people.right_now(self._access.state, login, register.repository)
+        has = people.right_now(self.access.state, login, register.repository)
         return has >= Right.ADMIN or Actor.parse(login).is_operator
 
     async def _note_new_base(
@@ -248,7 +239,7 @@ class Requests:
 
     def _confirm_base(self, attempt: Attempt, edited: Edited) -> None:
         """Only the author can propose the change that a new base has made of the pull request."""
-        if people.is_among(self._access.state, attempt.login, [edited.pull.author]):
+        if people.is_among(self.access.state, attempt.login, [edited.pull.author]):
             edited.change(is_base_unconfirmed=False)
 
     async def ask(self, caller: Caller, number: int, logins: Collection[str]) -> Written[Edited]:
@@ -258,13 +249,13 @@ class Requests:
             attempt.require_branch(edited.pull.head)
             check_open(edited.pull, "it needs no review")
             repository = attempt.register.repository
-            edited.pull = with_asked(self._access.state, repository, edited.pull, logins)
+            edited.pull = with_asked(self.access.state, repository, edited.pull, logins)
             self._confirm_base(attempt, edited)
             return edited
 
         if len(logins) > REVIEWERS_MAX:
             raise EditRefused(TOO_MANY)
-        return await self._writer.edit(caller, Right.WRITE, number, change)
+        return await self.writer.edit(caller, Right.WRITE, number, change)
 
     async def stop_asking(
         self, caller: Caller, number: int, logins: Collection[str]
@@ -274,10 +265,10 @@ class Requests:
         async def change(attempt: Attempt, _stored: StoredPull, edited: Edited) -> Edited:
             attempt.require_branch(edited.pull.head)
             repository = attempt.register.repository
-            edited.pull = without_asked(self._access.state, repository, edited.pull, named)
+            edited.pull = without_asked(self.access.state, repository, edited.pull, named)
             return edited
 
-        return await self._writer.edit(caller, Right.WRITE, number, change)
+        return await self.writer.edit(caller, Right.WRITE, number, change)
 
     async def skip_to(self, caller: Caller, last: int) -> Written[int]:
         """Lets the next number be above ``last``, so that an imported commit's "#12" never means a
@@ -286,15 +277,15 @@ class Requests:
             raise EditRefused(f"the last number must be from 0 to {NUMBER_MAX - 1:,}")
 
         async def once(attempt: Attempt) -> Written[int] | None:
-            counter = await self._reader.store.counter(attempt.register)
+            counter = await self.reader.store.counter(attempt.register)
             if counter.last >= last:
                 return Written(counter.last, attempt.register, None)
             counter = replace(counter, last=last, skipped=counter.skipped + last - counter.last)
-            return await self._writer.submit(
+            return await self.writer.submit(
                 attempt, value=last, before=None, edited=None, counter=counter
             )
 
-        return await self._writer.run(caller, Right.ADMIN, once)
+        return await self.writer.run(caller, Right.ADMIN, once)
 
 
 def editable_fields(pull: Pull) -> dict[str, str]:

@@ -72,23 +72,15 @@ class Commented(NamedTuple):
     comment: Comment
 
 
+@dataclass(frozen=True, slots=True)
 class Reviews:
     """Methods raise ``NodeError``."""
 
-    def __init__(
-        self,
-        reader: PullReader,
-        writer: PullWriter,
-        former_bases: FormerBases,
-        readings: Readings,
-        access: Access,
-    ) -> None:
-        self._reader = reader
-        self._store = reader.store
-        self._writer = writer
-        self._former_bases = former_bases
-        self._readings = readings
-        self._access = access
+    reader: PullReader
+    writer: PullWriter
+    former_bases: FormerBases
+    readings: Readings
+    access: Access
 
     async def review(self, caller: Caller, number: int, new: NewReview) -> Written[Reviewed]:
         """Stores the verdict together with its comments. Somebody who has pushed to the branch may
@@ -102,7 +94,7 @@ class Reviews:
 
         async def change(attempt: Attempt, _: StoredPull, edited: Edited) -> Reviewed:
             pull = edited.pull
-            access = self._access.state
+            access = self.access.state
             if is_verdict:
                 self._check_verdict(attempt, pull)
             if new.verdict == "approved" and new.base not in (None, pull.base):
@@ -133,10 +125,10 @@ class Reviews:
             return Reviewed(edited.pull, review, new.body)
 
         right = Right.WRITE if is_verdict else Right.READ
-        return await self._writer.edit(caller, right, number, change)
+        return await self.writer.edit(caller, right, number, change)
 
     def _check_verdict(self, attempt: Attempt, pull: Pull) -> None:
-        access = self._access.state
+        access = self.access.state
         check_open(pull, "it takes no verdict")
         if people.is_among(access, attempt.login, [pull.author]):
             raise custom("Can not approve or request changes on your own pull request")
@@ -152,8 +144,8 @@ class Reviews:
         """A credential gives a verdict, or ends a veto, only where it has its account's rights."""
         who = attempt.who
         register = attempt.register
-        rules = self._reader.rules(register, pull)
-        if limit := people.limit_on(self._access.state, who, register.repository, pull.base, rules):
+        rules = self.reader.rules(register, pull)
+        if limit := people.limit_on(self.access.state, who, register.repository, pull.base, rules):
             reason = (
                 f"the {who.noun} {who.name} {limit}, so it cannot give a verdict on a change of "
                 f"{pull.base}: use another one"
@@ -161,20 +153,20 @@ class Reviews:
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
 
     def _is_by(self, attempt: Attempt, review: Review) -> bool:
-        return people.is_among(self._access.state, attempt.login, [review.author])
+        return people.is_among(self.access.state, attempt.login, [review.author])
 
     async def _as_seen(
         self, attempt: Attempt, pull: Pull, review: Review, *, names_commit: bool
     ) -> Review:
         """An approval that does not name both ends of its diff may be of an earlier one."""
-        shown = self._readings.last_shown(pull, review.author)
+        shown = self.readings.last_shown(pull, review.author)
         if shown == Diff(review.fork, review.head):
             return review
         if names_commit:
             approvals = (each for each in reversed(pull.reviews) if each.verdict == "approved")
             same = (each for each in approvals if each.head == review.head)
             earlier = next((each for each in same if self._is_by(attempt, each)), None)
-            bases = self._former_bases
+            bases = self.former_bases
             return await bases.narrowed(attempt.register, pull, review, earlier, attempt.commits)
         if shown is None:
             return review
@@ -210,14 +202,14 @@ class Reviews:
                 dismissal = Dismissal(attempt.login, attempt.now_ms, comment.id)
                 review = replace(review, dismissal=dismissal)
                 edited.replace_review(review)
-            texts = await self._store.comments(attempt.register, stored, [identifier])
+            texts = await self.reader.store.comments(attempt.register, stored, [identifier])
             return Reviewed(edited.pull, review, texts[0].body if texts else "")
 
-        return await self._writer.edit(caller, Right.READ, number, change, finds_pushers=False)
+        return await self.writer.edit(caller, Right.READ, number, change, finds_pushers=False)
 
     def _require_dismisser(self, attempt: Attempt, pull: Pull, review: Review) -> None:
-        has = right_of(self._access.state, attempt.who, attempt.register.repository)
-        if self._access.open or has >= Right.ADMIN:
+        has = right_of(self.access.state, attempt.who, attempt.register.repository)
+        if self.access.open or has >= Right.ADMIN:
             return
         if not self._is_by(attempt, review):
             reason = "only its author or an admin can dismiss a review"
@@ -239,7 +231,7 @@ class Reviews:
             self._require_author(attempt, review.author, or_admin=not body.strip())
             if review.verdict != "commented":
                 attempt.require_branch(review.base)
-            texts = await self._store.comments(attempt.register, stored, [identifier])
+            texts = await self.reader.store.comments(attempt.register, stored, [identifier])
             check_text_seen(seen, texts[0].body if texts else "", body)
             if body.strip():
                 comment = _comment(attempt, identifier, body, kind="review")
@@ -248,7 +240,7 @@ class Reviews:
                 edited.remove(identifier)
             return Reviewed(edited.pull, review, body)
 
-        return await self._writer.edit(caller, Right.READ, number, change)
+        return await self.writer.edit(caller, Right.READ, number, change)
 
     async def comment(self, caller: Caller, number: int, body: str) -> Written[Commented]:
         async def change(attempt: Attempt, _: StoredPull, edited: Edited) -> Commented:
@@ -256,7 +248,7 @@ class Reviews:
             edited.put(comment)
             return Commented(edited.pull, comment)
 
-        return await self._writer.edit(caller, Right.READ, number, change)
+        return await self.writer.edit(caller, Right.READ, number, change)
 
     async def comment_on_line(
         self, caller: Caller, number: int, head: Oid | None, new: LineComment
@@ -269,7 +261,7 @@ class Reviews:
             edited.put(comment)
             return Commented(edited.pull, comment)
 
-        return await self._writer.edit(caller, Right.READ, number, change)
+        return await self.writer.edit(caller, Right.READ, number, change)
 
     async def reply(self, caller: Caller, number: int, to: int, body: str) -> Written[Commented]:
         """A reply to a reply joins the same thread."""
@@ -281,14 +273,14 @@ class Reviews:
             edited.put(comment)
             return Commented(edited.pull, comment)
 
-        return await self._writer.edit(caller, Right.READ, number, change)
+        return await self.writer.edit(caller, Right.READ, number, change)
 
     async def resolve(self, caller: Caller, identifier: int, is_resolved: bool) -> Written[Edited]:
         """Resolves or reopens the thread that has this comment. That changes no verdict."""
 
         async def change(attempt: Attempt, stored: StoredPull, edited: Edited) -> Edited:
             thread = (await self._find(attempt, stored, identifier, "line")).thread
-            first = await self._store.comments(attempt.register, stored, [thread])
+            first = await self.reader.store.comments(attempt.register, stored, [thread])
             self._require_resolver(attempt, edited.pull, [each.author for each in first])
             before = edited.pull.resolution(thread)
             if is_resolved != (before is not None and before.is_resolved):
@@ -296,11 +288,11 @@ class Reviews:
                 edited.set_resolution(thread, resolution)
             return edited
 
-        return await self._writer.edit(caller, Right.READ, number_of_id(identifier), change)
+        return await self.writer.edit(caller, Right.READ, number_of_id(identifier), change)
 
     def _require_resolver(self, attempt: Attempt, pull: Pull, starters: Sequence[str]) -> None:
-        access = self._access.state
-        if self._access.open or people.is_among(access, attempt.login, starters):
+        access = self.access.state
+        if self.access.open or people.is_among(access, attempt.login, starters):
             return
         if right_of(access, attempt.who, attempt.register.repository) < Right.WRITE:
             reason = "only a writer, or whoever began the thread, can resolve or reopen it"
@@ -322,7 +314,7 @@ class Reviews:
                 edited.put(comment)
             return Commented(edited.pull, comment)
 
-        return await self._writer.edit(caller, Right.READ, number_of_id(identifier), change)
+        return await self.writer.edit(caller, Right.READ, number_of_id(identifier), change)
 
     async def delete_comment(self, caller: Caller, identifier: int, kind: Kind) -> Written[None]:
         async def change(attempt: Attempt, stored: StoredPull, edited: Edited) -> None:
@@ -331,22 +323,22 @@ class Reviews:
             edited.remove(identifier)
             if edited.pull.resolution(comment.thread):
                 ids = {each.id for each in edited.pull.comments if each.kind == "line"}
-                left = await self._store.comments(attempt.register, stored, ids)
+                left = await self.reader.store.comments(attempt.register, stored, ids)
                 if all(each.thread != comment.thread for each in left):
                     edited.set_resolution(comment.thread, None)
 
-        return await self._writer.edit(caller, Right.READ, number_of_id(identifier), change)
+        return await self.writer.edit(caller, Right.READ, number_of_id(identifier), change)
 
     async def _find(
         self, attempt: Attempt, stored: StoredPull, identifier: int, kind: Kind
     ) -> Comment:
-        for comment in await self._store.comments(attempt.register, stored, [identifier]):
+        for comment in await self.reader.store.comments(attempt.register, stored, [identifier]):
             if comment.kind == kind:
                 return comment
         raise PullAbsent(f"there is no comment {identifier}")
 
     def _require_author(self, attempt: Attempt, author: str, *, or_admin: bool) -> None:
-        access = self._access.state
+        access = self.access.state
         if people.is_among(access, attempt.login, [author]):
             return
         if or_admin and right_of(access, attempt.who, attempt.register.repository) >= Right.ADMIN:

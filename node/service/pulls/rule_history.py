@@ -10,6 +10,7 @@ the repository's own history. A time that either history does not show is unknow
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing, suppress
+from dataclasses import dataclass
 from enum import IntEnum
 from itertools import batched, groupby
 from math import inf
@@ -87,16 +88,14 @@ class _Facts(NamedTuple):
 _Values = Mapping[tuple[RefName, Oid], _Facts]
 
 
+@dataclass(frozen=True, slots=True)
 class RuleHistory:
     """Methods raise ``NodeError``."""
 
-    def __init__(
-        self, history: HistoryReader, old_records: OldRecords, reads: Reads, access: Access
-    ) -> None:
-        self._history = history
-        self._old_records = old_records
-        self._reads = reads
-        self._access = access
+    history: HistoryReader
+    old_records: OldRecords
+    reads: Reads
+    access: Access
 
     async def lapses(
         self, register: Register, ref: RefName, period: Period, client: str
@@ -126,17 +125,17 @@ class RuleHistory:
         self, register: Register, ref: RefName, since_ms: float, client: str
     ) -> list[Span]:
         records = None
-        if not self._access.open:
+        if not self.access.open:
             with suppress(RepositoryAbsent):
-                records = await self._reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
+                records = await self.reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
         if records is None:
             return [Span(-inf, inf, Cover.NONE)]
-        await self._access.require_fresh()
+        await self.access.require_fresh()
 
         repository = register.repository
         listed = entry_tag(repository)
         versions = await self._versions_since(records, since_ms)
-        names = {self._access.state.lists.name_of(repository).lower()}
+        names = {self.access.state.lists.name_of(repository).lower()}
         # The first pass finds every former name, and a second one their records.
         while True:
             tags = {listed, *self._tags_of(names)}
@@ -150,7 +149,7 @@ class RuleHistory:
             names |= named
 
         # A former name still leads here until another repository takes it.
-        own = [name for name in names if self._access.state.lists.id_of(name) == repository]
+        own = [name for name in names if self.access.state.lists.id_of(name) == repository]
         steps = []
         for edit in edits:
             steps.append(Span(edit.at_ms, inf, _cover(repository, own, state, values), edit.actor))
@@ -162,7 +161,7 @@ class RuleHistory:
         for name in names:
             yield entry_tag(name)
             yield tag_of(name)
-            yield from map(tag_of, self._access.state.all_names(name.partition("/")[0]))
+            yield from map(tag_of, self.access.state.all_names(name.partition("/")[0]))
 
     async def _edits(
         self, records: Register, versions: range, tags: Collection[RefName]
@@ -194,7 +193,7 @@ class RuleHistory:
         values: dict[tuple[RefName, Oid], _Facts] = {}
         for batch in batched(pairs, BLOBS_AT_ONCE, strict=False):
             wanted = {oid: versions[tag, oid] for tag, oid in batch}
-            blobs = await self._old_records.blobs(records, wanted, client)
+            blobs = await self.old_records.blobs(records, wanted, client)
             values |= await asyncio.to_thread(_decoded, batch, blobs, ref)
         return values
 
@@ -223,14 +222,14 @@ class RuleHistory:
         return _joined(steps or [Span(known_from_ms, inf, cover(register.head))])
 
     async def _versions_since(self, register: Register, since_ms: float) -> range:
-        found = await versions_of(self._history, register, Period(since_ms))
+        found = await versions_of(self.history, register, Period(since_ms))
         return range(found.start, register.position.version + 1)
 
     async def _backward(
         self, register: Register, versions: range
     ) -> AsyncGenerator[tuple[int, ChangeKind, Request]]:
         """Yields the requests, newest first. It ends early at a gap, and at ``CHANGES_MAX``."""
-        found = self._history.backward(register, versions[-CHANGES_MAX:], PAGE_MAX)
+        found = self.history.backward(register, versions[-CHANGES_MAX:], PAGE_MAX)
         with suppress(HistorySkipped):
             async with aclosing(found) as entries:
                 async for entry in entries:

@@ -120,7 +120,7 @@ async def test_only_a_reader_is_paced_and_few_of_its_writes_may_wait(tmp_path, m
         def comment(api, status=201):
             return api("POST", "issues/1/comments", {"body": "Hi"}, status)
 
-        pacing = t.site.service.pulls.reviews._writer._pacing
+        pacing = t.site.service.pulls.reviews.writer._pacing
         for _ in range(2):
             await comment(t.rita)
         waiting = asyncio.create_task(comment(t.rita))
@@ -286,7 +286,7 @@ async def test_nodes_whose_writes_compete_send_them_to_one_voter(tmp_path):
             page = await FormPage.open(visitor, f"/{WEB}/pull/1")
             page.type("body", f"Sent to {node}")
             for _ in range(2):
-                here.cluster[node].service.pulls.keeper._turns.races.on_lost(WEB)
+                here.cluster[node].service.pulls.keeper.turns.races.on_lost(WEB)
             assert f"Sent to {node}" in (await page.press("Comment")).words
         assert len(here.forwarded) == 2
 

@@ -7,6 +7,7 @@ The repository's history shows which bases the pull request has had, and where t
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import aclosing
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from cachetools import FIFOCache
@@ -194,20 +195,18 @@ class FormerBases:
         return tips - {ZERO_OID}
 
 
+@dataclass(frozen=True, slots=True)
 class _Forks:
     """Collects the merge bases of one commit with the tips of branches."""
 
-    def __init__(
-        self, commits: Commits, register: Register, head: Oid, known: dict[Oid, str]
-    ) -> None:
-        self._commits = commits
-        self._register = register
-        self._head = head
-        self._known = known
+    commits: Commits
+    register: Register
+    head: Oid
+    known: dict[Oid, str]
 
     @property
     def found(self) -> set[str]:
-        return set(self._known.values())
+        return set(self.known.values())
 
     async def each(self, tips: Sequence[Oid]) -> None:
         for tip in tips[:TIPS_MAX]:
@@ -226,7 +225,7 @@ class _Forks:
         """Returns the merge base that descends from all others, or an empty string."""
         latest, *others = map(Oid, self.found)
         for fork in others:
-            common = await self._commits.fork(self._register, latest, fork)
+            common = await self.commits.fork(self.register, latest, fork)
             if common not in (latest, fork):
                 return ""
             if common == latest:
@@ -234,9 +233,9 @@ class _Forks:
         return latest
 
     async def _of(self, tip: Oid) -> str:
-        if tip not in self._known:
-            self._known[tip] = await self._commits.fork(self._register, tip, self._head)
-        return self._known[tip]
+        if tip not in self.known:
+            self.known[tip] = await self.commits.fork(self.register, tip, self.head)
+        return self.known[tip]
 
 
 async def covered_by(

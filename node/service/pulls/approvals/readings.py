@@ -9,6 +9,7 @@ diff, and approve a later commit. A comparison and git show the same change with
 """
 
 from contextlib import suppress
+from dataclasses import dataclass
 
 from msgspec.structs import replace
 
@@ -30,28 +31,26 @@ from node.service.pulls.writes import Attempt, Caller, PullWriter, Written, as_c
 from node.service.routing import require_local
 
 
+@dataclass(frozen=True, slots=True)
 class Readings:
-    def __init__(
-        self, store: PullStore, writer: PullWriter, metadata: MetadataStore, access: Access
-    ) -> None:
-        self._store = store
-        self._writer = writer
-        self._metadata = metadata
-        self._access = access
+    store: PullStore
+    writer: PullWriter
+    metadata: MetadataStore
+    access: Access
 
     def last_shown(self, pull: Pull, login: str) -> Diff | None:
         for each in pull.readings:
-            if people.is_among(self._access.state, login, [each.login]):
+            if people.is_among(self.access.state, login, [each.login]):
                 return Diff(each.fork, each.head)
         return None
 
     def are_noted(self, register: Register, pull: Pull, who: Who) -> bool:
         """Whether this client's account could approve, with any of its credentials. A closed
         request can be reopened, and its diff does not say that it is closed."""
-        state = self._access.state
+        state = self.access.state
         return (
             pull.state != "merged"
-            and not self._access.open
+            and not self.access.open
             and Feature.READINGS.allowed_at(state.level)
             and people.is_account(state, who)
             and not people.is_among(state, people.login_of(who), [pull.author])
@@ -72,7 +71,7 @@ class Readings:
 
         with suppress(NodeError):
             await require_local(name.key)
-            written = await self._writer.run(Caller(name, by, is_cluster=True), Right.READ, once)
+            written = await self.writer.run(Caller(name, by, is_cluster=True), Right.READ, once)
             if written.outcome is None or written.outcome.kind is OutcomeKind.COMMITTED:
                 return
         raise ReadUnavailable(
@@ -82,11 +81,11 @@ class Readings:
 
     async def _write(self, attempt: Attempt, number: int, reading: Reading) -> Written[None] | None:
         register = attempt.register
-        stored = await self._store.get(register, number)
+        stored = await self.store.get(register, number)
         pull = stored.pull
         if pull.state == "merged" or reading in pull.readings:
             return Written(None, register, None)
-        state = self._access.state
+        state = self.access.state
         others = [
             each
             for each in pull.readings
@@ -98,8 +97,8 @@ class Readings:
         edited = Edited(replace(pull, head_oid=head, readings=(*others, reading)[-READINGS_MAX:]))
 
         await attempt.turns.take_hidden(written_refs(stored, edited, None))
-        prepared = await self._store.prepare(register, attempt.now_ms, stored, edited)
-        outcome = await self._metadata.submit(
+        prepared = await self.store.prepare(register, attempt.now_ms, stored, edited)
+        outcome = await self.metadata.submit(
             attempt.caller.name, as_cluster, register, prepared.built, atomic=True
         )
         if outcome.kind is OutcomeKind.COMMITTED:

@@ -5,6 +5,7 @@ Only notes, pushes and new statuses are news. So a restore, an import and a fork
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from itertools import groupby
 
 from node.common.ports.errors import FetchFailed
@@ -34,16 +35,14 @@ WRITE_MS_MAX = 60_000
 """How long the write of a status is assumed to take at most."""
 
 
+@dataclass(frozen=True, slots=True)
 class PullNewsReader:
     """Implements ``PullNews``."""
 
-    def __init__(
-        self, reader: PullReader, facts: Attention, auto_merges: AutoMerges, metadata: MetadataStore
-    ) -> None:
-        self._auto_merges = auto_merges
-        self._reader = reader
-        self._facts = facts
-        self._metadata = metadata
+    reader: PullReader
+    facts: Attention
+    auto_merges: AutoMerges
+    metadata: MetadataStore
 
     async def of_change(
         self, register: Register, change: Change, events: Sequence[RequestEvent]
@@ -63,16 +62,16 @@ class PullNewsReader:
     async def texts(
         self, register: Register, number: int, identifier: int
     ) -> tuple[Pull, list[Comment]]:
-        stored = await self._reader.get(register, number)
+        stored = await self.reader.get(register, number)
         ids = {identifier}
         if any(review.id == identifier for review in stored.pull.reviews):
-            remarks = await self._facts.remarks(register, stored)
+            remarks = await self.facts.remarks(register, stored)
             ids |= {each.id for each in remarks if each.review == identifier}
-        return stored.pull, await self._reader.store.comments(register, stored, ids)
+        return stored.pull, await self.reader.store.comments(register, stored, ids)
 
     async def _of_write(self, register: Register, events: Sequence[RequestEvent]) -> Told:
         first = events[0]
-        stored = await self._reader.get(register, first.number)
+        stored = await self.reader.get(register, first.number)
         notices = []
         for event in events:
             if isinstance(event.cause, Pushed):
@@ -81,14 +80,14 @@ class PullNewsReader:
                 notices += await self._of_act(register, stored, event.cause, event.act, event.by)
         news = News(_write_of(first), first.number, first.at_ms, first.by, first.cause)
         if isinstance(first.cause, Note) and (departure := first.cause.departure):
-            failures = await self._auto_merges.failures(register, stored.pull, departure)
+            failures = await self.auto_merges.failures(register, stored.pull, departure)
             news = news._replace(failures=tuple(map(_as_failed, failures)))
         return Told(news, stored.pull, notices)
 
     async def _of_push(self, register: Register, pull: Pull, push: Pushed, by: str) -> list[Notice]:
         if not pull.is_open:
             return []
-        outdated = await self._facts.outdated_by(register, pull, push.old, push.new)
+        outdated = await self.facts.outdated_by(register, pull, push.old, push.new)
         return attention.of_push(outdated, by)
 
     async def _of_act(
@@ -103,7 +102,7 @@ class PullNewsReader:
             case "edited":
                 return await self._of_edit(register, stored, note, act, by)
             case "opened" | "submitted" | "created":
-                remarks = await self._facts.remarks(register, stored)
+                remarks = await self.facts.remarks(register, stored)
                 return attention.of_text(pull, remarks, act.id or attention.description_id(pull))
             case "auto_merge_disabled" if note.departure and not _is_asked_again(note):
                 return attention.of_ended_merge(pull, note.departure.giver, note.departure.by)
@@ -118,10 +117,10 @@ class PullNewsReader:
         pull = stored.pull
         notices = []
         if note.former_base:
-            outdated = await self._facts.outdated_by_base(register, pull, note.former_base[0])
+            outdated = await self.facts.outdated_by_base(register, pull, note.former_base[0])
             notices += attention.of_push(outdated, by)
         if note.mentioned:
-            remarks = await self._facts.remarks(register, stored)
+            remarks = await self.facts.remarks(register, stored)
             identifier = act.id or attention.description_id(pull)
             mentions = attention.of_edit(remarks, identifier, note.mentioned)
             notices += [each._replace(by=by) for each in mentions]
@@ -131,7 +130,7 @@ class PullNewsReader:
         note = notes.of(request)
         if note is None or not (note.is_decline or note.admins):
             return []
-        pull = (await self._reader.get(register, note.number)).pull
+        pull = (await self.reader.get(register, note.number)).pull
         by = client_of(request.actor) or request.actor
         identifier = f"{register.repository} {request.txn} {pull.number}"
         news = News(identifier, pull.number, request.at_ms, by, note)
@@ -151,13 +150,13 @@ class PullNewsReader:
         if not deleted:
             return
         by = client_of(request.actor) or request.actor
-        for summary, _ in await self._reader.store.entries(register, OPEN_REFS):
+        for summary, _ in await self.reader.store.entries(register, OPEN_REFS):
             # A later write has stored the new base.
             if branch_ref(summary.base) not in deleted and summary.updated_ms < request.at_ms:
                 continue
-            pull = (await self._reader.get(register, summary.number)).pull
+            pull = (await self.reader.get(register, summary.number)).pull
             for base in {each.base for each in pull.reviews if branch_ref(each.base) in deleted}:
-                outdated = await self._facts.outdated_by_base(register, pull, base)
+                outdated = await self.facts.outdated_by_base(register, pull, base)
                 identifier = f"{register.repository} {request.txn} {pull.number} {base}"
                 news = News(identifier, pull.number, request.at_ms, by, BaseDeleted(base))
                 yield Told(news, pull, attention.of_push(outdated))
@@ -173,15 +172,15 @@ class PullNewsReader:
             return
         heads = {
             summary.number: tip
-            for summary in await self._reader.open_summaries(register)
+            for summary in await self.reader.open_summaries(register)
             if (tip := tip_of(register, summary.head)) and tip[:2] in logs
         }
-        statuses = await of_commits(self._metadata, register, set(heads.values()))
+        statuses = await of_commits(self.metadata, register, set(heads.values()))
         for number, head in heads.items():
             failures = [each for each in statuses[head] if each.state in FAILED]
             for status in await self._added(register, request, logs[head[:2]], failures):
-                pull = (await self._reader.get(register, number)).pull
-                if await self._facts.is_first_failure(register, pull, status):
+                pull = (await self.reader.get(register, number)).pull
+                if await self.facts.is_first_failure(register, pull, status):
                     yield _of_failure(register, request, pull, status)
 
     async def _added(
@@ -192,7 +191,7 @@ class PullNewsReader:
             return []
         oids = [oid for oid in (update.old, update.new) if oid != ZERO_OID]
         try:
-            tips = await self._metadata.loader.commits(register, oids)
+            tips = await self.metadata.loader.commits(register, oids)
         except FetchFailed:
             # A sweep may have removed the old commits. A repeated mail is better than a lost one.
             return [each for each in statuses if abs(request.at_ms - each.at_ms) < WRITE_MS_MAX]

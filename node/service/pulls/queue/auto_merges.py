@@ -58,22 +58,15 @@ class Progress:
         return self.intent.conflicts_with is not None
 
 
+@dataclass(frozen=True, slots=True)
 class AutoMerges:
     """Methods raise ``NodeError``. The caller of those that only read checks the rights."""
 
-    def __init__(
-        self,
-        clock: ClusterClock,
-        reader: PullReader,
-        writer: PullWriter,
-        checks: IntentChecks,
-        candidates: Candidates,
-    ) -> None:
-        self._clock = clock
-        self._reader = reader
-        self._writer = writer
-        self._checks = checks
-        self._candidates = candidates
+    clock: ClusterClock
+    reader: PullReader
+    writer: PullWriter
+    checks: IntentChecks
+    candidates: Candidates
 
     async def ask(
         self, caller: Caller, number: int, options: MergeOptions, *, expects_none: bool = False
@@ -87,7 +80,7 @@ class AutoMerges:
             pull = edited.pull
             self._check_askable(register, pull, attempt.who)
             check_expected(pull, options)
-            await self._checks.require_method(register, options.method)
+            await self.checks.require_method(register, options.method)
             intent = Intent(
                 giver=attempt.login,
                 actor=attempt.who.name,
@@ -97,18 +90,18 @@ class AutoMerges:
                 head=pull.head_oid,
                 fork=await attempt.commits.fork(register, pull.base_oid, pull.head_oid),
                 asked_ms=attempt.now_ms,
-                origin=self._reader.origin_of(register),
+                origin=self.reader.origin_of(register),
                 version=register.position.version,
                 labeled=register.labeled,
                 title=options.title,
                 message=options.message,
-                safeguards=queue.safeguards_of(self._reader.rules(register, pull)),
+                safeguards=queue.safeguards_of(self.reader.rules(register, pull)),
             )
             if pull.intent is None:
                 await self._check_room(register)
             elif _wish(pull.intent) == _wish(intent):
                 return edited
-            elif (holder := await self._checks.holder(register, pull)) and (
+            elif (holder := await self.checks.holder(register, pull)) and (
                 expects_none or holder != attempt.login
             ):
                 _check_agrees(pull.intent, intent, holder, expects_none=expects_none)
@@ -119,23 +112,23 @@ class AutoMerges:
             edited.change(intent=intent, last_wish=None)
             return edited
 
-        return await self._writer.edit(caller, Right.WRITE, number, change)
+        return await self.writer.edit(caller, Right.WRITE, number, change)
 
     def _check_askable(self, register: Register, pull: Pull, who: Who) -> None:
         check_open(pull, "it cannot be merged automatically")
         if pull.draft:
             raise EditRefused(f"#{pull.number} is still a draft: mark it as ready first")
-        if not self._reader.has_branches(register, pull):
+        if not self.reader.has_branches(register, pull):
             raise EditRefused(f"{pull.head} or {pull.base} was deleted: push it again")
-        if refusal := self._checks.refusal(register, pull, who):
+        if refusal := self.checks.refusal(register, pull, who):
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, refusal))
 
     async def _check_room(self, register: Register) -> None:
-        slots = await self._reader.store.slots(register)
+        slots = await self.reader.store.slots(register)
         if len(slots) < INTENTS_MAX:
             return
         # The list of a restored repository still has the void intents.
-        listed = [await self._reader.get(register, each.number) for each in slots]
+        listed = [await self.reader.get(register, each.number) for each in slots]
         if sum(each.pull.intent is not None for each in listed) >= INTENTS_MAX:
             raise EditRefused(
                 f"{INTENTS_MAX} pull requests of a repository can wait for an automatic merge: "
@@ -155,11 +148,11 @@ class AutoMerges:
                 edited.pull = intents.ended(edited.pull, why, attempt.now_ms)
             return edited
 
-        return await self._writer.edit(caller, Right.WRITE, number, change, finds_pushers=False)
+        return await self.writer.edit(caller, Right.WRITE, number, change, finds_pushers=False)
 
     def has_queue(self, register: Register, pull: Pull) -> bool:
         """Whether an automatic merge of this pull request goes through a queue."""
-        return must_be_up_to_date(self._reader.rules(register, pull))
+        return must_be_up_to_date(self.reader.rules(register, pull))
 
     def may_ask(self, register: Register, pull: Pull, who: Who) -> bool:
         """Whether ``ask`` would accept this client, which must have the right to write."""
@@ -175,7 +168,7 @@ class AutoMerges:
         """Returns what an automatic merge by this client would wait for, in words that it may
         read. That can be more than its direct merge needs (``queue.py``)."""
         method = pull.intent.method if pull.intent else None
-        judged = await self._reader.judged(register, pull, who, commits, method, is_automatic=True)
+        judged = await self.reader.judged(register, pull, who, commits, method, is_automatic=True)
         return queue.awaited(judged.judgment)
 
     async def would_wait(
@@ -189,48 +182,48 @@ class AutoMerges:
         has_bypass = any(rule.protection.bypass for rule in direct.facts.rules)
         if not (direct.judgment.is_exempt or has_bypass):
             return False
-        judged = await self._reader.judged(register, pull, who, commits, is_automatic=True)
+        judged = await self.reader.judged(register, pull, who, commits, is_automatic=True)
         return bool(judged.judgment.unmet)
 
     async def queue_length(self, register: Register, pull: Pull) -> int:
-        entries = intents.queue_of(await self._reader.store.slots(register), pull.base)
+        entries = intents.queue_of(await self.reader.store.slots(register), pull.base)
         if not (entries and self.has_queue(register, pull)):
             return 0
         # The list of a restored repository still has the void intents.
-        first = await self._reader.get(register, entries[0].number)
+        first = await self.reader.get(register, entries[0].number)
         return len(entries) if first.pull.intent else 0
 
     async def queued_bases(self, register: Register) -> list[str]:
-        slots = await self._reader.store.slots(register)
+        slots = await self.reader.store.slots(register)
         return sorted({each.base for each in slots if each.is_queued})
 
     async def entries(self, register: Register, base: str) -> list[tuple[Pull, Progress]]:
         """Returns a queue in its order."""
         entries = []
-        for slot in intents.queue_of(await self._reader.store.slots(register), base):
-            pull = (await self._reader.get(register, slot.number)).pull
+        for slot in intents.queue_of(await self.reader.store.slots(register), base):
+            pull = (await self.reader.get(register, slot.number)).pull
             if progress := await self.describe(register, pull):
                 entries.append((pull, progress))
         return entries
 
     async def failures(self, register: Register, pull: Pull, ending: Departure) -> list[Status]:
         """Returns the statuses because of which an automatic merge has ended."""
-        return await self._candidates.failures(register, ending, self._reader.rules(register, pull))
+        return await self.candidates.failures(register, ending, self.reader.rules(register, pull))
 
     async def describe(self, register: Register, pull: Pull) -> Progress | None:
         """Returns ``None`` without an intent. ``pull`` comes from ``PullReader.get``."""
         intent = pull.intent
         if intent is None:
             return None
-        entries = intents.queue_of(await self._reader.store.slots(register), intent.base)
+        entries = intents.queue_of(await self.reader.store.slots(register), intent.base)
         numbers = [each.number for each in entries]
         if pull.number not in numbers:
             return Progress(intent, length=len(entries))
         earlier = numbers[: numbers.index(pull.number)]
         progress = Progress(intent, len(earlier) + 1, len(entries), earlier)
 
-        rules = self._reader.rules(register, pull)
-        build = await self._candidates.build_of(register, intent.candidate, rules)
+        rules = self.reader.rules(register, pull)
+        build = await self.candidates.build_of(register, intent.candidate, rules)
         if intent.candidate is None or build is None:
             return progress
         if progress.position == 1:
@@ -239,20 +232,20 @@ class AutoMerges:
         overdue = await self._overdue(register, entries[0]) if build.missing else ()
         return replace(
             progress,
-            checks=await self._candidates.checks(register, intent.candidate, rules),
+            checks=await self.candidates.checks(register, intent.candidate, rules),
             has_passed=build.state == "passed",
             has_failed=build.state == "failed",
             overdue=[each for each in overdue if each in build.missing],
         )
 
     async def _overdue(self, register: Register, first: Slot) -> Sequence[str]:
-        pull = (await self._reader.get(register, first.number)).pull
+        pull = (await self.reader.get(register, first.number)).pull
         candidate = pull.intent.candidate if pull.intent else None
-        rules = self._reader.rules(register, pull)
-        build = await self._candidates.build_of(register, candidate, rules)
+        rules = self.reader.rules(register, pull)
+        build = await self.candidates.build_of(register, candidate, rules)
         if candidate is None or build is None:
             return ()
-        return queue.overdue(candidate, build, first.first_since_ms, self._clock.bounds().best_ms)
+        return queue.overdue(candidate, build, first.first_since_ms, self.clock.bounds().best_ms)
 
 
 def _check_agrees(present: Intent, wanted: Intent, holder: str, *, expects_none: bool) -> None:

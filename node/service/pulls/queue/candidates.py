@@ -10,6 +10,7 @@ commit on another branch cannot be told from the queue's own.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from msgspec.structs import replace
 
@@ -48,24 +49,16 @@ from node.service.write.pusher import Pusher
 from node.service.write.revalidation import Revalidation
 
 
+@dataclass(frozen=True, slots=True)
 class Candidates:
     """Methods raise ``NodeError``."""
 
-    def __init__(
-        self,
-        store: PullStore,
-        writer: PullWriter,
-        pushes: Pushes,
-        protector: Protector,
-        statuses: RequiredStatuses,
-        access: Access,
-    ) -> None:
-        self._store = store
-        self._writer = writer
-        self._pushes = pushes
-        self._protector = protector
-        self._statuses = statuses
-        self._access = access
+    store: PullStore
+    writer: PullWriter
+    pushes: Pushes
+    protector: Protector
+    statuses: RequiredStatuses
+    access: Access
 
     async def publish(
         self, giver: Caller, attempt: Attempt, stored: StoredPull, parent: Oid, landing: Landing
@@ -76,13 +69,13 @@ class Candidates:
         pull = stored.pull
         assert pull.intent is not None
         candidate = await self._candidate(attempt, pull, parent, landing)
-        who = await self._writer.admit(giver, Right.WRITE)
+        who = await self.writer.admit(giver, Right.WRITE)
         move = RefUpdate(pull.base_ref, parent, candidate.commit)
         edited = Edited(pull)
         edited.change(
             intent=replace(pull.intent, is_queued=True, candidate=candidate, conflicts_with=None)
         )
-        prepared = await self._writer.prepare(attempt, stored, edited)
+        prepared = await self.writer.prepare(attempt, stored, edited)
         ref = branch_ref(candidate.branch)
         if ref in register.refs and not is_made_by_queue(register.refs, ref):
             raise EditRefused(f"The older branch {candidate.branch} is in the way: delete it")
@@ -96,11 +89,11 @@ class Candidates:
             commands,
             as_stream(pack),
             atomic=True,
-            note=await note_for(self._store, register, stored, edited),
+            note=await note_for(self.store, register, stored, edited),
             source_bytes=len(pack),
         )
-        pusher = _CandidatePusher(self._protector, giver.name, who, move)
-        outcome = await self._pushes.run(request, pusher)
+        pusher = _CandidatePusher(self.protector, giver.name, who, move)
+        outcome = await self.pushes.run(request, pusher)
         if outcome.kind is OutcomeKind.COMMITTED:
             prepared.remember()
         if outcome.kind is not OutcomeKind.REJECTED:
@@ -115,9 +108,9 @@ class Candidates:
     ) -> Candidate:
         commit = Oid(landing.commit)
         earlier = (
-            [] if commit == pull.head_oid else await self._statuses.of(attempt.register, commit)
+            [] if commit == pull.head_oid else await self.statuses.of(attempt.register, commit)
         )
-        suffix = parent if Feature.CANDIDATE_NAMES.allowed_at(self._access.state.level) else commit
+        suffix = parent if Feature.CANDIDATE_NAMES.allowed_at(self.access.state.level) else commit
         return Candidate(
             branch=CandidateName(pull.base, pull.number, suffix).branch,
             commit=commit,
@@ -135,10 +128,10 @@ class Candidates:
             return None
         contexts = [context for rule in rules for context in required_by(rule.protection)]
         question = register, candidate.commit, contexts, candidate.after_status
-        lacking = await self._statuses.lacking(*question)
+        lacking = await self.statuses.lacking(*question)
         if not lacking:
             return Build("passed")
-        required, others = await self._statuses.counted(*question)
+        required, others = await self.statuses.counted(*question)
         for status in required:
             if status.state in FAILED:
                 return Build("failed", lacking, status.target_url or "")
@@ -161,16 +154,16 @@ class Candidates:
         candidate = departure.candidate
         if departure.cause != "failed" or candidate is None:
             return []
-        found = await self._statuses.of(register, candidate.commit, candidate.after_status)
+        found = await self.statuses.of(register, candidate.commit, candidate.after_status)
         failed = [each for each in found if each.state in FAILED]
-        checks = checks_of(Summarizer(self._access, register.repository)(failed), rules)
+        checks = checks_of(Summarizer(self.access, register.repository)(failed), rules)
         return [each.status for each in checks if each.status and each.is_required]
 
     async def checks(
         self, register: Register, candidate: Candidate, rules: Sequence[Rule]
     ) -> list[ShownCheck]:
-        found = await self._statuses.of(register, candidate.commit, candidate.after_status)
-        return checks_of(Summarizer(self._access, register.repository)(found), rules)
+        found = await self.statuses.of(register, candidate.commit, candidate.after_status)
+        return checks_of(Summarizer(self.access, register.repository)(found), rules)
 
 
 class _CandidatePusher(Pusher):
