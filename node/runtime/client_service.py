@@ -1,9 +1,9 @@
 """Builds the services that only the API calls, and lists everything that it may call."""
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from node.migrations.first_changes import add_value
+from node.runtime.components import Components
 from node.runtime.pull_service import pull_service
 from node.service.backups.trials import BackupTrials
 from node.service.cluster.nodes import NodeService
@@ -32,12 +32,8 @@ from node.service.sweeps import Sweeps
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.outcomes import Outcomes
 
-if TYPE_CHECKING:
-    from node.runtime.runtime import Runtime
 
-
-def client_service(node: Runtime) -> Service:
-    """Needs all groups of the node's components."""
+def client_service(node: Components) -> Service:
     env, storage, cluster, activity = node.base.parts
     config = env.config
     journal = storage.journal

@@ -1,31 +1,29 @@
 """The table of a node's background jobs. Each component declares its own job, with its timing."""
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from node.cluster.housekeeping.certificate_renewal import certificate_renewal
 from node.common.jobs import Job, Loop, Periodic
 from node.migrations.trash import trash_conversion
+from node.runtime.components import Components
 from node.service.backups.scheduler import BackupScheduler
+from node.service.facade import Service
 from node.service.lfs.in_bucket import bucket_check
-
-if TYPE_CHECKING:
-    from node.runtime.runtime import Runtime
 
 JOURNAL_CHECK_S = 2.0
 """The interval between checks that the journal's files still exist.
 Each transaction also checks this."""
 
 
-def jobs_of(node: Runtime) -> Iterator[Job]:
+def jobs_of(node: Components, service: Service) -> Iterator[Job]:
     yield from _of_peers(node)
     yield from _of_health(node)
-    yield from _of_records(node)
-    yield from _of_copies(node)
+    yield from _of_records(node, service)
+    yield from _of_copies(node, service)
     yield from _of_delivery(node)
 
 
-def _of_peers(node: Runtime) -> Iterator[Job]:
+def _of_peers(node: Components) -> Iterator[Job]:
     peers = node.cluster.peers
     yield Loop("heartbeats", peers.heartbeats.run)
     yield Loop("transport", peers.watch_transport)
@@ -36,7 +34,7 @@ def _of_peers(node: Runtime) -> Iterator[Job]:
     yield node.admin.addresses.job
 
 
-def _of_health(node: Runtime) -> Iterator[Job]:
+def _of_health(node: Components) -> Iterator[Job]:
     yield node.base.disk.job
     yield node.health.slow_disk.job
     yield node.health.network.job
@@ -47,9 +45,9 @@ def _of_health(node: Runtime) -> Iterator[Job]:
         yield certificate_renewal(certificate, node.env.clock)
 
 
-def _of_records(node: Runtime) -> Iterator[Job]:
+def _of_records(node: Components, service: Service) -> Iterator[Job]:
     admin = node.admin
-    yield Loop("access_refresh", node.service.access.run)
+    yield Loop("access_refresh", service.access.run)
     yield node.placement.last_uses.job
     yield node.placement.expiries.job
     yield node.list_builder.job
@@ -60,12 +58,12 @@ def _of_records(node: Runtime) -> Iterator[Job]:
     yield admin.token_removal.job
     yield node.housekeeping.archiver.job
     yield node.housekeeping.archive_repair.job
-    if not node.service.access.open:
+    if not service.access.open:
         yield admin.cleanup.queue
         yield admin.cleanup.daily_pass
 
 
-def _of_copies(node: Runtime) -> Iterator[Job]:
+def _of_copies(node: Components, service: Service) -> Iterator[Job]:
     repairs = node.repairs
     yield repairs.read_repair.job
     yield repairs.scrub.passes
@@ -82,11 +80,11 @@ def _of_copies(node: Runtime) -> Iterator[Job]:
     yield from node.housekeeping.packing.jobs
     yield from node.admin.outposts.jobs
     yield from node.service.pulls.queue.jobs
-    yield node.service.pulls.owners.job
-    yield node.service.pulls.abandoned.job
+    yield service.pulls.owners.job
+    yield service.pulls.abandoned.job
 
 
-def _of_delivery(node: Runtime) -> Iterator[Job]:
+def _of_delivery(node: Components) -> Iterator[Job]:
     admin = node.admin
     yield Loop("hook_delivery", node.hooks.run)
     yield admin.hook_upkeep.migration

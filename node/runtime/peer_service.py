@@ -1,20 +1,16 @@
 """Builds what answers the queries of other nodes."""
 
-from typing import TYPE_CHECKING
-
 from node.cluster.membership.rejoin_source import RejoinSource
+from node.runtime.components import Components
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
 from node.service.cluster.peer_history import PeerHistory
 from node.service.cluster.peer_requests import PeerService
 from node.service.cluster.peer_transfers import PeerTransfers
-
-if TYPE_CHECKING:
-    from node.runtime.runtime import Runtime
+from node.service.facade import Service
 
 
-def peer_service(node: Runtime) -> PeerService:
-    """Needs all groups of the node's components, and its ``service``."""
+def peer_service(node: Components, service: Service) -> PeerService:
     env, storage, cluster, activity = node.base.parts
     replicas = node.replication.replicas
     membership = node.replication.membership
@@ -65,7 +61,7 @@ def peer_service(node: Runtime) -> PeerService:
             env, storage, activity.files, replicas, node.base.disk, node.base.tasks
         ),
         directory=node.git.directory,
-        open_pulls=node.service.pulls.inbox.local,
+        open_pulls=service.pulls.inbox.local,
         rejoins=RejoinSource(storage, cluster, replicas),
         vouchers=membership.vouchers,
         hooks=node.placement.hooks,

@@ -1,28 +1,18 @@
-"""One node: builds its components, starts them in order (``start``), and ends every task
-(``stop``).
+"""One node: connects its components (``_subscribe``), starts them in order (``start``), and ends
+every task (``stop``)."""
 
-Each group of components is built only from earlier ones, and is complete when its constructor
-returns. The groups exist only in this package: a component is given the components that it uses.
-Calls to later ones are listed in ``Runtime._subscribe``.
-"""
-
-import asyncio
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
-from math import inf
 
 import structlog
 
 from node.config import Config
-from node.migrations.lists import ListBuilder
 from node.protocol.recovery.epochs import MemberState
 from node.runtime.adapters import Adapters
-from node.runtime.base import Base
 from node.runtime.client_service import client_service
-from node.runtime.cluster import Health, Placement, Repairs, Replication
+from node.runtime.components import Components
 from node.runtime.jobs import jobs_of
 from node.runtime.peer_service import peer_service
-from node.runtime.services import Administration, GitServices, Housekeeping
 from node.runtime.telemetry import readings
 from node.runtime.telemetry.text import Reading
 from node.service.cluster.peer_messages import PeerMessages
@@ -32,53 +22,24 @@ from node.service.pulls.attention.news import PullNewsReader
 log = structlog.get_logger()
 
 
-class Runtime:
+class Runtime(Components):
     """One node. The API calls ``service``, the transports call ``messages`` and ``serving``, and
     scrapes call ``readings``."""
 
     def __init__(self, config: Config, adapters: Adapters, grace_s: float = 0.0) -> None:
-        self.adapters = adapters
-        self.base = base = Base(config, adapters)
-        self.env, self.storage, self.cluster, self.activity = base.parts
-        self.replication = replication = Replication(base, grace_s)
-        self.repairs = repairs = Repairs(base, replication)
-        self.placement = placement = Placement(base, replication, repairs)
-        self.health = health = Health(base, replication, repairs, placement)
-        self.git = git = GitServices(base, replication, repairs, placement.access)
-        self.admin = admin = Administration(base, replication, placement, git)
-        self.housekeeping = Housekeeping(base, replication, git, placement.access, admin.writer)
-
-        self.list_builder = ListBuilder(
-            env=self.env,
-            storage=self.storage,
-            cluster=self.cluster,
-            replicas=replication.replicas,
-            reads=git.reads,
-            writer=admin.writer,
-            gate=health.readiness.lists,
-        )
-
+        super().__init__(config, adapters, grace_s)
         self.service = client_service(self)
-        self.serving = peer_service(self)
+        self.serving = peer_service(self, self.service)
         self.messages = PeerMessages(
             self.cluster.peers.outbox,
             self.storage.fence,
-            base.disk,
-            replication.replicas,
-            placement.read_replicas,
-            base.tasks,
+            self.base.disk,
+            self.replication.replicas,
+            self.placement.read_replicas,
+            self.base.tasks,
         )
-
-        self.nodes = self.cluster.nodes
-        self.membership = replication.membership
-        self.readiness = health.readiness
-        self.integrity = repairs.scrub
-        self.hooks = placement.hooks
-        self.journal_abandoned = asyncio.Event()
-        """Set once the node has stopped using a journal that vanished.
-        ``serve.py`` then starts over with a new journal."""
         self._subscribe()
-        self.jobs = {job.name: job for job in jobs_of(self)}
+        self.jobs = {job.name: job for job in jobs_of(self, self.service)}
 
     def _subscribe(self) -> None:
         """Connects lower layers to higher ones.
@@ -245,13 +206,3 @@ class Runtime:
         yield from readings.of_mirrors(self.hooks)
         yield from readings.of_backups(self.admin.backups.reports())
         yield from readings.of_jobs(self.jobs.values())
-
-    async def check_journal(self) -> float | None:
-        """Abandons the journal if its files have vanished. No further check follows then."""
-        journal = self.storage.journal
-        await journal.check_gone()
-        if not journal.gone:
-            return None
-        if await self.membership.abandon_journal():
-            self.journal_abandoned.set()
-        return inf

@@ -5,6 +5,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
@@ -15,7 +16,7 @@ from aiohttp import web
 from broker.direct import HELD_MAX, HttpPeers
 from broker.direct_server import DirectServer
 from broker.http_peer import CONNECTIONS
-from broker.kinds import BY_MESSAGE, Kind
+from broker.kinds import BY_MESSAGE
 from node.common.ports.errors import Busy, NoAnswer, PeerUnreachable
 from node.common.ports.transport import DirectAnswer, TaggedMessage
 from node.protocol.messages import (
@@ -223,7 +224,8 @@ async def test_an_oversized_history_page_is_truncated_to_its_first_entries(
 
     await cluster.start(ONE)
     await cluster.start(TWO, direct=history)
-    monkeypatch.setitem(BY_MESSAGE, HistoryPage, Kind(HistoryPage, "history-page", 20_000))
+    small = replace(BY_MESSAGE[HistoryPage], bytes_max=20_000)
+    monkeypatch.setitem(BY_MESSAGE, HistoryPage, small)
     page = await cluster.peers[ONE].request(TWO, History(REPO, 0), timeout_s=PATIENCE_S)
     assert isinstance(page, HistoryPage)
     assert 1 <= len(page.entries) < 100

@@ -6,6 +6,7 @@ import errno
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from unittest.mock import AsyncMock
 
 import pika
 import pytest
@@ -40,6 +41,7 @@ async def test_the_retry_delay_grows_only_after_all_brokers_have_failed(
         "a link",
         never,
         asyncio.Event(),
+        AsyncMock(),
     )
     monkeypatch.setattr(Link, "_live_once", refused)
     monkeypatch.setattr(connection.random, "uniform", lambda low, high: high)
@@ -84,7 +86,7 @@ async def test_a_connection_that_breaks_during_a_call_is_reopened(
 
     monkeypatch.setattr(connection, "Session", Opened)
     turned = asyncio.Event()
-    link = Link("amqp://a:b@one/v", "a link", breaks_once, turned)
+    link = Link("amqp://a:b@one/v", "a link", breaks_once, turned, AsyncMock())
     link.start()
     async with asyncio.timeout(20):
         while not link.up:
@@ -108,6 +110,7 @@ async def test_a_connection_error_is_attributed_to_the_right_broker() -> None:
         "a link",
         never,
         asyncio.Event(),
+        AsyncMock(),
     )
     link.start()
     seen: dict[str, set[str]] = {}
@@ -136,7 +139,7 @@ async def test_an_unanswered_handshake_times_out_on_every_attempt(
     problems: list[object] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: problems.append(context))
     async with silent() as (url, ended):
-        link = Link(url, "a link", never, asyncio.Event())
+        link = Link(url, "a link", never, asyncio.Event(), AsyncMock())
         link.start()
         said = set()
         async with asyncio.timeout(20):
@@ -156,7 +159,7 @@ async def test_stopping_a_link_during_a_handshake_closes_its_socket() -> None:
         lambda _, context: problems.append(context.get("exception"))
     )
     async with silent() as (url, ended):
-        link = Link(url, "a link", never, asyncio.Event())
+        link = Link(url, "a link", never, asyncio.Event(), AsyncMock())
         link.start()
         await asyncio.sleep(0.3)
         async with asyncio.timeout(1.5):

@@ -203,18 +203,20 @@ def test_a_commands_timeout_applies_to_the_lookup(dns):
         rest.get(f"http://{HOST}:1", "/livez", timeout_s=0.05)
 
 
-async def test_a_command_finds_a_node_although_dns_is_slower_than_a_probe(dns, port):
+async def test_a_command_finds_a_node_although_dns_is_slower_than_a_probe(dns, port, monkeypatch):
+    monkeypatch.setattr(rest, "PROBE_S", 0.4)
     dns.answering.clear()
     asyncio.get_running_loop().call_later(1.0, dns.answering.set)
     url = f"http://{HOST}:{port}"
-    assert await asyncio.to_thread(rest.first_alive, [url], 0.4) == url
+    assert await asyncio.to_thread(rest.first_alive, [url]) == url
 
 
 def test_a_command_names_dns_if_no_lookup_ends(dns, monkeypatch):
     monkeypatch.setattr(rest, "TIMEOUT_S", 0.2)
+    monkeypatch.setattr(rest, "PROBE_S", 0.05)
     dns.answering.clear()
     with pytest.raises(CommandError, match="DNS did not resolve"):
-        rest.first_alive([f"http://{HOST}:1"], 0.05)
+        rest.first_alive([f"http://{HOST}:1"])
 
 
 def test_a_command_looks_a_name_up_once(dns):

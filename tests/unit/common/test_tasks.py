@@ -4,6 +4,7 @@ for a while."""
 import asyncio
 from collections.abc import Iterator
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from structlog.testing import capture_logs
@@ -183,7 +184,7 @@ async def test_a_connection_to_the_broker_survives_a_bug(monkeypatch: pytest.Mon
     async def set_up(session: object) -> None:
         raise StorageError("never")
 
-    link = Link("amqp://a:b@127.0.0.1:1/", "a test", set_up, asyncio.Event())
+    link = Link("amqp://a:b@127.0.0.1:1/", "a test", set_up, asyncio.Event(), AsyncMock())
     link.start()
     async with asyncio.timeout(10):
         while rounds < 3:  # noqa: ASYNC110

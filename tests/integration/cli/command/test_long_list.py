@@ -155,7 +155,7 @@ async def check_lists(here, shell, bob, monkeypatch):
         ["acme/gone", "bob/gone"],
         ["bob/gone"],
     ]
-    monkeypatch.setattr("node.cli.command.repo.names.PAGE", 1)
+    monkeypatch.setattr("node.cli.client.repositories.LONG_PAGE", 1)
     lines = (await shell.run("repo trash")).out.splitlines()
     assert [line.split()[0] for line in lines] == ["repository", "acme/gone", "bob/gone"]
     assert (await shell.rest("GET", "/-/trash?owner=acme", token=bob)).body["repositories"] == []

@@ -67,9 +67,9 @@ SETTINGS = [
 @pytest.fixture(autouse=True)
 def tiny_limits(monkeypatch):
     for name, value in {
-        "catalog.stored_entries.CACHED_MAX": 4,
-        "catalog.index.INSERTS_MAX": 6,
-        "peers.catalog.PAGE": 2,
+        "records.catalog.stored_entries.CACHED_MAX": 4,
+        "records.catalog.index.INSERTS_MAX": 6,
+        "cluster.peers.catalog.PAGE": 2,
         "protocol.recovery.snapshot.REFS_PER_PAGE": 4,
         "service.access.list_follower.BUILD_PAGE": 8,
         "service.access.list_follower.CHANGES_MAX": 12,
