@@ -189,7 +189,7 @@ class ListFollower:
         self._check = Periodic(
             "list_index_check",
             self._check_file,
-            every_s=env.config.scrub_interval_s,
+            every_s=lambda: env.config.scrub_interval_s,
             expected=ListUnreadable,
             on_error=lambda error: log.warning("list index not verified", reason=str(error)),
         )

@@ -656,7 +656,7 @@ async def test_j2_a_deferred_commit_stays_first_in_the_queue_while_the_disk_is_f
 
 
 @pytest.mark.parametrize(
-    "question", ["history", "find", "load", "repositories", "summaries", "records"]
+    "question", ["history", "find", "load", "repositories", "changed", "records"]
 )
 async def test_j3_a_query_is_answered_after_the_queued_commits(
     journal: SqliteJournal, question: str
