@@ -722,7 +722,7 @@ class FaultyCluster:
         return data
 
     async def broker_start(self) -> None:
-        at = await asyncio.to_thread(self.rabbit.start, self._definitions(), timeout_s=PATIENCE_S)
+        at = await asyncio.to_thread(self.rabbit.start, self._definitions())
         self._amqp_port = at.amqp_port
         self._admin = Management(
             f"http://127.0.0.1:{at.management_port}", ADMIN, self.passwords[ADMIN]
