@@ -14,6 +14,7 @@ _HOOK_SHOWN = {
     "problem": "the receiver answered 502",
     "code": "",
     "trashed": [],
+    "transferred": [],
     "refs": [],
     "events": ["push"],
     "owned": True,

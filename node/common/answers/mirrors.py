@@ -15,6 +15,7 @@ _PROBLEM = {
 _MIRROR_SHOWN = {
     **_MIRROR,
     "trashed": [],
+    "transferred": [],
     "refs": [],
     "by": "alice",
     "since": TIME,

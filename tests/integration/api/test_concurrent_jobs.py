@@ -106,7 +106,7 @@ async def test_a_token_that_is_revoked_while_it_waits_fails_alone(tmp_path):
         revoked = Api(site, voter, await new_token(admin, "revoked"))
         valid = Api(site, voter, await new_token(admin, "valid"))
         turns = site.cluster[voter].service.metadata._ref_turns
-        async with asyncio.TaskGroup() as jobs, turns.turn(f"{WEB} {STATUSES_PREFIX}{commit[:2]}"):
+        async with asyncio.TaskGroup() as jobs, turns.turn((WEB, STATUSES_PREFIX + commit[:2])):
             jobs.create_task(report(revoked, commit, "revoked", 401))
             jobs.create_task(report(valid, commit, "valid"))
             await until(lambda: turns.load.waiting == 2)
