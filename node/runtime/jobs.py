@@ -79,7 +79,7 @@ def _of_copies(node: Components, service: Service) -> Iterator[Job]:
     yield node.storage.changes.job
     yield from node.housekeeping.packing.jobs
     yield from node.admin.outposts.jobs
-    yield from node.service.pulls.queue.jobs
+    yield from service.pulls.queue.jobs
     yield service.pulls.owners.job
     yield service.pulls.abandoned.job
 
