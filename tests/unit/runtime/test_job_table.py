@@ -16,7 +16,7 @@ async def all_jobs() -> list[Job]:
         node = Mock(wraps=cluster[A].runtime, **vars(cluster[A].runtime))
         node.adapters = Mock()
         node.env = Mock(**{"config.model_fields_set": set()})
-        return list(jobs_of(node))
+        return list(jobs_of(node, cluster[A].runtime.service))
 
 
 @simulated
