@@ -4,6 +4,11 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 from node.common.answers.common import EXAMPLES, SHA1, example
 
+FILES_MAX = 100
+LINES_MAX = 100_000
+CONTEXT_MAX = 10
+"""The most that one request may ask for: files, matching lines of each, and lines around those."""
+
 type UncoveredReason = Literal["indexing", "unavailable", "timeout"]
 
 
@@ -55,12 +60,13 @@ class FoundFile(FilePlace, Excerpt):
     copies: Annotated[list[FilePlace], "The same file in forks, which is not listed again."]
 
 
-@example({"binary": 12, "too_large": 1})
+@example({"binary": 12, "too_large": 1, "lfs": 0})
 class SkippedFiles(TypedDict):
     """How many files were not searched, for each reason."""
 
     binary: int
     too_large: int
+    lfs: NotRequired[Annotated[int, "Of a file in Git LFS, only the pointer is searched."]]
 
 
 @example({"repository": "acme/api", "reason": "indexing"})

@@ -114,8 +114,3 @@ def _opens_group(word: str) -> bool:
         if not depth:
             return at > 1 and not word[at:].strip(")")
     return True
-
-
-def quoted(text: str) -> str:
-    """Returns a term that finds exactly this text."""
-    return '"' + re.sub(r'["\\]', r"\\\g<0>", text) + '"'
