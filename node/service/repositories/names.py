@@ -59,6 +59,7 @@ from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 from node.service.records.notes import with_notes
 from node.service.records.writer import NotWritten, RecordWriter
+from node.service.repositories.reservations import Reservations
 from node.service.repositories.transitions import Transitions, without_position
 from node.service.routing import require_local
 from node.service.write.quotas import QuotaService
@@ -98,6 +99,7 @@ class NameService:
         tasks: Tasks,
     ) -> None:
         self.transitions = Transitions(env, cluster, history, reads, writes, writer, tasks)
+        self._reservations = Reservations(self.transitions)
         self._env = env
         self._cluster = cluster
         self._catalog = cluster.catalog
@@ -190,7 +192,7 @@ class NameService:
                 return done
             edit = partial(if_unchanged, searched, await reservation())
             with suppress(_SearchOutdated):
-                await self.transitions.change(actor, edit, admit)
+                await self._reservations.write(actor, edit, admit)
                 return None
         raise Busy(f"other requests keep creating and deleting {name}; try again")
 
