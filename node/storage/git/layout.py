@@ -3,10 +3,12 @@ All functions do blocking I/O."""
 
 import os
 import stat
+from collections.abc import Sequence
 from pathlib import Path
 
+from node.protocol.model.ids import RefName
 from node.protocol.model.object_format import ObjectFormat
-from node.storage.files import remove_entry, rewrite_all
+from node.storage.files import remove_entry, rewrite_all, write_all
 from node.storage.git.refs import Touched
 from node.storage.git.stat_cache import FOREIGN
 
@@ -26,6 +28,7 @@ _SETTINGS = b"""\
 """
 """``allowReachableSHA1InWant`` must come after ``allowAnySHA1InWant = false``, which would
 otherwise disable it."""
+_FOLDERS = ("objects", "objects/pack", "refs", "refs/heads")
 
 
 def config_of(object_format: ObjectFormat) -> bytes:
@@ -42,10 +45,26 @@ def is_complete(folder: Path, object_format: ObjectFormat) -> bool:
     return config_size == len(config_of(object_format)) and os.path.isdir(f"{folder}/objects/pack")
 
 
+def make(folder: str, head: RefName, object_format: ObjectFormat) -> Sequence[str]:
+    """Makes an empty repository in a new folder that nothing reads yet.
+    Returns the relative paths of its files and folders."""
+    os.mkdir(folder)
+    for part in _FOLDERS:
+        os.mkdir(f"{folder}/{part}")
+    files = {"HEAD": f"ref: {head}\n".encode(), "config": config_of(object_format)}
+    for name, content in files.items():
+        descriptor = os.open(f"{folder}/{name}", os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o644)
+        try:
+            write_all(descriptor, content)
+        finally:
+            os.close(descriptor)
+    return (*files, *_FOLDERS)
+
+
 def complete(folder: Path, object_format: ObjectFormat) -> None:
     """Creates everything that git needs except HEAD and refs, which are written from the
     register."""
-    for part in ("objects/pack", "refs/heads"):
+    for part in _FOLDERS:
         (folder / part).mkdir(parents=True, exist_ok=True)
     rewrite_all(folder / "config", folder / "config.lock", config_of(object_format))
 

@@ -12,6 +12,7 @@ from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
+from node.storage.git.namesakes import Namesakes
 from node.storage.git.packs.pack_files import holds, pack_base, read_if_complete
 
 QUARANTINE = ".quarantine"
@@ -33,6 +34,7 @@ class Locations:
         self.data_dir = data_dir
         self.spelling = LruCache[RepoId, str](REMEMBERED_MAX)
         """Caches the on-disk names, so that ``spelled`` need not search for them."""
+        self.folders = Namesakes()
 
     def path(self, name: str) -> Path:
         """The path of ``owner/name``. Raises ``BadRepositoryName``."""
@@ -74,13 +76,12 @@ class Locations:
         return namesakes[0]
 
     def namesakes(self, key: RepoId) -> list[str]:
-        """Returns the on-disk names that equal ``key``, ignoring case.
-        Scans the data directory and matching owner folders."""
+        """Returns the on-disk names that equal ``key``, ignoring case."""
         owner, _, repo = str(key).partition("/")
         return [
             f"{folder}/{repository.removesuffix('.git')}"
-            for folder in _namesakes(self.data_dir, owner)
-            for repository in _namesakes(self.data_dir / folder, f"{repo}.git")
+            for folder in self.folders.find(self.data_dir, owner)
+            for repository in self.folders.find(self.data_dir / folder, f"{repo}.git")
         ]
 
     def has_pack(self, name: str, pack: PackRef) -> bool:
@@ -113,13 +114,3 @@ def _path(data_dir: Path, name: str) -> Path:
     """Cached, because each push needs the path several times."""
     parsed = RepositoryName.parse(name)
     return data_dir / parsed.owner / f"{parsed.name}.git"
-
-
-def _namesakes(folder: Path, lower: str) -> list[str]:
-    """Returns the subfolders of ``folder`` whose name equals ``lower``, ignoring case."""
-    with os.scandir(folder) as entries:
-        return [
-            entry.name
-            for entry in entries
-            if entry.name.lower() == lower and entry.is_dir(follow_symlinks=False)
-        ]

@@ -30,6 +30,7 @@ from node.protocol.model.register import Register
 from node.storage.git.layout import (
     complete,
     is_complete,
+    make,
     remove_foreign,
     remove_obstacles,
     touch_all,
@@ -253,19 +254,18 @@ class Repositories:
         if not path.parent.is_dir():
             path.parent.mkdir(exist_ok=True)
             touched.entry(path.parent)
-        made = self._make(register)
-        made.rename(path)
+        quarantine = self._data_dir / QUARANTINE
+        quarantine.mkdir(exist_ok=True)
+        made = f"{quarantine}/.create-{secrets.token_hex(8)}"
+        parts = make(made, register.head, register.object_format)
+        # Another thread may have made the owner's folder, and not yet have reported it.
+        self.locations.folders.on_made(path.parent)
+        os.rename(made, path)
+        self.locations.folders.on_made(path)
         touched.entry(path)
-        touch_all(path, touched)
+        touched.written.add(f"{path}/config")
+        touched.paths |= {str(path), *(f"{path}/{part}" for part in parts)}
         return path
-
-    def _make(self, register: Register) -> Path:
-        folder = self._data_dir / QUARANTINE / f".create-{secrets.token_hex(8)}"
-        folder.parent.mkdir(exist_ok=True)
-        folder.mkdir()
-        (folder / "HEAD").write_text(f"ref: {register.head}\n")
-        complete(folder, register.object_format)
-        return folder
 
     def _remove(self, name: str) -> None:
         found = self.locations.find(name)
