@@ -45,6 +45,9 @@ _CODECS = {
     "Big5": "big5hkscs",
 }
 """The encodings that can be detected: the name that browsers use for each, and its Python codec."""
+_WESTERN = "windows-1252"
+_ISO_2022 = b"\x1b$"
+"""Switches to a Japanese character set, in a file that is otherwise ASCII."""
 _NAMES = {codec: name for name, codec in _CODECS.items()}
 _DETECTED = ("ascii", "utf-8-sig", *_NAMES)
 
@@ -52,11 +55,15 @@ _DETECTED = ("ascii", "utf-8-sig", *_NAMES)
 def decode(raw: bytes, charset: str = "") -> str:
     """Decodes a file, and strips its byte order mark."""
     charset = charset or charset_of(raw)
-    codec = _CODECS.get(charset, charset)
+    codec = codec_of(charset)
     try:
         return raw.decode(codec, "surrogateescape").removeprefix("\ufeff")
     except UnicodeDecodeError:  # surrogateescape can only represent bytes above 127
         return raw.decode(codec, "backslashreplace").removeprefix("\ufeff")
+
+
+def codec_of(charset: str) -> str:
+    return _CODECS.get(charset, charset)
 
 
 def charset_of(raw: bytes) -> str:
@@ -70,10 +77,26 @@ def charset_of(raw: bytes) -> str:
 def decode_field(raw: bytes) -> str:
     """Decodes a name, a message or a line of git's output. No page names its encoding, and it is
     too short for a reliable detection, so UTF-8 with a few stray bytes stays UTF-8."""
+    return decode(raw, UTF_8 if _is_mostly_utf_8(raw) else "")
+
+
+def saved_charset(raw: bytes) -> str:
+    """Returns the encoding in which new text is added to a file. A few bytes often fit several
+    encodings, and the most common one is then taken."""
+    if wide := wide_charset(raw):
+        return wide
+    if raw.startswith(codecs.BOM_UTF8) or (_is_mostly_utf_8(raw) and _ISO_2022 not in raw):
+        return UTF_8
+    detected = charset_of(raw)
+    if detected == UTF_8:
+        return UTF_8 if _is_mostly_utf_8(raw) else _WESTERN
+    return _WESTERN if decode(raw, detected) == decode(raw, _WESTERN) else detected
+
+
+def _is_mostly_utf_8(raw: bytes) -> bool:
     valid = raw.decode(errors="ignore")
     stray = len(raw) - len(valid.encode())
-    is_utf_8 = not stray or 2 * stray <= sum(not each.isascii() for each in valid)
-    return decode(raw, UTF_8 if is_utf_8 else "")
+    return not stray or 2 * stray <= sum(not each.isascii() for each in valid)
 
 
 def diff_charset(raw: bytes) -> str:
