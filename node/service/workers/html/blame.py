@@ -9,7 +9,14 @@ from typing import NamedTuple
 from markupsafe import Markup
 
 from node.protocol.model.object_format import OID_PATTERN
-from node.service.workers.charsets import decode, decode_field, is_binary, visible, wide_charset
+from node.service.workers.charsets import (
+    decode,
+    decode_field,
+    is_binary,
+    text_of,
+    visible,
+    wide_charset,
+)
 from node.service.workers.git import Absent, Git, TooMuch
 from node.service.workers.git_output import Commit, seconds
 from node.service.workers.html import ignored_revs
@@ -17,12 +24,27 @@ from node.service.workers.html.files import TEXT_BYTES_MAX, facts_of, is_too_lon
 from node.service.workers.html.formatting import render
 from node.service.workers.html.highlighting import file_lines, plain_lines
 from node.service.workers.html.job import PageJob, PageResult
+from node.service.workers.links import fits
 
 RESERVE_S = 0.7
 """Git is stopped this long before the deadline, to leave time for rendering.
 Lines not yet blamed then show no commit."""
 
-_HEAD = re.compile(rf"({OID_PATTERN}) \d+ (\d+) (\d+)".encode())
+_HEAD = re.compile(rf"({OID_PATTERN}) (\d+) (\d+) (\d+)".encode())
+
+
+class Before(NamedTuple):
+    """The file just before a change. It may have had another name."""
+
+    commit: str
+    path: str
+
+
+class _Blamed(NamedTuple):
+    commit: Commit | None = None
+    before: Before | None = None
+    line: int = 0
+    """The line's number in the commit that has changed it."""
 
 
 class Run(NamedTuple):
@@ -31,6 +53,10 @@ class Run(NamedTuple):
     commit: Commit | None
     first: int
     lines: list[Markup]
+    before: Before | None = None
+    """It is ``None`` if the commit has added the file."""
+    former_line: int = 0
+    """Roughly where the lines were before."""
 
 
 def show(git: Git, job: PageJob) -> PageResult:
@@ -64,13 +90,14 @@ def show(git: Git, job: PageJob) -> PageResult:
             highlighted = highlight() if git.budget.limits.signed_in else None
             output, complete = git.limited_output(*words, for_s=git.budget.left_s - RESERVE_S)
     lines, hurried = highlighted or highlight()
-    commits = _commits_by_line(git, output)
+    by_line = _blamed_by_line(git, output)
+    blamed = (by_line.get(number, _Blamed()) for number in _git_line_numbers(content, len(lines)))
     runs = []
     at = 0
-    for by, group in groupby(map(commits.get, _git_line_numbers(content, len(lines)))):
-        count = len(list(group))
-        runs.append(Run(by, at + 1, lines[at : at + count]))
-        at += count
+    for (by, before), group in groupby(blamed, lambda each: (each.commit, each.before)):
+        run = list(group)
+        runs.append(Run(by, at + 1, lines[at : at + len(run)], before, run[0].line))
+        at += len(run)
     html = rendered(runs=runs, command="" if complete else git.advice)
     facts = facts_of(entry, content, len(lines))
     return PageResult(
@@ -89,19 +116,21 @@ def _git_line_numbers(content: bytes, count: int) -> list[int]:
     return list(accumulate(git_lines_in_each, initial=1))[:count]
 
 
-def _commits_by_line(git: Git, output: bytes) -> dict[int, Commit]:
+def _blamed_by_line(git: Git, output: bytes) -> dict[int, _Blamed]:
     """Parses possibly truncated ``--incremental`` output.
     Each record ends with ``filename``; each commit is described once."""
     commits: dict[str, Commit] = {}
-    lines: dict[int, str] = {}
+    lines: dict[int, tuple[str, Before | None, int]] = {}
     oid = ""
+    shift = 0
     numbers = range(0)
     fields = dict[bytes, bytes]()
     for line in output.split(b"\n"):
         name, _, value = line.partition(b" ")
         if head := _HEAD.fullmatch(line):
             oid = head[1].decode()
-            numbers = range(int(head[2]), int(head[2]) + int(head[3]))
+            numbers = range(int(head[3]), int(head[3]) + int(head[4]))
+            shift = int(head[2]) - numbers.start
             fields = {}
         elif name != b"filename":
             fields[name] = value
@@ -114,6 +143,18 @@ def _commits_by_line(git: Git, output: bytes) -> dict[int, Commit]:
                 commits[oid] = Commit(
                     oid, [], author, seconds(written), seconds(committed), summary
                 )
-            lines |= dict.fromkeys(numbers, oid)
+            before = _before(fields[b"previous"]) if b"previous" in fields else None
+            lines |= {number: (oid, before, number + shift) for number in numbers}
     commits = {commit.oid: commit for commit in git.with_authors(list(commits.values()))}
-    return {number: commits[oid] for number, oid in lines.items()}
+    return {
+        number: _Blamed(commits[oid], before, line) for number, (oid, before, line) in lines.items()
+    }
+
+
+def _before(previous: bytes) -> Before | None:
+    """Git quotes an unusual path as C does. Returns ``None`` if no address can have the path."""
+    oid, _, name = previous.partition(b" ")
+    if name.startswith(b'"'):
+        name = name[1:-1].decode("unicode_escape").encode("latin-1")
+    path = text_of(name)
+    return Before(oid.decode(), path) if fits(path) else None

@@ -57,6 +57,8 @@ class UncheckedTargets:
             return "#main" if name in ("", "top", "readme") else ""
 
         path = posixpath.normpath(posixpath.join(self._folder, unquote(parts.path)))
+        if _LINES.fullmatch(parts.fragment):
+            fragment = f"?source=1#{parts.fragment}"
         other = _REPOSITORY_PAGE.fullmatch(path)
         if other and fits(path) and (page == "files" or other[1].startswith("raw/")):
             return self._links(quote(other[1])) + fragment
@@ -64,8 +66,6 @@ class UncheckedTargets:
         page = "raw" if "raw" in parse_qs(parts.query) else page
         if not fits(path) or not self._exists(path, as_file=page == "raw"):
             return ""
-        if _LINES.fullmatch(parts.fragment):
-            fragment = f"?source=1#{parts.fragment}"
         return self._links.to(page, path) + (fragment if page == "files" else "")
 
     def _exists(self, path: str, *, as_file: bool) -> bool:
