@@ -18,6 +18,7 @@ from node.service.pulls.attention.inbox import Inbox
 from node.service.pulls.attention.open_pulls import OpenPulls
 from node.service.pulls.attention.owner_requests import OwnerRequests
 from node.service.pulls.branches import Branches
+from node.service.pulls.cross_references import CrossReferences
 from node.service.pulls.events import PullEvents
 from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.merging import Merges
@@ -33,6 +34,7 @@ from node.service.pulls.requests import Requests
 from node.service.pulls.reviews import Reviews
 from node.service.pulls.rule_history import RuleHistory
 from node.service.pulls.service import PullService
+from node.service.pulls.suggestions import Suggestions
 from node.service.pulls.turns import RefTurns
 from node.service.pulls.writes import PullWriter
 from node.service.write.client_pushes import ClientPushes
@@ -81,12 +83,14 @@ def pull_service(
     return PullService(
         reader=reader,
         events=PullEvents(history),
+        cross_references=CrossReferences(store, access, base.tasks),
         advice=Advice(reader, access),
         requests=Requests(reader, writer, pushers, access, owners),
         owners=owners,
         readings=readings,
         reviews=Reviews(reader, writer, FormerBases(history), readings, access),
         merges=merges,
+        suggestions=Suggestions(reader, writer, merges, access),
         branches=branches,
         auto_merges=AutoMerges(env.clock, reader, writer, checks, candidates),
         queue=QueueRunner(env, storage, cluster, steps, access),

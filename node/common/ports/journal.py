@@ -403,6 +403,9 @@ class Journal(Protocol):
         One that is set aside has no voters."""
         ...
 
+    async def with_pulls(self, limit: int) -> Sequence[UnverifiedRow]:
+        """Like ``with_open_pulls``, for pull requests in any state. It has no index."""
+
     async def with_intents(self, limit: int) -> Sequence[UnverifiedRow]:
         """Like ``with_open_pulls``, for those in which one waits for an automatic merge."""
         ...

@@ -12,6 +12,7 @@ from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.records.pulls.owners.ownership import Ownership
 from node.records.pulls.records import Anchor, Method, Side, Size
+from node.records.pulls.suggestions import Applied, Chosen
 
 REBASED_MAX = 100
 """How many commits the method ``rebase`` replays."""
@@ -128,6 +129,17 @@ class Commits(Protocol):
         diffs: Sequence[Diff],
         options: CommitOptions,
     ) -> Landing: ...
+
+    async def apply(
+        self,
+        register: Register,
+        base: Oid,
+        head: Oid,
+        chosen: Sequence[Chosen],
+        options: CommitOptions,
+    ) -> Applied:
+        """Commits the suggestions onto ``head``. Raises ``EditRefused`` if their lines have
+        changed."""
 
     async def owners(self, register: Register, base: Oid, head: Oid) -> Ownership:
         """Finds the owners of the paths in the diff, which exists even if the merge conflicts."""

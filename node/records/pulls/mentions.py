@@ -1,4 +1,4 @@
-"""Finds the names that a description or a comment mentions.
+"""Finds the names and the pull requests that a description or a comment mentions.
 
 The text is parsed as the pages parse it. That happens in the node's own process, so the parser has
 a budget of steps. Every node counts the same steps, and so finds the same names.
@@ -24,6 +24,8 @@ STEPS_MAX = 5000
 """A step is a line outside a code block, an element, or a character that may begin an element."""
 
 _DELIMITERS = re.compile("[*_~]+")
+_NUMBER = re.compile(r"(?:#|/pull/)([1-9][0-9]{0,9})")
+_ADDRESS = re.compile(r"/([\w.-]{1,64}/[\w.-]{1,100})/pull/([1-9][0-9]{0,9})\b", re.ASCII)
 
 
 def mentioned_names(text: str) -> tuple[str, ...]:
@@ -41,20 +43,37 @@ def all_mentioned_names(text: str) -> tuple[str, ...]:
         return ()
     names = dict.fromkeys(
         found["name"].lower()
-        for part in _own_words(text)
+        for part in _own_words(text, "@")
         for found in REFERENCE.finditer(part)
         if found["name"]
     )
     return tuple(names)
 
 
-def _own_words(text: str) -> Iterable[str]:
+def mentioned_pulls(text: str) -> set[tuple[str, int]]:
+    """Returns the repository and the number of each ``#12``, ``acme/web#12``, and address of a pull
+    request. The repository is empty for the text's own."""
+    found = {(name.lower(), int(number)) for name, number in _ADDRESS.findall(text)}
+    for part in _own_words(text, "#"):
+        for each in REFERENCE.finditer(part):
+            if each["number"] or each["pull"]:
+                name, _, number = each[0].partition("#")
+                found.add((name.lower(), int(number)))
+    return found
+
+
+def possible_pulls(text: str) -> frozenset[int]:
+    """Returns at least the numbers of ``mentioned_pulls``, without parsing the text."""
+    return frozenset(map(int, _NUMBER.findall(text)))
+
+
+def _own_words(text: str, sign: str) -> Iterable[str]:
     try:
         html = escape_raw_text_tags(_parser().render(text, {"budget": _Budget()}))
     except _TooComplex:
         return [text]
     parts = (html[each.start : each.end] for each in prose_in(html) if not each.is_quoted)
-    return (unescape(part) for part in parts if "@" in part)
+    return (unescape(part) for part in parts if sign in part)
 
 
 class _TooComplex(Exception):

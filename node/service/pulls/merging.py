@@ -39,6 +39,7 @@ from node.records.pulls.errors import HeadMoved, NotMergeable
 from node.records.pulls.queue import awaited
 from node.records.pulls.records import Candidate, CountedStatus, Evidence, Intent, Method, Pull
 from node.records.pulls.requirements import Judgment, MergeFacts, approved_diffs, judge
+from node.records.pulls.suggestions import Applied
 from node.service.access.authorizer import Access
 from node.service.metadata.commits import joined_packs
 from node.service.metadata.required import RequiredStatuses
@@ -73,13 +74,13 @@ class MergeOptions:
 
 
 @dataclass(frozen=True, slots=True)
-class _Move:
+class Move:
     ref: RefName
     old: Oid
-    landing: Landing
-    other: RefName
+    landing: Landing | Applied
+    other: RefName | None = None
     """The branch that is merged, which must stay at its tip."""
-    is_merge: bool
+    is_merge: bool = False
     recheck: Callable[[Who], None] = lambda who: None
 
 
@@ -190,8 +191,8 @@ class Merges:
         edited.change(
             state="merged", closed_ms=attempt.now_ms, size=landing.size, evidence=evidence
         )
-        move = _Move(pull.base_ref, pull.base_oid, landing, pull.head_ref, True, recheck)
-        written = await self._push(attempt, stored, edited, move)
+        move = Move(pull.base_ref, pull.base_oid, landing, pull.head_ref, True, recheck)
+        written = await self.push(attempt, stored, edited, move)
         is_merged = written and written.outcome and written.outcome.kind is OutcomeKind.COMMITTED
         if is_merged and merge_settings(self.access.state, register.repository).deletes_branches:
             attempt.turns.release_hidden()
@@ -227,10 +228,10 @@ class Merges:
             message = pull.title if message is None else message
         title = title or f"{pull.title} (#{pull.number})"
         return CommitOptions(
-            options.method, self._identity(committer), self._identity(author), title, message
+            options.method, self.identity(committer), self.identity(author), title, message
         )
 
-    def _identity(self, login: str) -> Identity:
+    def identity(self, login: str) -> Identity:
         return Identity(login, commit_address(self.access.state, login))
 
     async def _evidence(
@@ -285,7 +286,7 @@ class Merges:
             if head not in (None, pull.head_oid):
                 raise custom("expected head sha didn't match current head ref")
             title = f"Merge branch '{pull.base}' into {pull.head}"
-            updater = self._identity(attempt.login)
+            updater = self.identity(attempt.login)
             commit_options = CommitOptions("merge", updater, updater, title, None)
             landing = await attempt.commits.land(
                 register, pull.head_oid, pull.base_oid, (), commit_options
@@ -299,33 +300,33 @@ class Merges:
             if pull.pushed_oid == pull.head_oid:
                 edited.change(pushed_oid=landing.commit)
             edited.change(head_oid=landing.commit, updaters=joined(pull.updaters, [attempt.login]))
-            move = _Move(pull.head_ref, pull.head_oid, landing, pull.base_ref, is_merge=False)
-            return await self._push(attempt, stored, edited, move)
+            move = Move(pull.head_ref, pull.head_oid, landing, pull.base_ref, is_merge=False)
+            return await self.push(attempt, stored, edited, move)
 
         return await self.writer.run(caller, Right.WRITE, once)
 
-    async def _push(
-        self, attempt: Attempt, stored: StoredPull, edited: Edited, move: _Move
+    async def push(
+        self, attempt: Attempt, stored: StoredPull, edited: Edited, move: Move
     ) -> Written[Edited] | None:
+        """Moves a branch together with the record. Returns ``None`` after a lost race."""
         caller = attempt.caller
         register = attempt.register
         prepared = await self.writer.prepare(attempt, stored, edited)
-        other = register.refs[move.other].oid
-        commands = [
-            Command(move.ref, move.old, Oid(move.landing.commit)),
-            Command(move.other, other, other),
-            *(Command(each.ref, each.old, each.new) for each in prepared.built.updates),
-        ]
+        commands = [Command(move.ref, move.old, Oid(move.landing.commit))]
+        if move.other:
+            other = register.refs[move.other].oid
+            commands.append(Command(move.other, other, other))
+        commands += (Command(each.ref, each.old, each.new) for each in prepared.built.updates)
         packs = filter(None, (move.landing.pack, prepared.built.content.pack))
         pack = joined_packs(register.object_format, *packs)
         output = HookOutput()
-        # The pushes to both branches have checked their large files.
+        # The pushes to two merged branches have checked their large files.
         request = PushRequest(
             caller.name,
             commands,
             as_stream(pack),
             atomic=True,
-            options=(MISSING_FILES_OPTION,),
+            options=(MISSING_FILES_OPTION,) if move.other else (),
             say=output.add,
             note=await note_for(self.reader.store, register, stored, edited),
             txn=caller.take_txn(),

@@ -18,6 +18,7 @@ from node.records.pulls.commits import (
 )
 from node.records.pulls.owners.ownership import Ownership
 from node.records.pulls.records import Anchor
+from node.records.pulls.suggestions import Applied, Chosen
 
 
 class RememberedCommits:
@@ -56,6 +57,16 @@ class RememberedCommits:
     ) -> Landing:
         land = self._commits.land
         return await self._ask(land, register, base, head, tuple(diffs), commit_options)
+
+    async def apply(
+        self,
+        register: Register,
+        base: Oid,
+        head: Oid,
+        chosen: Sequence[Chosen],
+        options: CommitOptions,
+    ) -> Applied:
+        return await self._ask(self._commits.apply, register, base, head, tuple(chosen), options)
 
     async def owners(self, register: Register, base: Oid, head: Oid) -> Ownership:
         return await self._ask(self._commits.owners, register, base, head)

@@ -51,6 +51,8 @@ class Proposal:
     base: str
     body: str | None = None
     draft: bool = False
+    reviewers: Collection[str] = ()
+    """They are named as in ``Requests.ask``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +82,8 @@ class Requests:
         """The new record has its size, although that is kept current only once it is closed."""
         title = checked_title(proposal.title)
         check_body(proposal.body)
+        if len(proposal.reviewers) > REVIEWERS_MAX:
+            raise EditRefused(TOO_MANY)
 
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
@@ -105,6 +109,7 @@ class Requests:
                 body=proposal.body or None,
                 draft=proposal.draft,
             )
+            pull = with_asked(self.access.state, register.repository, pull, proposal.reviewers)
             edited = Edited(pull)
             forks = await self._take_branches(attempt, edited)
             await self._adopt(attempt, edited, forks)

@@ -14,6 +14,7 @@ from node.service.pulls.attention.facts import Attention
 from node.service.pulls.attention.inbox import Inbox
 from node.service.pulls.attention.owner_requests import OwnerRequests
 from node.service.pulls.branches import Branches
+from node.service.pulls.cross_references import CrossReferences
 from node.service.pulls.events import PullEvents
 from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.merging import Merges
@@ -23,6 +24,7 @@ from node.service.pulls.reads import PullReader
 from node.service.pulls.report import ReviewReport
 from node.service.pulls.requests import Requests
 from node.service.pulls.reviews import Reviews
+from node.service.pulls.suggestions import Suggestions
 from node.service.read.contents import RepositoryContents
 from node.service.read.published import PublishedObjects
 
@@ -38,12 +40,14 @@ def without_workers(*_: object) -> NoReturn:
 class PullService:
     reader: PullReader
     events: PullEvents
+    cross_references: CrossReferences
     advice: Advice
     requests: Requests
     owners: OwnerRequests
     readings: Readings
     reviews: Reviews
     merges: Merges
+    suggestions: Suggestions
     branches: Branches
     auto_merges: AutoMerges
     queue: QueueRunner

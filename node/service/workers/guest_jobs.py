@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from node.protocol.model.register import Register
 from node.records.access.rules import Credential
+from node.records.pulls.suggestions import Suggestion
 from node.service.read.published import PublishedObjects
 from node.service.workers.html.job import PageJob
 from node.service.workers.jobs import Job, Result
@@ -40,12 +41,20 @@ async def _run_for_pull(
     withheld: Callable[[set[str]], Awaitable[set[str]]], job: PullJob, run: Run
 ) -> Any:
     """The other operations take their commits from the record, and must judge alike for all."""
-    if job.operation in ("show", "anchor", "fork", "outline"):
+    if job.operation in ("show", "anchor", "fork", "outline", "quote"):
         # The base of ``fork`` is the target branch, of which the result reveals nothing.
         named = {job.oid} if job.operation == "fork" else {job.oid, job.base}
         absent = await withheld(named - {""})
         if absent:
             return PullResult(refusal=f"there is no commit {min(absent)} here")
+    if hidden := await withheld({each.lines.commit for each in job.suggestions}):
+        job = replace(job, suggestions=tuple(_without(hidden, each) for each in job.suggestions))
     if job.since and await withheld({job.since.fork, job.since.head} - {""}):
         job = replace(job, since=replace(job.since, fork=""))
     return await run(job)
+
+
+def _without(commits: set[str], suggestion: Suggestion) -> Suggestion:
+    if suggestion.lines.commit not in commits:
+        return suggestion
+    return replace(suggestion, lines=replace(suggestion.lines, commit=""))

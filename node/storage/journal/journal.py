@@ -517,6 +517,9 @@ class SqliteJournal:
     async def with_open_pulls(self, limit: int) -> Sequence[UnverifiedRow]:
         return await self._query_history(lambda db: reads.with_open_pulls(db, limit))
 
+    async def with_pulls(self, limit: int) -> Sequence[UnverifiedRow]:
+        return await self._query_history(lambda db: reads.with_pulls(db, limit))
+
     async def with_intents(self, limit: int) -> Sequence[UnverifiedRow]:
         return await self._query_history(lambda db: reads.with_intents(db, limit))
 

@@ -25,7 +25,7 @@ from node.common.ports.journal import (
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.model.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, FileTable, Lock
-from node.protocol.model.metadata_refs import INTENTS_REF
+from node.protocol.model.metadata_refs import INTENTS_REF, PULLS_PREFIX
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY, RefTable
 from node.protocol.model.register import NO_PACKS, ListedPack, Register
@@ -227,6 +227,10 @@ def with_open_pulls(db: sqlite3.Connection, limit: int) -> list[UnverifiedRow]:
     return [_held(*row) for row in db.execute(_READ_WITH_OPEN_PULLS, (limit,))]
 
 
+def with_pulls(db: sqlite3.Connection, limit: int) -> list[UnverifiedRow]:
+    return [_held(*row) for row in db.execute(_READ_WITH_PULLS, (limit,))]
+
+
 def with_intents(db: sqlite3.Connection, limit: int) -> list[UnverifiedRow]:
     return [_held(*row) for row in db.execute(_READ_WITH_INTENTS, (limit,))]
 
@@ -363,6 +367,12 @@ _HELD_IN_SERVICE = (
 _READ_WITH_OPEN_PULLS = f"""
     SELECT {_HELD_IN_SERVICE}
     WHERE repository IN (SELECT repository FROM refs WHERE {IS_OPEN_PULLS_REF}) LIMIT ?"""
+_READ_WITH_PULLS = f"""
+    SELECT {_HELD_IN_SERVICE}
+    WHERE EXISTS (
+        SELECT 1 FROM refs
+        WHERE refs.repository = registers.repository AND refs.name = '{PULLS_PREFIX}counter'
+    ) LIMIT ?"""
 _READ_WITH_INTENTS = f"""
     SELECT {_HELD_IN_SERVICE}
     WHERE repository IN (

@@ -46,7 +46,7 @@ from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Ballot, NodeId, Position, RepoId, TxnId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, Lock
-from node.protocol.model.metadata_refs import INTENTS_REF, OPEN_PULLS_PREFIX
+from node.protocol.model.metadata_refs import INTENTS_REF, OPEN_PULLS_PREFIX, PULLS_PREFIX
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY
 from node.protocol.model.register import NO_PACKS, Register
@@ -477,6 +477,15 @@ class MemoryJournal:
             name
             for name, row in sorted(self._rows.items())
             if row.register and OPEN_PULLS_PREFIX.removesuffix("/") in row.register.refs.folders
+        ]
+        return await self.held_among(found[:limit])
+
+    async def with_pulls(self, limit: int) -> Sequence[UnverifiedRow]:
+        self._read_history()
+        found = [
+            name
+            for name, row in sorted(self._rows.items())
+            if row.register and f"{PULLS_PREFIX}counter" in row.register.refs
         ]
         return await self.held_among(found[:limit])
 

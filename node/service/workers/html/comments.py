@@ -2,13 +2,19 @@
 
 A text outlasts its request's commits, so its HTML depends on none. Relative links lead into the
 default branch, and are not checked.
+
+The parts around a suggestion are sanitized separately, so that no element of the text can enclose
+or hide it.
 """
 
 import re
+from collections.abc import Sequence
 from importlib import import_module
 
+from markupsafe import Markup
+
 from node.service.workers.budget import Budget
-from node.service.workers.html.comments_job import CommentsJob, CommentsResult
+from node.service.workers.html.comments_job import CommentsJob, CommentsResult, suggestion_html
 from node.service.workers.html.highlighting import OutOfTime, in_time
 from node.service.workers.html.markup.formats import plain
 from node.service.workers.html.markup.sanitize import sanitized
@@ -22,6 +28,7 @@ TEXT_S = 1.0
 
 _ID = re.compile(f'(<[a-z][^<>]*? id="{ID_PREFIX})')
 _LINK = re.compile(f'(<a(?: [^<>]*?)? href="#{ID_PREFIX})')
+_SUGGESTION = Markup("<!--suggestion-->")
 
 
 def run(job: CommentsJob, budget: Budget) -> CommentsResult:
@@ -35,8 +42,9 @@ def run(job: CommentsJob, budget: Budget) -> CommentsResult:
             break
         try:
             with in_time(TEXT_S):
-                html = sanitized(markdown.comment_to_html(text), targets)
-                html = marked_html(html, job.autolinks)
+                parts, suggestions = markdown.comment_to_html(text)
+                html = _SUGGESTION.join(sanitized(part, targets) for part in parts)
+                html = _with_suggestions(marked_html(html, job.autolinks), suggestions)
         except OutOfTime, Exception:
             # HTMLParser raises many exception types on malformed input.
             html = plain(text)
@@ -47,3 +55,9 @@ def run(job: CommentsJob, budget: Budget) -> CommentsResult:
         own = rf"\g<1>{identifier}-"
         made[identifier] = _LINK.sub(own, _ID.sub(own, str(html)))
     return CommentsResult(texts=made, cache_s=0)
+
+
+def _with_suggestions(html: Markup, suggestions: Sequence[str]) -> Markup:
+    first, *others = html.split(_SUGGESTION)
+    pairs = zip(suggestions, others, strict=True)
+    return first + Markup().join(suggestion_html(text) + after for text, after in pairs)

@@ -19,6 +19,7 @@ from node.records.pulls.commits import (
 )
 from node.records.pulls.owners.ownership import Outline, Ownership
 from node.records.pulls.records import Anchor
+from node.records.pulls.suggestions import Applied, Chosen
 from node.service.read.contents import RepositoryContents
 from node.service.read.published import PublishedObjects
 from node.service.workers.pool import Workers
@@ -76,6 +77,20 @@ class WorkerCommits:
         )
         assert result.landing is not None
         return result.landing
+
+    async def apply(
+        self,
+        register: Register,
+        base: Oid,
+        head: Oid,
+        chosen: Sequence[Chosen],
+        options: CommitOptions,
+    ) -> Applied:
+        result = await self._run(
+            register, "apply", base, head, chosen=tuple(chosen), options=options
+        )
+        assert result.applied is not None
+        return result.applied
 
     async def owners(self, register: Register, base: Oid, head: Oid) -> Ownership:
         result = await self._run(register, "owners", base, head, default_tip=_default_tip(register))

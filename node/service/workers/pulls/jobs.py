@@ -8,6 +8,7 @@ from node.protocol.model.ids import Oid
 from node.records.pulls.commits import CommitOptions, Comparison, Diff, Landing, Moved, Place
 from node.records.pulls.owners.ownership import Outline, Ownership
 from node.records.pulls.records import Anchor
+from node.records.pulls.suggestions import Applied, Chosen, Lines, Suggestion
 from node.service.workers.jobs import LIMITS, Job, Result
 
 
@@ -52,6 +53,21 @@ class Changes(Struct, frozen=True):
     """The files that show all of their changes, because the reviewed ones no longer apply."""
 
 
+class ShownSuggestion(Struct, frozen=True):
+    rows: str = ""
+    """Its diff as HTML."""
+    obstacle: str = ""
+    """Why it cannot be applied to its file, which this calls "it"."""
+
+
+class Template(Struct, frozen=True):
+    """A text with which a description may begin."""
+
+    name: str
+    body: str
+    is_default: bool
+
+
 class PullResult(Result):
     """Each operation sets one field, or else ``refusal``."""
 
@@ -66,6 +82,10 @@ class PullResult(Result):
     descendants: tuple[Oid, ...] = ()
     ownership: Ownership = Ownership()
     outline: Outline = Outline()
+    suggestions: tuple[ShownSuggestion, ...] = ()
+    quoted: str = ""
+    applied: Applied | None = None
+    templates: tuple[Template, ...] = ()
     refusal: str = ""
 
 
@@ -84,6 +104,10 @@ class PullJob(Job[PullResult], frozen=True, kw_only=True):
         "descendants",
         "owners",
         "outline",
+        "suggestions",
+        "quote",
+        "apply",
+        "templates",
     ]
     base: str
     default_tip: str = ""
@@ -97,6 +121,10 @@ class PullJob(Job[PullResult], frozen=True, kw_only=True):
     """The old and the new tip of each push that ``forced`` examines."""
     tips: tuple[Oid, ...] = ()
     """``descendants`` searches the history of these commits."""
+    suggestions: tuple[Suggestion, ...] = ()
+    quoted: Lines | None = None
+    chosen: tuple[Chosen, ...] = ()
+    """``apply`` commits these, as ``options`` say."""
     since: Diff | None = None
     """``show`` leaves out what this reviewed diff already had."""
     with_buttons: bool = False

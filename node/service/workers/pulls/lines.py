@@ -2,21 +2,27 @@
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from difflib import SequenceMatcher
 from functools import cache
 from typing import NamedTuple
 
 from node.protocol.model.ids import Oid
 from node.records.pulls.commits import Moved, Place
 from node.records.pulls.records import WHOLE_FILE, Anchor, Side
+from node.service.workers.charsets import decode, diff_charset, is_binary, wide_charset
 from node.service.workers.diffs import DIFF, NO_MODE, ChangedFile, patches_of
 from node.service.workers.git import Git, TooMuch, is_plain
 from node.service.workers.git_output import SUBMODULE
 from node.service.workers.objects.calls import Refused
-from node.service.workers.objects.lookup import content_of, types_of
+from node.service.workers.objects.lookup import content_of, types_of, valid
 
 CONTEXT_LINES = 4
 """How many lines a comment keeps, beginning with its own and going up."""
+RANGE_LINES_MAX = 20
+"""A comment on a range keeps so many of its last lines."""
 LINE_LENGTH_MAX = 400
+WIDE_BYTES_MAX = 1024**2
+"""In a larger file in UTF-16 or UTF-32, any change outdates all comments."""
 PRELOADED_NAMES_LENGTH_MAX = 32 * 1024
 """The names are arguments of one process."""
 
@@ -119,33 +125,44 @@ def _anchor(git: Git, diff: _Diff, fork: Oid, head: Oid, place: Place) -> Anchor
     if place.start_line is not None and not 0 < place.start_line < line:
         raise Refused("start_line must come before line")
 
+    first = max(place.start_line or line, line - RANGE_LINES_MAX + 1)
     row = diff.row(path, side, line)
-    if row is None:
-        shown = _unchanged_rows(git, diff.files[path], side, line)
-    else:
-        # Rows of one hunk have consecutive positions, because a hunk's header takes one too.
-        at = rows.index(row)
+    top = diff.row(path, side, first)
+    # Rows of one hunk have consecutive positions, because a hunk's header takes one too.
+    if row and top and row.position - top.position == rows.index(row) - rows.index(top):
+        count = min(max(row.position - top.position + 1, CONTEXT_LINES), 2 * RANGE_LINES_MAX)
         shown = [
             each
-            for back, each in enumerate(reversed(rows[: at + 1][-CONTEXT_LINES:]))
+            for back, each in enumerate(reversed(rows[: rows.index(row) + 1][-count:]))
             if each.position == row.position - back
         ][::-1]
+    else:
+        shown = _unchanged_rows(git, diff.files[path], side, first, line)
     position = row.position if row else None
     return Anchor(path, side, line, head, fork, _hunk(shown), place.start_line, position)
 
 
-def _unchanged_rows(git: Git, file: ChangedFile, side: Side, line: int) -> list[_Row]:
-    mode, oid = (file.old_mode, file.old_oid) if side == "LEFT" else (file.mode, file.oid)
-    content = b""
-    if mode not in (NO_MODE, SUBMODULE):
-        with git.reader() as reader:
-            content = content_of(reader, oid)
-    is_text = bool(content) and b"\0" not in content
-    texts = content.decode(errors="replace").removesuffix("\n").split("\n") if is_text else []
+def _unchanged_rows(git: Git, file: ChangedFile, side: Side, first: int, line: int) -> list[_Row]:
+    texts = _lines_of(_content(git, file, side))
     if not 0 < line <= len(texts):
         raise Refused(f"the file {file.path} has no line {line} on the side {side}")
-    numbers = range(max(1, line - CONTEXT_LINES + 1), line + 1)
+    numbers = range(max(1, min(first, line - CONTEXT_LINES + 1)), line + 1)
     return [_Row(0, number, number, f" {texts[number - 1]}") for number in numbers]
+
+
+def _content(git: Git, file: ChangedFile, side: Side) -> bytes:
+    mode, oid = (file.old_mode, file.old_oid) if side == "LEFT" else (file.mode, file.oid)
+    if mode in (NO_MODE, SUBMODULE):
+        return b""
+    with git.reader() as reader:
+        return content_of(reader, oid)
+
+
+def _lines_of(content: bytes) -> list[str]:
+    """A binary file has none."""
+    if not content or is_binary(content):
+        return []
+    return valid(decode(content, diff_charset(content))).removesuffix("\n").split("\n")
 
 
 def _hunk(rows: Sequence[_Row]) -> str:
@@ -172,7 +189,7 @@ def followed(
 
     @cache
     def hunks(old: str, new: str, path: str) -> list[tuple[int, int, int]] | None:
-        return _hunks(diff_of(old, new, 0), path) if old != new else []
+        return _hunks(git, diff_of(old, new, 0), path) if old != new else []
 
     def left_hunks(anchor: Anchor) -> list[tuple[int, int, int]] | None:
         """The left side of a renamed file has its lines under the former name."""
@@ -211,7 +228,7 @@ def followed(
     return tuple(map(follow_if_possible, anchored))
 
 
-def _hunks(diff: _Diff, path: str) -> list[tuple[int, int, int]] | None:
+def _hunks(git: Git, diff: _Diff, path: str) -> list[tuple[int, int, int]] | None:
     """Returns each hunk's first old line, and its numbers of old and new lines.
     Returns ``None`` if no line of the file can be followed."""
     file = diff.files.get(path)
@@ -223,7 +240,24 @@ def _hunks(diff: _Diff, path: str) -> list[tuple[int, int, int]] | None:
     if file.mode == NO_MODE or file.old_path != path:
         return None
     headers = filter(None, map(_HUNK.match, diff.patch(file, 0)))
-    return [(int(each[1]), int(each[2] or 1), int(each[4] or 1)) for each in headers] or None
+    hunks = [(int(each[1]), int(each[2] or 1), int(each[4] or 1)) for each in headers]
+    return hunks or _hunks_of_wide_file(git, file)
+
+
+def _hunks_of_wide_file(git: Git, file: ChangedFile) -> list[tuple[int, int, int]] | None:
+    """Git takes a file in UTF-16 or UTF-32 for binary."""
+    is_file = SUBMODULE not in (file.old_mode, file.mode) and file.old_mode != NO_MODE
+    if not is_file:
+        return None
+    old, new = (git.blob(oid, WIDE_BYTES_MAX) for oid in (file.old_oid, file.oid))
+    if not (wide_charset(old) or wide_charset(new)) or WIDE_BYTES_MAX in (len(old), len(new)):
+        return None
+    changes = SequenceMatcher(None, _lines_of(old), _lines_of(new)).get_opcodes()
+    return [
+        (old_from + (old_to > old_from), old_to - old_from, new_to - new_from)
+        for kind, old_from, old_to, new_from, new_to in changes
+        if kind != "equal"
+    ]
 
 
 def _shift(hunks: Sequence[tuple[int, int, int]], first: int, last: int) -> int | None:

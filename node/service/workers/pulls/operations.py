@@ -8,7 +8,15 @@ from node.service.workers.objects.calls import Refused
 from node.service.workers.objects.checkout import Changes, changes_between
 from node.service.workers.objects.lookup import types_of, valid
 from node.service.workers.objects.operations import MESSAGE_LENGTH_MAX
-from node.service.workers.pulls import changes, lines, merges, owners, pushes
+from node.service.workers.pulls import (
+    changes,
+    lines,
+    merges,
+    owners,
+    pushes,
+    suggestions,
+    templates,
+)
 from node.service.workers.pulls.descendants import descendants
 from node.service.workers.pulls.jobs import PullJob, PullResult
 
@@ -37,6 +45,13 @@ def _answer(git: Git, job: PullJob) -> PullResult:
         return pushes.forced(git, job)
     if job.operation == "descendants":
         return descendants(git, job)
+    if job.operation == "suggestions":
+        return PullResult(suggestions=suggestions.shown(git, job.suggestions))
+    if job.operation == "quote":
+        assert job.quoted is not None
+        return PullResult(quoted=suggestions.quoted(git, job.quoted))
+    if job.operation == "templates":
+        return PullResult(templates=templates.of(git, job.oid))
     if job.operation == "outline":
         return PullResult(outline=owners.outline(git, job.oid, job.base))
     if job.operation == "owners":
@@ -54,6 +69,10 @@ def _answer(git: Git, job: PullJob) -> PullResult:
             return PullResult(comparison=Comparison(forks, merges.size_of(git, job.oid, forks)))
         case "follow":
             return PullResult(moved=lines.followed(git, fork, job.oid, job.anchors))
+        case "apply":
+            assert job.options is not None
+            applied = suggestions.commit(git, fork, job.oid, job.chosen, job.options)
+            return PullResult(applied=applied, cache_s=0)
         case "merge":
             landing = merges.merge(git, job, forks)
             result = PullResult(landing=landing)

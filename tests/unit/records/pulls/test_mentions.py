@@ -53,7 +53,8 @@ def test_code_links_and_addresses_mention_nobody(text):
 
 @pytest.mark.parametrize("text", [*MENTIONS, *NO_MENTIONS, "> @ada\n\n@bob", CROWD])
 def test_pages_mark_the_names_that_a_text_mentions(text):
-    html = sanitized(comment_to_html(text), UncheckedTargets(Links("acme/web")))
+    parts, _ = comment_to_html(text)
+    html = sanitized("".join(parts), UncheckedTargets(Links("acme/web")))
     marked = re.findall("<!--ref-->@(.*?)<!--/ref-->", marked_html(html, ()).lower())
     assert tuple(dict.fromkeys(marked)) == mentioned_names(text)
 

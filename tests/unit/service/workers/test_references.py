@@ -16,7 +16,8 @@ AUTOLINKS = (("JIRA-", JIRA), ("T", Autolink("http://t.example/?n=<num>", numeri
 
 
 def markdown(text, autolinks=AUTOLINKS):
-    html = sanitized(comment_to_html(text), UncheckedTargets(Links("acme/web")))
+    parts, _ = comment_to_html(text)
+    html = sanitized("".join(parts), UncheckedTargets(Links("acme/web")))
     return marked_html(html, autolinks)
 
 
