@@ -19,6 +19,7 @@ class Feature(Enum):
     READINGS = 10, "remembering which diff a reviewer was shown"
     CANDIDATE_NAMES = 10, "naming a candidate of the merge queue after its parent"
     LAST_WISH = 10, "keeping the method and the message of an automatic merge that has ended"
+    INCREMENTAL_BACKUPS = 10, "backups that read and write only what has changed"
     WAITING_REASONS = 10, "listing declined reviews, group mentions and idle pull requests"
 
     def __init__(self, level: int, description: str) -> None:

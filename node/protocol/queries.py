@@ -90,6 +90,33 @@ class LatestPage(DirectReply):
     change in milliseconds."""
 
 
+@wire("feed-query", 16 * KIB)
+@dataclass(frozen=True, slots=True)
+class FeedQuery(DirectRequest["FeedReport"]):
+    """Asks for a page of the feed of changes. The fields are those of its cursor."""
+
+    timeline: str
+    horizon: int
+    sequence: int
+
+
+@wire("feed-report", 8 * MIB, from_newest_epoch=True)
+@dataclass(frozen=True, slots=True)
+class FeedReport(DirectReply):
+    """The reply to ``FeedQuery``."""
+
+    cursor: tuple[str, int, int]
+    is_reset: bool
+    copies: tuple[tuple[RepoId, int], ...]
+    """The changed repositories, each with the ``fingerprint`` of its position."""
+    in_doubt: tuple[RepoId, ...]
+    checksum: int | None
+    """The XOR of the fingerprints of all copies but the ``later`` ones.
+    Only the last page has it, and lists the repositories that have a change in doubt."""
+    later: tuple[RepoId, ...]
+    """The repositories that have changed again since the page was read."""
+
+
 @wire("lock-query", 64 * KIB)
 @dataclass(frozen=True, slots=True)
 class LockQuery(DirectRequest["LockPage"]):

@@ -23,6 +23,7 @@ from node.service.read.inspector import Inspector
 from node.service.read.upload_pack import FetchService
 from node.service.records.access_log import AccessLogReader
 from node.service.records.restorations import Restorations
+from node.service.repositories.feeds import NodeFeeds
 from node.service.repositories.fork import Forks
 from node.service.repositories.owner_renames import OwnerRenames
 from node.service.repositories.snapshots import NodeSnapshots
@@ -141,6 +142,7 @@ def client_service(node: Components) -> Service:
             reads=git.reads,
             make_provable=partial(add_value, env, journal, git.writes),
         ),
+        feeds=NodeFeeds(storage, cluster, node.repairs.anti_entropy),
         restorations=Restorations(env, access, admin.writer),
         backups=admin.backups,
         backup_trials=BackupTrials(config.me, node.adapters.backups),

@@ -61,6 +61,7 @@ def peer_service(node: Components, service: Service) -> PeerService:
             env, storage, activity.files, replicas, node.base.disk, node.base.tasks
         ),
         directory=node.git.directory,
+        feeds=service.feeds,
         open_pulls=service.pulls.inbox.local,
         rejoins=RejoinSource(storage, cluster, replicas),
         vouchers=membership.vouchers,

@@ -36,6 +36,7 @@ from node.service.read.upload_pack import FetchService
 from node.service.records.access_edits import AccessEdits
 from node.service.records.access_log import AccessLogReader
 from node.service.records.restorations import Restorations
+from node.service.repositories.feeds import NodeFeeds
 from node.service.repositories.fork import Forks
 from node.service.repositories.names import NameService
 from node.service.repositories.owner_renames import OwnerRenames
@@ -81,6 +82,7 @@ class Service:
     forks: Forks
     sweeps: Sweeps
     snapshots: NodeSnapshots
+    feeds: NodeFeeds
     restorations: Restorations
     archive_repair: ArchiveRepair
     edits: AccessEdits

@@ -7,6 +7,7 @@ from node.cli.backup.restore.rebuild import Rebuild
 from node.cli.backup.restore.restored import RestoredRepositories
 from node.cli.backup.restore.rights import Rights
 from node.cli.backup.save import succession
+from node.cli.backup.save.feeds import Feeds
 from node.cli.backup.save.losses import Losses
 from node.cluster.housekeeping import lfs_gc
 from node.protocol.model import default_branch
@@ -41,6 +42,12 @@ _FIXES = (
         "damage_a_backup",
         "A backup replaces the files that a verification has named.",
         replaced(DamageNotes, "write", lambda *_: True),
+    ),
+    _of_backups(
+        "feeds-checked",
+        "omit_from_the_feeds",
+        "A backup checks the feeds against the hash trees.",
+        rewritten(Feeds, "_take", ("== report.checksum", "is not None")),
     ),
     _of_backups(
         "takeover-accepted",

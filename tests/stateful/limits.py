@@ -34,10 +34,30 @@ _CONSTANTS = {
     "node.service.archives.archiver.RECENT_VERSIONS": 8,
 }
 
+_BACKUP_CONSTANTS = {
+    "node.cli.backup.folder.backup_set.INLINE_BYTES": 512,
+    "node.cli.backup.folder.tables.PAGE_BYTES": 1024,
+    "node.cli.backup.folder.tables.ROOT_BYTES": 256,
+    "node.cli.backup.save.backup.RECHECKED": 0,  # the rotation would hide an omission
+    "node.cli.backup.save.batches.BUNDLED_MIN": 2,
+    "node.cli.backup.save.feeds.INLINE_BYTES": 128,
+    "node.cli.backup.save.tags.IN_SNAPSHOT_MAX": 3,
+    "node.service.repositories.feeds.PAGE": 8,
+}
+
+
+def small_limits():
+    return _patched(_CONSTANTS | _BACKUP_CONSTANTS)
+
+
+def small_backups():
+    """A few repositories then need bundles, and tables of several levels."""
+    return _patched(_BACKUP_CONSTANTS | {"node.service.repositories.feeds.PAGE": 1000})
+
 
 @contextmanager
-def small_limits():
+def _patched(constants):
     with ExitStack() as stack:
-        for name, value in _CONSTANTS.items():
+        for name, value in constants.items():
             stack.enter_context(patch(name, value))
         yield

@@ -154,6 +154,9 @@ TABLE = {
     ("POST", "/-/push-mirrors/{mirror}/resume"): ANYBODY,
     ("GET", "/-/copies"): ROOTS,
     ("GET", "/-/copies/{owner}/{repo}"): ROOTS,
+    ("POST", "/-/feeds"): ROOTS,
+    ("POST", "/-/snapshots"): ROOTS,
+    ("POST", "/-/snapshots/blobs"): ROOTS,
     ("GET", "/snapshots"): ROOTS,
     ("GET", "/snapshots/{member}"): ROOTS,
     ("GET", "/snapshots/{owner}/{repo}"): ROOTS,
@@ -216,7 +219,7 @@ async def three_repositories() -> FakeService:
     for name in ("acme/web", "acme/open", "eve/secret"):
         await made.create(RepositoryName.parse(name), by=Credential(), head=None, key=None)
     made.access = FakeAccess(WORLD)
-    vars(made).update(snapshots=Anything(), files=Anything(), links=Anything())
+    vars(made).update(snapshots=Anything(), feeds=Anything(), files=Anything(), links=Anything())
     return made
 
 

@@ -8,6 +8,7 @@ this node's own copies for ``gitquorum dataloss``. ``repo recover`` sends
 """
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Iterable
 from functools import partial
 from itertools import islice
@@ -16,23 +17,31 @@ from typing import Annotated
 import msgspec
 from fastapi import Depends, Request, Response
 
-from api.authorization import CLUSTER_ADMIN, Served
+from api.authorization import CLUSTER_ADMIN, Served, note
 from api.freshness import CONSISTENCY_HEADER
 from api.problems import problem
 from api.rest.answers import struct_answer
+from api.rest.bodies import read_json
 from api.rest.parameters import HistoryLimit, Name, Since
 from api.rest.router import ServiceRoutes, route
 from api.streams import ByteStream
 from node.common.ports.large_files import truncated_on_error
 from node.common.ports.stored import Stored
-from node.protocol.model.ids import Digest
+from node.protocol.model.ids import Digest, NodeId
+from node.protocol.model.names import check_repo_id
+from node.protocol.model.object_format import OID_PATTERN
 from node.protocol.model.refs import RefTable
 from node.protocol.recovery.snapshot import REFS_PER_PAGE, Snapshot
+from node.records.access.records import ACCESS_REPOSITORY
 from node.service.read.reads import Consistency
-from node.service.routing import require_local
+from node.service.repositories.snapshot_reports import BatchWanted, BlobsWanted, FeedsWanted
+from node.service.repositories.snapshots import without_tags
+from node.service.routing import require_local, require_node
 
 NO_STORE = {"Cache-Control": "no-store"}
 LINES = "application/x-ndjson"
+BATCH = "POST /-/snapshots"
+BODY_BYTES_MAX = 64 * 1024
 
 
 async def _route(request: Request, name: Name) -> bool:
@@ -52,10 +61,12 @@ class SnapshotRoutes(ServiceRoutes):
     async def signers(self) -> Response:
         """Returns the members with their public keys, and the highest cluster level that this
         node's data may require."""
+        levels = self._service.status.state().levels
         return struct_answer(
             {
                 **msgspec.to_builtins(self._service.snapshots.signers),
-                "level": self._service.status.state().levels.sending,
+                "level": levels.sending,
+                "active_level": levels.active,
             }
         )
 
@@ -79,14 +90,53 @@ class SnapshotRoutes(ServiceRoutes):
         return struct_answer(await self._service.snapshots.known(since))
 
     @route("GET", "/snapshots/{owner}/{repo}", CLUSTER_ADMIN, Served.BY_ANY_NODE)
-    async def snapshot(self, name: Name, local: Local, unless: str = "") -> Response:
+    async def snapshot(
+        self, name: Name, local: Local, unless: str = "", tags: bool = True
+    ) -> Response:
         """Streams the current state, one page per line. Answers 204 if its digest is ``unless``.
-        Ignores case in ``name``."""
+        Ignores case in ``name``. ``tags=false`` is for ``gitquorum/access``."""
         snapshots = self._service.snapshots
         register = await snapshots.present(name.key, local=local)
         if register.position.digest == unless:
             return Response(status_code=204, headers=NO_STORE)
-        return _stream(_pages(await snapshots.proof(register)), LINES)
+        snapshot = await snapshots.proof(register)
+        return _stream(_pages(snapshot if tags else without_tags(snapshot)), LINES)
+
+    @route("POST", "/-/snapshots", CLUSTER_ADMIN)
+    async def batch(self, request: Request, node: str = "") -> Response:
+        """Reads several small repositories, on ``node`` or else on this one."""
+        if node and node != self._config.me:
+            if node not in self._service.snapshots.signers.keys:
+                raise problem("no-such-path")
+            require_node(ACCESS_REPOSITORY.key, NodeId(node))
+        wanted = await read_json(request, BatchWanted, self._config, BODY_BYTES_MAX)
+        try:
+            for repository in wanted.saved:
+                check_repo_id(repository)
+        except ValueError as error:
+            raise problem("invalid-request", f"The batch is not valid: {error}.") from error
+        found = await self._service.snapshots.batch(wanted.saved)
+        who = request.state.who
+        for repository in found:
+            note(self._service.access, who, BATCH, repository, request.scope, reads=True)
+        return struct_answer(found)
+
+    @route("POST", "/-/snapshots/blobs", CLUSTER_ADMIN)
+    async def blobs(self, request: Request) -> Response:
+        """Returns blobs of ``gitquorum/access`` by their IDs."""
+        wanted = await read_json(request, BlobsWanted, self._config, BODY_BYTES_MAX)
+        if not all(re.fullmatch(OID_PATTERN, oid) for oid in wanted.oids):
+            raise problem("invalid-request", "The body must name full object IDs.")
+        return struct_answer(dict(await self._service.snapshots.blobs(wanted.oids)))
+
+    @route("POST", "/-/feeds", CLUSTER_ADMIN)
+    async def feeds(self, request: Request) -> Response:
+        """Returns the next page of each node's feed of changes."""
+        wanted = await read_json(request, FeedsWanted, self._config, BODY_BYTES_MAX)
+        numbers = (number for cursor in wanted.cursors.values() for number in cursor[1:])
+        if not all(isinstance(number, int) and 0 <= number < 2**63 for number in numbers):
+            raise problem("invalid-request", "A cursor is not valid.")
+        return struct_answer(await self._service.feeds.pages(wanted))
 
     @route("GET", "/snapshots/{owner}/{repo}/changes", CLUSTER_ADMIN, Served.BY_ANY_NODE)
     async def changes(

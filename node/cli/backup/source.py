@@ -1,15 +1,22 @@
 """Reads ``/snapshots`` from one node over one connection, with a few retries if the node is busy or
-unresponsive."""
+unresponsive.
+
+A backup first fetches its small repositories in batches. The methods for single repositories then
+answer from the batch where they can, and ask the node for the rest.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, contextmanager, suppress
 from functools import cached_property, partial
 from http import HTTPStatus
+from io import BytesIO
+from itertools import batched
 from tempfile import SpooledTemporaryFile
+from urllib.parse import urlencode
 
 import msgspec
 
-from node.cli.backup.folder.backup_set import BackupSet, Creation
+from node.cli.backup.folder.backup_set import FORMAT_MAX, UNPAGED_FORMAT, BackupSet, Creation
 from node.cli.backup.folder.proof import value_in
 from node.cli.backup.read_ahead import Read, reading_ahead
 from node.cli.client.copies import all_copies, copies
@@ -22,24 +29,41 @@ from node.cli.client.rest import (
     Connection,
     NodeSilent,
     Response,
+    at_once,
     authorization,
     get,
     refuse,
 )
 from node.common.answers.nodes import Health
+from node.protocol.features import Feature
+from node.protocol.levels import LOWEST
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
 from node.protocol.model.change import Change, ChangeKind, PackRef
-from node.protocol.model.ids import Position, RepoId
+from node.protocol.model.ids import NodeId, Oid, Position, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import RESTORE_KEY_PREFIX
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused
-from node.service.repositories.snapshot_reports import Signers
+from node.records.access.records import ACCESS_REPOSITORY
+from node.service.repositories.snapshot_reports import (
+    BATCH_MAX,
+    BatchWanted,
+    BlobsWanted,
+    FeedPages,
+    FeedsWanted,
+    Signers,
+    Small,
+)
 
 SILENCE_S = 30.0
 IN_MEMORY_BYTES_MAX = 4 * 1024**2
 """A larger snapshot is received into a temporary file."""
 CREATION_DIGITS = 16
+
+
+class _Level(msgspec.Struct):
+    active_level: int = LOWEST
 
 
 class Source:
@@ -55,6 +79,12 @@ class Source:
         self.url = url
         self._headers = LOCAL if local else {}
         self._connection = Connection(url, SILENCE_S)
+        self._batch: dict[RepoId, Small] = {}
+        self._served: set[RepoId] = set()
+        self._continued: DiskMap[RepoId, Position] = DiskMap(Position)
+        """Positions that a batch has found in the histories of their repositories."""
+        self.format = UNPAGED_FORMAT
+        """The format of this cluster's backups."""
         try:
             self.signers = self._signers()
         except CommandError:
@@ -63,6 +93,10 @@ class Source:
 
     def _signers(self) -> Signers:
         body = self._get("", "backups cannot be made or restored", Response.read)
+        if Feature.INCREMENTAL_BACKUPS.allowed_at(
+            msgspec.json.decode(body, type=_Level).active_level
+        ):
+            self.format = FORMAT_MAX
         return msgspec.json.decode(body, type=Signers)
 
     def close(self) -> None:
@@ -88,6 +122,67 @@ class Source:
             since = page.sequence
             more = len(page.summaries) == SUMMARY_PAGE
 
+    @property
+    def has_feeds(self) -> bool:
+        """Whether the nodes serve feeds and batches. Those need a majority."""
+        return self.format > UNPAGED_FORMAT and not self._headers
+
+    def feeds(self, wanted: FeedsWanted) -> FeedPages:
+        return self._post("/-/feeds", wanted, FeedPages, "the changes cannot be listed")
+
+    @contextmanager
+    def batches(self, wanted: Sequence[tuple[NodeId, dict[RepoId, Position]]]) -> Iterator[None]:
+        """Asks each node for some repositories, side by side. The positions are the saved ones."""
+        for (_, saved), found in zip(wanted, at_once(self._fetch, wanted), strict=True):
+            self._batch |= found
+            self._continued.update(
+                (key, position)
+                for key, position in saved.items()
+                if key in found and found[key].continues and found[key].snapshot
+            )
+        try:
+            yield
+        finally:
+            self._batch.clear()
+            self._served.clear()
+
+    def _fetch(self, wanted: tuple[NodeId, dict[RepoId, Position]]) -> dict[RepoId, Small]:
+        """After a failure, each repository is asked for alone, with retries."""
+        node, saved = wanted
+        path = f"/-/snapshots?{urlencode({'node': node})}"
+        body = msgspec.json.encode(BatchWanted(saved))
+        with suppress(CommandError, NodeSilent), closing(Connection(self.url, SILENCE_S)) as own:
+            answer = self._once(own, path, node, Response.read, body)
+            return msgspec.json.decode(answer, type=dict[RepoId, Small])
+        return {}
+
+    def fetched(self, repository: RepoId) -> Small | None:
+        """Returns what the current batch has of the repository."""
+        return self._batch.get(repository)
+
+    def access_without_tags(self, unless: Position) -> list[bytes]:
+        """Returns the unverified snapshot of ``gitquorum/access``, without the tags of names and
+        rights. It is empty if the position is ``unless``."""
+        key = ACCESS_REPOSITORY.key
+        body = self._get(f"/{key}?tags=false&unless={unless.digest}", key, Response.read)
+        return BytesIO(body).readlines()
+
+    def blobs(self, oids: Iterable[Oid]) -> dict[Oid, bytes]:
+        """Returns verified blobs of ``gitquorum/access``."""
+        key = ACCESS_REPOSITORY.key
+        found: dict[Oid, bytes] = {}
+        for batch in batched(oids, BATCH_MAX, strict=False):
+            found |= self._post(
+                "/-/snapshots/blobs", BlobsWanted(set(batch)), dict[Oid, bytes], key
+            )
+            for oid in batch:
+                if ObjectFormat.of(oid).oid_of(b"blob", found.get(oid, b"")) != oid:
+                    raise CommandError(
+                        f"{key}: {oid} is damaged on this node; repair it with: "
+                        f"gitquorum verify --id {key}"
+                    )
+        return found
+
     def names(self) -> Mapping[RepoId, RepoId]:
         """Maps repository IDs to lower-case names, for every repository that may exist."""
         listed = all_copies(self.url, fresh=True)
@@ -109,6 +204,17 @@ class Source:
         """Returns the verified register and the snapshot's lines, or ``None`` if the repository
         does not exist. The lines are valid only until the next call. They are empty if the register
         equals the ``unless`` argument."""
+        small = self._batch.get(repository)
+        if small and repository not in self._served:
+            self._served.add(repository)  # a caller that asks again wants a newer one
+            if small.position is None:
+                return None
+            if unless and unless.position == small.position:
+                return unless, ()
+            lines = [small.snapshot.encode() + b"\n"]
+            with suppress(HistoryRefused):
+                return value_in(lines, repository, self.signers), lines
+
         query = f"?unless={unless.position.digest}" if unless else ""
         size = self._find(f"/{repository}{query}", repository, self._receive)
         if size is None:
@@ -127,6 +233,8 @@ class Source:
 
     def is_at(self, repository: RepoId, position: Position) -> bool:
         """Whether the repository exists, and has not changed since this position."""
+        if small := self._batch.get(repository):
+            return small.position == position
 
         def is_empty(answer: Response) -> bool:
             return not answer.read(1)
@@ -180,6 +288,8 @@ class Source:
         """Whether the repository's history has this position, even if the repository was deleted
         later. The node must have served a snapshot of the repository first, because only that makes
         it catch up."""
+        if self._continued.get(repository) == position:
+            return True
         line = self._find(
             f"/{repository}/changes?since={position.version - 1}&limit=1", repository, Response.read
         )
@@ -188,6 +298,9 @@ class Source:
     def creation(self, register: Register) -> Creation:
         """Reads the change that created the repository. Handovers and labels may precede it."""
         name = register.repository
+        small = self._batch.get(name)
+        if small and small.creation and small.position == register.position:
+            return creation_in(small.creation)
         versions = range(register.deleted_at_version, register.position.version)
         changes = (change for since in versions for change in self.changes(name, since, since + 1))
         change = next(change for change in changes if change.kind is ChangeKind.CREATE)
@@ -201,6 +314,10 @@ class Source:
             (pack.index_size_bytes, "idx", pack.index_sha256),
         )
         store = partial(_store, parts, folder)
+        small = self._batch.get(repository)
+        for inline in small.packs if small else ():
+            if inline.sha256 == pack.sha256 and store(BytesIO(inline.pack + inline.index)):
+                return True
         return bool(self._find(f"/{repository}/packs/{pack.name}", repository, store))
 
     def copy_file(self, repository: RepoId, file: LargeFile, folder: BackupSet) -> bool:
@@ -220,18 +337,37 @@ class Source:
             raise
 
     def _get[Got](self, path: str, what: str, read: Callable[[Response], Got]) -> Got:
+        return self._repeating(f"/snapshots{path}", what, read)
+
+    def _post[Got](self, path: str, question: object, shape: type[Got], what: str) -> Got:
+        """For reads whose question is too long for a URL."""
+        answer = self._repeating(path, what, Response.read, msgspec.json.encode(question))
+        return msgspec.json.decode(answer, type=shape)
+
+    def _repeating[Got](
+        self, path: str, what: str, read: Callable[[Response], Got], body: bytes | None = None
+    ) -> Got:
         repeats = Repeats()
         while True:
             try:
-                return self._once(path, what, read)
+                return self._once(self._connection, path, what, read, body)
             except (CommandError, NodeSilent) as error:
                 is_final = isinstance(error, CommandError) and error.code is not Exit.UNAVAILABLE
                 if is_final or not repeats.again(str(error)):
                     raise
 
-    def _once[Got](self, path: str, what: str, read: Callable[[Response], Got]) -> Got:
+    def _once[Got](
+        self,
+        connection: Connection,
+        path: str,
+        what: str,
+        read: Callable[[Response], Got],
+        body: bytes | None,
+    ) -> Got:
         headers = authorization(self.url) | self._headers
-        with self._connection.request("GET", f"/snapshots{path}", headers) as answer:
+        if body:
+            headers["Content-Type"] = "application/json"
+        with connection.request("POST" if body else "GET", path, headers, body) as answer:
             if answer.status not in (HTTPStatus.OK, HTTPStatus.NO_CONTENT):
                 raise refuse(answer.answer(), what)
             return read(answer)
@@ -246,7 +382,9 @@ def creation_in(change: Change) -> Creation:
     return Creation(change.position.digest[:CREATION_DIGITS], restored_from, request.parent)
 
 
-def _store(parts: Sequence[tuple[int, str, str]], folder: BackupSet, answer: Response) -> bool:
+def _store(
+    parts: Sequence[tuple[int, str, str]], folder: BackupSet, answer: Response | BytesIO
+) -> bool:
     """Returns whether the answer consists of files with these sizes, kinds and digests."""
     with reading_ahead(answer.read, sum(size for size, _, _ in parts)) as read:
         for size, kind, digest in parts:

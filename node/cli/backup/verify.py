@@ -9,10 +9,21 @@ accidental damage. To detect forgery, compare ``keys`` with the cluster's keys.
 import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from hashlib import sha256
 from pathlib import Path
 
+import msgspec
+
 from node.cli.backup.destination import Destination
-from node.cli.backup.folder.backup_set import KEYS, Backup, BackupSet, Damaged, Outline, Summary
+from node.cli.backup.folder.backup_set import (
+    KEYS,
+    Backup,
+    BackupSet,
+    Damaged,
+    Outline,
+    Saved,
+    Summary,
+)
 from node.cli.backup.folder.files import first_generation
 from node.cli.backup.folder.keys import keys_of
 from node.cli.backup.folder.objects import lists_in
@@ -107,7 +118,8 @@ def verify_backups(where: Path | Destination, reporter: Reporter) -> Verified:
         backups = [shown for number in numbers if (shown := check.one_backup(number))]
         check.last_backup(numbers[-1], reporter)
         pruned = set(numbers) - set(folder.numbers())
-        is_noted = not check.corrupt or folder.damage.write(check.corrupt)
+        noted = [*check.corrupt, *check.lacking(pruned)]
+        is_noted = not noted or folder.damage.write(noted)
     if pruned == set(numbers):
         raise CommandError(
             f"all backups in {where} were replaced during the verification: run it again",
@@ -138,7 +150,7 @@ class _Verification:
         self._folder = folder
         self._progress = progress
         self._needs: DiskMap[str, list[str]] = DiskMap(list[str])
-        """Caches the list of damaged files for each (repository, snapshot) pair."""
+        """Caches the list of damaged files for each entry of a repository."""
         self._unfinished: set[str] = set()
         """The snapshots of half-written repositories."""
 
@@ -169,9 +181,10 @@ class _Verification:
         unfinished = []
         for name, saved in backup.repositories.items():
             self._progress.report(f"backup {number}: {name}")
-            if (pair := f"{name} {saved.snapshot}") not in self._needs:
-                self._needs[pair] = self._damaged_of(backup, name)
-            for file in self._needs[pair]:
+            entry = _identity(saved)
+            if entry not in self._needs:
+                self._needs[entry] = self._damaged_of(backup, name)
+            for file in self._needs[entry]:
                 self._affects(file, number, backup.key_of(name))
             if saved.snapshot in self._unfinished:
                 unfinished.append(backup.key_of(name))
@@ -206,7 +219,7 @@ class _Verification:
             self._affects(self._note(error), number, "the keys")
 
         saved = backup.repositories.get(ACCESS_REPOSITORY.key)
-        if saved is None or self._needs.get(f"{ACCESS_REPOSITORY.key} {saved.snapshot}"):
+        if saved is None or self._needs.get(_identity(saved)):
             return
         if not shutil.which("git"):
             reporter.warning("git is missing, so only the checksums of the accounts were checked")
@@ -217,12 +230,25 @@ class _Verification:
         except Damaged as error:
             self._affects(self._note(error), number, ACCESS_REPOSITORY.key)
 
+    def lacking(self, pruned: set[int]) -> list[str]:
+        """Returns the missing files of the backups that are still there."""
+        return [
+            file
+            for file, damage in self.damages.items()
+            if file.startswith("files/") and file not in self._read and damage.backups - pruned
+        ]
+
     def take_replaced(self) -> list[str]:
-        """Takes the files that have a sound generation out of ``damages``, and returns them."""
+        """Takes the files that have a sound copy out of ``damages``, and returns them.
+        A run stores the contents of a bundle or a page again in other files."""
+
+        def has_copy(file: str) -> bool:
+            return first_generation(file) in self._good or file.split(".")[1] in ("bundle", "table")
+
         replaced = [
             file
             for file in sorted(self.corrupt)
-            if first_generation(file) in self._good and not self.damages[file].backups
+            if has_copy(file) and not self.damages[file].backups
         ]
         for file in replaced:
             del self.damages[file]
@@ -233,16 +259,33 @@ class _Verification:
         self.damages[file].repositories.add(what)
 
     def _damaged_of(self, backup: Backup, name: RepoId) -> list[str]:
+        saved = backup.repositories[name]
         try:
-            register = saved_value(self._folder, name, backup.repositories[name], backup.signers)
+            register = saved_value(self._folder, name, saved, backup.signers)
         except Damaged as error:
             return [self._note(error)]
         outline = Outline.of(register)
         if outline.unfinished:
-            self._unfinished.add(backup.repositories[name].snapshot)
-        needed = map(self._folder.stored.stored_name, outline.files)
-        return [self._note(Missing(file)) for file in needed if file not in self._good]
+            self._unfinished.add(saved.snapshot)
+        errors = (self._damage_of(file, saved) for file in (*saved.files, *outline.files))
+        return [self._note(error) for error in errors if error]
+
+    def _damage_of(self, file: str, saved: Saved) -> Damaged | None:
+        stored = self._folder.stored
+        if stored.stored_name(file) in self._good:
+            return None
+        if not (saved.bundled and file in saved.bundled.files):
+            return Missing(stored.stored_name(file))
+        try:
+            stored.content(file)
+        except Damaged as error:
+            return error
+        return None
 
     def _note(self, error: Damaged) -> str:
         self.damages.setdefault(error.file, DamagedFile(error.flaw))
         return error.file
+
+
+def _identity(saved: Saved) -> str:
+    return sha256(msgspec.json.encode(saved)).hexdigest()

@@ -102,7 +102,7 @@ class AntiEntropy:
 
     async def page(self, prefixes: Sequence[str], peer: str = "") -> TreePage:
         """Answers a peer's query for subtrees. Raises ``StorageError``."""
-        await self._refresh()
+        await self.refresh()
         subtrees = self._journal.tree.subtrees(prefixes, self._tree_of(peer))
         return TreePage(tuple(await self._query_tree(subtrees)))
 
@@ -123,13 +123,13 @@ class AntiEntropy:
 
     async def _refresh_behind(self) -> None:
         try:
-            await self._refresh()
+            await self.refresh()
         except NodeError as error:
             log.debug("the hash tree is updated later", error=str(error))
         finally:
             self._refresh_at = self._clock.now() + min(REFRESH_S, self._interval_s)
 
-    async def _refresh(self) -> None:
+    async def refresh(self) -> None:
         """Updates the tree with the changes since the last refresh."""
         tree = self._journal.tree
         async with self._refreshing:
@@ -156,7 +156,7 @@ class AntiEntropy:
 
     async def _compare(self, peer: NodeId, root: str) -> None:
         try:
-            await self._refresh()
+            await self.refresh()
             if self.root(peer) == root:
                 return
             found = await self._differences(peer)

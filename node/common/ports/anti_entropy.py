@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from node.protocol.messages import Summary
-from node.protocol.model.ids import NodeId
+from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.recovery.hash_tree import Difference, Subtree
 
 
@@ -40,13 +40,22 @@ class Followed(Protocol):
         ...
 
 
+class Checksum(NamedTuple):
+    """Covers the copies that have not changed after some sequence number of the journal."""
+
+    total: int
+    """The XOR of their fingerprints."""
+    later: Sequence[RepoId]
+    """The others."""
+
+
 class Tree(Protocol):
     """The hash tree over all committed positions (``hash_tree.py``).
     Every method may raise ``StorageError``."""
 
     per_peer: bool
     """Whether there is one tree per peer, covering the repositories on which both nodes vote.
-    ``peer`` selects the tree."""
+    ``peer`` selects the tree. The tree of all copies, which has no peer, always exists."""
 
     async def roots(self) -> Mapping[str, str]:
         """Returns the root of each peer's tree."""
@@ -56,6 +65,11 @@ class Tree(Protocol):
         """Adds at most ``limit`` changed repositories to the tree. Returns the root hash if the
         tree is now up to date. After a rejoin, or after damage, the tree is rebuilt from
         scratch."""
+        ...
+
+    async def checksum(self, sequence: int, limit: int) -> Checksum | None:
+        """Returns ``None`` if the tree must be rebuilt, or if at least ``limit`` repositories have
+        changed since ``sequence``, or since the tree has grown."""
         ...
 
     async def subtrees(self, prefixes: Sequence[str], peer: str = "") -> Sequence[Subtree]:

@@ -24,7 +24,7 @@ from hashlib import sha256
 from operator import xor
 from typing import NamedTuple, Protocol
 
-from node.protocol.model.ids import Position, RepoId
+from node.protocol.model.ids import ORIGIN, Position, RepoId
 
 DEPTH = 4
 DIGITS = "0123456789abcdef"
@@ -34,6 +34,8 @@ This skips the last levels of a small tree."""
 
 PREFIXES_MAX = 256
 """The maximum number of subtrees in one request."""
+
+FINGERPRINT_MASK = 2**63 - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,6 +151,16 @@ class HashTree:
         """Return the hash of a subtree (by default the root), or "" if it has no leaves."""
         return str(self._cells.sum(prefix))
 
+    def checksum(self, replaced: Mapping[RepoId, Position]) -> int:
+        """Return the XOR of all leaves' fingerprints, as if some had these other positions.
+        Raises ``ValueError`` if the root is damaged."""
+        self.subtree("")
+        total = self._cells.sum("").total & FINGERPRINT_MASK
+        for repository, position in replaced.items():
+            total ^= fingerprint(repository, self.get(repository) or ORIGIN)
+            total ^= fingerprint(repository, position)
+        return total
+
     def subtree(self, prefix: str) -> Subtree:
         """Return the subtree at ``prefix``.
         Raises ``ValueError`` if the tree is damaged and the parts do not add up."""
@@ -178,6 +190,11 @@ class HashTree:
 
     def __repr__(self) -> str:
         return f"<HashTree {len(self)} repositories {self.hash()[-8:]}>"
+
+
+def fingerprint(repository: RepoId, position: Position) -> int:
+    """Return the low bits of a leaf's hash, or 0 for version 0, which means "no copy"."""
+    return _hash(repository, position) & FINGERPRINT_MASK if position.version else 0
 
 
 def check_prefix(prefix: str) -> str:

@@ -35,7 +35,15 @@ from node.protocol.messages import (
     Uploads,
 )
 from node.protocol.model.ids import NodeId, RepoId
-from node.protocol.queries import FileQuery, Latest, Locate, LockQuery, PullQuery, UseQuery
+from node.protocol.queries import (
+    FeedQuery,
+    FileQuery,
+    Latest,
+    Locate,
+    LockQuery,
+    PullQuery,
+    UseQuery,
+)
 from node.protocol.wire import DirectReply, DirectRequest
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
@@ -46,6 +54,7 @@ from node.service.health.sick_network import SickNetwork
 from node.service.lfs.borrowed import BorrowedFiles
 from node.service.pulls.attention.open_pulls import OpenPulls
 from node.service.read.directory import Directory
+from node.service.repositories.feeds import NodeFeeds
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +71,7 @@ class PeerService:
     copies: IncomingCopies
     delegated: DelegatedWrites
     directory: Directory
+    feeds: NodeFeeds
     open_pulls: OpenPulls
     rejoins: RejoinSource
     vouchers: Vouchers
@@ -113,6 +123,8 @@ class PeerService:
                 return await self.directory.locations(message)
             case Latest():
                 return await self.directory.latest_page(message)
+            case FeedQuery():
+                return await self.feeds.report(message)
             case PullQuery():
                 return await self.open_pulls.report(message)
             case Transaction(txn):

@@ -3,14 +3,23 @@ Commands can import these types without importing the service."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Annotated
 
-from node.protocol.model.ids import NodeId, Position, RepoId
+import msgspec
+
+from node.common.ports.journal import FeedCursor
+from node.protocol.messages import InlinePack
+from node.protocol.model.change import Change
+from node.protocol.model.ids import NodeId, Oid, Position, RepoId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.queries import FeedReport
 from node.records.catalog.repositories import State
 
 LISTED = "list"
 """The value of ``SummaryPage.journal`` if the page comes from the list of repositories.
 Such a page covers all members."""
+BATCH_MAX = 100
+"""How many repositories or blobs one request may name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,3 +53,44 @@ class Copy:
 class CopyPage:
     copies: tuple[Copy, ...]
     next: str | None
+
+
+class FeedsWanted(msgspec.Struct, forbid_unknown_fields=True):
+    cursors: dict[NodeId, FeedCursor]
+    ended: set[NodeId]
+    """The nodes whose last page the client already has."""
+    failed: set[NodeId]
+    """The nodes that count as missing without being asked again."""
+
+
+@dataclass(frozen=True, slots=True)
+class FeedPages:
+    by_node: dict[NodeId, FeedReport]
+    members: tuple[NodeId, ...]
+    near: tuple[NodeId, ...]
+    """The members in this node's region that have answered, beginning with this node."""
+    is_whole: bool
+    """Whether every acknowledged change is on a node that has answered, now or before."""
+
+
+class BatchWanted(msgspec.Struct, forbid_unknown_fields=True):
+    saved: Annotated[dict[RepoId, Position], msgspec.Meta(max_length=BATCH_MAX)]
+    """The position that the client has of each repository, or version 0."""
+
+
+class Small(msgspec.Struct, omit_defaults=True):
+    """What a backup needs of one small repository, from a linearizable read."""
+
+    position: Position | None
+    """``None`` if the repository does not exist."""
+    snapshot: str = ""
+    """The only page of the snapshot. It is empty if the client has this position."""
+    continues: bool = False
+    """Whether the repository's history has the client's position."""
+    packs: tuple[InlinePack, ...] = ()
+    """Some or all of the packs that were added after that position."""
+    creation: Change | None = None
+
+
+class BlobsWanted(msgspec.Struct, forbid_unknown_fields=True):
+    oids: Annotated[set[Oid], msgspec.Meta(max_length=BATCH_MAX)]

@@ -1,33 +1,55 @@
 """Serves the data that a backup reads.
 It holds no lock or slot while it streams, so no push waits for it."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
+
+import msgspec
 
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.transfer.moves import Transfers
-from node.common.ports.errors import ReadUnavailable, RepositoryAbsent, StorageError, TransportError
+from node.common.ports.errors import (
+    HistorySkipped,
+    NodeError,
+    ReadUnavailable,
+    RepositoryAbsent,
+    StorageError,
+    TransportError,
+)
 from node.common.ports.journal import UnverifiedRow
 from node.protocol.messages import (
     SUMMARY_PAGE,
     History,
     HistoryEntry,
+    InlinePack,
     Summary,
     SummaryPage,
 )
-from node.protocol.model.change import PackRef
-from node.protocol.model.ids import ORIGIN, NodeId, RepoId
+from node.protocol.model.change import Change, ChangeKind, PackRef
+from node.protocol.model.ids import ORIGIN, NodeId, Oid, Position, RepoId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import Snapshot
+from node.protocol.repack import size_of
 from node.records.access.records import ACCESS_REPOSITORY
+from node.records.catalog.repositories import stays_on_disk
 from node.service.read.directory import just_before
 from node.service.read.reads import Consistency, Reads
-from node.service.repositories.snapshot_reports import LISTED, Copy, CopyPage, Signers
+from node.service.repositories.snapshot_reports import LISTED, Copy, CopyPage, Signers, Small
 
 QUERY_TIMEOUT_S = 2.0
 COPIES_PAGE = 1000
+READS_AT_ONCE = 16
+"""How many repositories of a batch are read at a time. Their queries to peers travel together."""
+SMALL_S = 5.0
+SMALL_ENTRIES_MAX = 200
+"""A small repository has at most this many refs, packs, large files and locks in all."""
+SMALL_BYTES_MAX = 64 * 1024
+"""The limit on its snapshot, and on the packs that are sent with it."""
 
 
 class NodeSnapshots:
@@ -130,6 +152,79 @@ class NodeSnapshots:
             Consistency.LOCAL if local else Consistency.LINEARIZABLE,
         )
 
+    async def batch(self, saved: Mapping[RepoId, Position]) -> dict[RepoId, Small]:
+        """Omits the repositories that are large, slow or not on this node, and those that fail.
+        A backup asks for each of those alone, and then gets the reason."""
+        found: dict[RepoId, Small] = {}
+        waiting = iter(saved.items())
+
+        async def work() -> None:
+            for repository, position in waiting:
+                with suppress(NodeError, TimeoutError):
+                    async with asyncio.timeout(SMALL_S):
+                        if small := await self._small(repository, position):
+                            found[repository] = small
+
+        async with asyncio.TaskGroup() as group:
+            for _ in range(READS_AT_ONCE):
+                group.create_task(work())
+        return found
+
+    async def _small(self, repository: RepoId, saved: Position) -> Small | None:
+        if not (await self._replicas.get(repository)).has_copy:
+            return None
+        try:
+            register = await self.present(repository)
+        except RepositoryAbsent:
+            return Small(None)
+        if register.position == saved:
+            return Small(saved, continues=True)
+        tables = register.refs, register.packs, register.files, register.locks
+        if sum(table.count for table in tables) > SMALL_ENTRIES_MAX:
+            return None
+
+        snapshot = await self.proof(register)
+        register = snapshot.register
+        page = snapshot.page(0)
+        encoded = msgspec.json.encode(page)
+        if page.more or len(encoded) > SMALL_BYTES_MAX:
+            return None
+        last = snapshot.entry.change
+        was_saved = await self._change(last, saved.version) if saved.version else None
+        continues = was_saved is not None and was_saved.position == saved
+        first = await self._change(last, register.deleted_at_version + 1)
+        return Small(
+            position=register.position,
+            snapshot=encoded.decode(),
+            continues=continues,
+            packs=await self._small_packs(register, saved.version if continues else 0),
+            creation=first if first and first.kind is ChangeKind.CREATE else None,
+        )
+
+    async def _change(self, last: Change, version: int) -> Change | None:
+        """Returns a change of the history that ends with ``last``, if this node has it."""
+        if version == last.position.version:
+            return last
+        with suppress(HistorySkipped):
+            for entry in await self._storage.journal.history(last.repository, version - 1, 1):
+                return entry.change
+        return None
+
+    async def _small_packs(self, register: Register, since: int) -> tuple[InlinePack, ...]:
+        chosen = []
+        left = SMALL_BYTES_MAX
+        for pack in register.needs(since).packs:
+            if size_of(pack) <= left:
+                chosen.append(pack)
+                left -= size_of(pack)
+        return await self._storage.store.reader.read_small(register.name, chosen)
+
+    async def blobs(self, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
+        """Reads blobs of ``gitquorum/access``, and omits those that it lacks."""
+        register = await self.present(ACCESS_REPOSITORY.key)
+        replica = await self._replicas.get(ACCESS_REPOSITORY.key)
+        return await replica.read_blobs(register, oids)
+
     async def catch_up(self, repository: RepoId) -> None:
         """Waits until this node has all committed changes. Raises ``ReadUnavailable``."""
         with suppress(RepositoryAbsent):  # a repository that was deleted still has a history
@@ -193,3 +288,10 @@ class NodeSnapshots:
                         await close()
         except StorageError as error:
             self._storage.damage_signs.add(register, f"{pack.name} cannot be read: {error}")
+
+
+def without_tags(snapshot: Snapshot) -> Snapshot:
+    """Leaves out the tags of names and rights, whose number grows with the cluster."""
+    resident = snapshot.register.refs.resident.items()
+    refs = RefTable({name: ref for name, ref in resident if not stays_on_disk(name)})
+    return replace(snapshot, register=replace(snapshot.register, refs=refs))

@@ -37,7 +37,7 @@ def test_unusual_names_and_refs_survive_gc_fork_mirror_import_and_restore(ssh, w
     ssh.cli("repo", "export", name.lower(), str(tmp_path / "mirror.git"))
     ssh.cli("repo", "import", str(tmp_path / "mirror.git"), "ada/_import")
     ssh.cli("backup", str(tmp_path / "backups"))
-    assert json.loads((tmp_path / "backups/backups/000001.json").read_text())["format"] == 7
+    assert json.loads((tmp_path / "backups/backups/000001.json").read_text())["format"] == 8
     ssh.cli("repo", "delete", name, "--yes")
     ssh.cli("restore", str(tmp_path / "backups"), "--only", name)
     for each in (name, "ada/_fork", "ada/_import"):

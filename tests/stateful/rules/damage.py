@@ -18,21 +18,22 @@ def damage_a_backup(s):
         raise NoEffect
     folder = backups.folder_of(s)
     # Encrypted files have other names in each run, so the choice is by kind.
-    kinds = s.rng.sample((".pack", ".idx", ".snapshot", ".lfs", ".table"), 3)
+    kinds = s.rng.sample((".pack", ".idx", ".snapshot", ".lfs", ".table", ".bundle"), 3)
     files = [file for file in backups.stored_files(s) if set(Path(file).suffixes) & set(kinds)]
     for file in files:
         _flip_last_bit(s, file)
     s.cluster.record(f"all files of these kinds are damaged: {kinds}")
 
     with patch.dict(os.environ, AWS_ACCESS_KEY_ID=APPENDER):
-        found = _damaged(s)
+        verified = _verified(s)
+        found = verified["damaged"] + verified["replaced"]
         require(len(found) == len(files), f"{len(found)} of {len(files)} damaged files are named")
         s.write_randomly(s.pick((0, 2)))
         result = s.cluster.operate("backup", folder)
         require(not result.code, f"the backup after the damage has failed: {result.err}")
         backups.follow_folder(s)
         last = max(s.backups.saved)
-        reused = [each["file"] for each in _damaged(s) if last in each["backups"]]
+        reused = [each["file"] for each in _verified(s)["damaged"] if last in each["backups"]]
         require(not reused, f"backup {last} has reused damaged files: {reused}")
 
     name = s.pick(s.model.live)
@@ -40,8 +41,8 @@ def damage_a_backup(s):
     backups.change_store(s, s.backups.store)  # the first backup may stay damaged
 
 
-def _damaged(s):
-    return s.cluster.operate("backup", "verify", backups.folder_of(s), "--json").json["damaged"]
+def _verified(s):
+    return s.cluster.operate("backup", "verify", backups.folder_of(s), "--json").json
 
 
 def _flip_last_bit(s, file):

@@ -4,10 +4,10 @@ The stored data survives a node restart."""
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
-from node.common.ports.anti_entropy import Bookmark
+from node.common.ports.anti_entropy import Bookmark, Checksum
 from node.common.ports.journal import Journal
 from node.protocol.messages import Summary
-from node.protocol.model.ids import NodeId
+from node.protocol.model.ids import ORIGIN, NodeId
 from node.protocol.recovery.hash_tree import Difference, HashTree, Subtree
 from node.storage.journal.tables.tree import leaves
 
@@ -58,13 +58,20 @@ class MemoryTree:
             self._sequence = 0
         self._sequence, page = await self._journal.changed(self._sequence, limit)
         for held in page:
-            for peer, position in (
-                leaves(held, identity.node, self._trees).items()
-                if self.per_peer
-                else [("", held.position)]
-            ):
+            found = leaves(held, identity.node, self._trees, per_peer=self.per_peer)
+            for peer, position in found.items():
                 self._trees[peer].put(held.repository, position)
         return self._trees[""].hash() if len(page) < limit else None
+
+    async def checksum(self, sequence: int, limit: int) -> Checksum | None:
+        _, newer = await self._journal.changed(self._sequence, limit)
+        _, later = await self._journal.changed(sequence, limit)
+        is_current = self._layout == (self._journal.identity.incarnation, self.per_peer)
+        if not is_current or limit in (len(newer), len(later)):
+            return None
+        replaced = {row.repository: row.position for row in newer}
+        replaced |= {row.repository: ORIGIN for row in later}
+        return Checksum(self._trees[""].checksum(replaced), [row.repository for row in later])
 
     async def subtrees(self, prefixes: Sequence[str], peer: str = "") -> Sequence[Subtree]:
         return [self._trees[peer].subtree(prefix) for prefix in prefixes]

@@ -85,6 +85,8 @@ from node.protocol.model.lfs import LargeFile, Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.queries import (
     CopyPulls,
+    FeedQuery,
+    FeedReport,
     FileQuery,
     FileReport,
     Latest,
@@ -283,6 +285,8 @@ EVERY_KIND: tuple[Message, ...] = (
     TransactionReport(TxnId("tx-1"), '{"a": 1}'),
     PushQuery(REPO, "push 7c1e", "9d4a"),
     PushReport(True, 7),
+    FeedQuery("9f3a", 12, 7),
+    FeedReport(("9f3a", 12, 12), False, ((REPO, 2**62),), (REPO,), 2**61, (REPO,)),
     LockQuery(("ada",), (REPO, "a.psd")),
     LockPage(((REPO, Lock("tx-1", "b.psd", "ada", 5)),)),
     PullQuery("ada", "ada", "bob", 7, (REPO,)),

@@ -8,7 +8,9 @@ module does not communicate with nodes.
     files/c0/c04e….pack, .idx    as git reads them
     files/9d/9d41….lfs           a large file
     files/52/52b7….table         from format 3, the snapshots or the names of a backup with many
-                                 repositories
+                                 repositories; from format 8, one page of a table (``tables.py``)
+    files/e1/e16d….bundle        from format 8, the files of many small repositories
+                                 (``bundles.py``)
     keys.json, files/….keys      with ``--with-keys``: the settings and keys that all nodes share
     partial/                     files that are being written, and the records of ``notes.py``,
                                  ``damage.py`` and ``concurrency.py``
@@ -21,7 +23,7 @@ next one reuses its files.
 
 Each backup has its own format version. An older program refuses a folder's newer backups, but can
 still restore the earlier ones. It ignores fields that it does not know, so an optional field needs
-no new format.
+no new format. A cluster below level 10 writes format 7, which the previous release restores.
 """
 
 import re
@@ -30,26 +32,29 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
+from io import BytesIO
 from pathlib import Path
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import msgspec
 
 from node.cli.backup.destination import Destination
+from node.cli.backup.folder.bundles import Bundled, BundledFiles
 from node.cli.backup.folder.concurrency import TOMBSTONE, Concurrency, Overtaken
 from node.cli.backup.folder.damage import DamageNotes
-from node.cli.backup.folder.files import Files
 from node.cli.backup.folder.files import file_of as file_of
 from node.cli.backup.folder.records import Damaged as Damaged
 from node.cli.backup.folder.records import Records, reading_errors
+from node.cli.backup.folder.tables import Edited, Page, Table, starting_with
 from node.cli.backup.stores.directory import FOLDERS, DirectoryStore
 from node.cli.backup.stores.encryption import Encrypted, Plain
 from node.cli.backup.stores.store import ENCRYPTED_MARKER, MARKER, MARKERS, Store
 from node.cli.client.disk_map import DiskMap
 from node.cli.client.errors import CommandError
 from node.common.ports.errors import BucketUnavailable
+from node.common.ports.journal import FeedCursor
 from node.protocol.model.change import PackRef
-from node.protocol.model.ids import ORIGIN, Digest, Position, RepoId
+from node.protocol.model.ids import ORIGIN, Digest, NodeId, Oid, Position, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
@@ -64,9 +69,12 @@ KEYS = "keys.json"
 SECRET_CHECK = "secret-check"
 OWN_NAMES = (*MARKERS, *FOLDERS, KEYS, SECRET_CHECK + Encrypted.suffix, gitignore.NAME)
 """All that a backup folder may contain at its top level."""
-FORMAT_MAX = 7
+FORMAT_MAX = 8
+UNPAGED_FORMAT = 7
 INLINE_MAX = 5000
-"""A backup with more repositories lists them in tables, and not in its manifest."""
+"""In that format, a backup with more repositories has tables, instead of a list in its manifest."""
+INLINE_BYTES = 16 * 1024
+"""From format 8, a table up to this size is part of the manifest."""
 READS_AT_ONCE = 8
 
 _MANIFEST = re.compile(r"backups/([0-9]{6}|[1-9][0-9]{6,})\.json")
@@ -122,6 +130,30 @@ def large_files_of(register: Register) -> list[LargeFile]:
     return [each.file for each in register.files.values()]
 
 
+class Tag(NamedTuple):
+    oid: Oid
+    peeled: Oid | None
+    entry: str
+    """The blob, if the tag belongs to the list of repositories."""
+
+
+@dataclass(frozen=True, slots=True)
+class Tags:
+    """The tags of names and rights that a snapshot's file omits (``save/tags.py``)."""
+
+    root: Page
+    sum: str
+    """What they add to the sum of the refs, in hexadecimal."""
+
+    @staticmethod
+    def of(root: Page, total: int) -> Tags:
+        return Tags(root, f"{total:x}")
+
+    @property
+    def total(self) -> int:
+        return int(self.sum, 16)
+
+
 @dataclass(frozen=True, slots=True)
 class Saved:
     """One repository in a backup."""
@@ -136,7 +168,15 @@ class Saved:
     """``None`` in the backups of 0.4.0 and earlier, and if the node lacked that part of the
     history."""
     outline: Outline | None = None
-    """It saves a request for each repository, so a plain directory does without it."""
+    """It saves reading the snapshot, so a plain directory has it only for bundled files."""
+    bundled: Bundled | None = None
+    tags: Tags | None = None
+    """Only ``gitquorum/access`` can have them."""
+
+    @property
+    def files(self) -> dict[str, int | None]:
+        """The entry's own files, with their sizes if known. ``Outline`` has the snapshot's."""
+        return {file_of(self.snapshot, "snapshot"): None}
 
 
 Reason = Literal["behind", "diverged", "missing", "unfinished", "large files", "unverified"]
@@ -174,6 +214,29 @@ class Lineage:
 
 
 @dataclass(frozen=True, slots=True)
+class FeedRecords:
+    """What the nodes' feeds have said so far (``save/feeds.py``)."""
+
+    cursors: dict[NodeId, FeedCursor] = field(default_factory=dict)
+    checksums: dict[NodeId, int] = field(default_factory=dict)
+    copies: Page = field(default_factory=Page)
+    """For each repository, the fingerprint of each node's copy."""
+
+
+@dataclass(frozen=True, slots=True)
+class Checkpoint:
+    """Lets the next run look only at what has changed. No restore needs it."""
+
+    feeds: FeedRecords
+    pending: Page
+    """The repositories that the next run must look at, even if no feed names them."""
+    rechecks_from: str
+    """The ID at which the next run goes on checking a few unchanged repositories."""
+    noted: tuple[str, ...]
+    """The notes of damage that a run has seen (``damage.py``)."""
+
+
+@dataclass(frozen=True, slots=True)
 class Backup:
     """The result of one backup run."""
 
@@ -196,6 +259,9 @@ class Backup:
     tables: tuple[str, str] | None = None
     """The SHA-256 digests of the two table files that store the ``repositories`` and ``names``
     fields, one row per line. ``None`` if both fields are stored in the backup's JSON file."""
+    roots: tuple[Page, Page] | None = field(default=None, compare=False)
+    """From format 8, the tables that store these two fields."""
+    checkpoint: Checkpoint | None = None
     cluster_id: str = ""
     lineage: Lineage | None = None
     only_copies: tuple[OnlyCopy, ...] | None = None
@@ -220,12 +286,13 @@ class Backup:
     @property
     def contents(self) -> str:
         """A human-readable summary of the backup's contents."""
-        names = (self.key_of(each) for each in self.repositories if each not in self.outposts)
-        count = sum(not is_system(name) for name in names)
-        summary = "1 repository" if count == 1 else f"{count} repositories"
-        if ACCESS_REPOSITORY.key in self.repositories:
-            summary += " and the accounts"
-        return summary
+        _, contents = self.counted or _counted(self)
+        return contents
+
+    @property
+    def is_paged(self) -> bool:
+        """Whether the tables are read on demand."""
+        return isinstance(self.repositories, Table)
 
     @property
     def unconfirmed(self) -> list[RepoId]:
@@ -300,7 +367,7 @@ class BackupSet:
         self.store: Store = DirectoryStore(path) if path else BucketStore(self.destination)
         self.encryption = Encrypted(secret) if secret else Plain()
         self.records = Records(self.store, self.encryption)
-        self.stored = Files(self.store, self.encryption, self.plain_path)
+        self.stored = BundledFiles(self.store, self.encryption, self.plain_path)
         self.others = Concurrency(self.store, self.records, self.stored)
         self.damage = DamageNotes(self.store, self.records, self.stored)
         self._next_number: int | None = None
@@ -401,6 +468,21 @@ class BackupSet:
         """Raises ``Damaged``."""
         return self.with_tables(self.manifest(backup_file(number)))
 
+    def paged(self, record: str) -> Backup:
+        """Returns a backup that reads its tables on demand, if its format allows that.
+        This and any lookup in the tables may raise ``Damaged``."""
+        manifest = self.manifest(record)
+        return self._paged(manifest) if manifest.roots else self.with_tables(manifest)
+
+    def _paged(self, manifest: Backup) -> Backup:
+        assert manifest.roots
+        repositories, names = manifest.roots
+        return replace(
+            manifest,
+            repositories=Table(self.stored, Saved, repositories),
+            names=Table(self.stored, str, names),
+        )
+
     def manifest(self, record: str) -> Backup:
         """Returns a backup without what its tables have. Raises ``Damaged``."""
         file = self.records.stored_name(record)
@@ -418,6 +500,13 @@ class BackupSet:
 
     def with_tables(self, manifest: Backup) -> Backup:
         """Raises ``Damaged``."""
+        if manifest.roots:
+            paged = self._paged(manifest)
+            return replace(
+                manifest,
+                repositories=DiskMap(Saved, paged.repositories.items()),
+                names=DiskMap(str, paged.names.items()),
+            )
         if not manifest.tables:
             return manifest
         repositories, names = manifest.tables
@@ -451,6 +540,9 @@ class BackupSet:
 
     def lines(self, file: str) -> Iterator[bytes]:
         """Verifies a file's checksum, and then yields its lines. Raises ``Damaged``."""
+        if self.stored.is_bundled(file):
+            yield from BytesIO(self.stored.content(file))
+            return
         path = self.stored.local(file)
         with reading_errors(file), path.open("rb") as opened:
             yield from opened
@@ -463,33 +555,41 @@ class BackupSet:
             self.stored.relied_on.clear()
             self.others.look()
 
-    def add(self, backup: Backup) -> int:
+    def add(self, backup: Backup, format: int | None = None, *, base: int = 0) -> int:
         """Syncs the backup's files, and then publishes the backup. Returns the backup's number.
-        Raises ``Overtaken``."""
+        ``base`` is the backup from which it has taken entries unchecked. Raises ``Overtaken``."""
         number = self._next_number or max(self.slots(), default=0) + 1
         self._next_number = None
-        backup = replace(backup, counted=_counted(backup))
-        if len(backup.repositories) > INLINE_MAX or not self.plain_path:
-            tables = self._put_table(backup.repositories), self._put_table(backup.names)
-            backup = replace(backup, repositories={}, names={}, tables=tables)
-        else:
-            backup = replace(
-                backup,
-                repositories=dict(backup.repositories.items()),
-                names=dict(backup.names.items()),
-            )
+        format = format or FORMAT_MAX
+        backup = replace(backup, counted=_counted(backup), tables=None, roots=None)
+        backup = self._with_roots(backup) if format > UNPAGED_FORMAT else self._unpaged(backup)
         self.store.sync("files")
         content = msgspec.json.encode(backup)
-        sealed = _Sealed(sha256(content).hexdigest(), msgspec.Raw(content), FORMAT_MAX)
-        self._publish(number, msgspec.json.encode(sealed))
+        sealed = _Sealed(sha256(content).hexdigest(), msgspec.Raw(content), format)
+        self._publish(number, msgspec.json.encode(sealed), base)
         self.store.sync("backups")
         return number
 
-    def _publish(self, number: int, manifest: bytes) -> None:
+    def _with_roots(self, backup: Backup) -> Backup:
+        """A listing reads every manifest, so only those in a plain directory have rows."""
+        inline_bytes = INLINE_BYTES if self.plain_path else 0
+        repositories = _edited(Saved, backup.repositories).written(self.stored, inline_bytes)
+        names = _edited(str, backup.names).written(self.stored, inline_bytes)
+        return replace(backup, repositories={}, names={}, roots=(repositories, names))
+
+    def _unpaged(self, backup: Backup) -> Backup:
+        if len(backup.repositories) > INLINE_MAX or not self.plain_path:
+            tables = self._put_table(backup.repositories), self._put_table(backup.names)
+            return replace(backup, repositories={}, names={}, tables=tables)
+        repositories = dict(backup.repositories.items())
+        return replace(backup, repositories=repositories, names=dict(backup.names.items()))
+
+    def _publish(self, number: int, manifest: bytes, base: int) -> None:
         """The manifest's request is not retried, because its first success may have been pruned."""
         if self.store.is_shared:
             self.others.claim(number, manifest)
-            if max(self.slots(), default=0) >= number:
+            slots = self.slots()
+            if max(slots, default=0) >= number or (base and slots.get(base) is None):
                 raise Overtaken
         try:
             if self.records.create(backup_file(number), manifest, retry=False):
@@ -513,7 +613,17 @@ class BackupSet:
 
 
 def _counted(backup: Backup) -> tuple[int, str]:
-    return len(backup.repositories), backup.contents
+    reserved = starting_with(backup.repositories, f"{SYSTEM}/")
+    hidden = {*backup.outposts, *(key for key in reserved if is_system(backup.key_of(key)))}
+    count = len(backup.repositories) - len(hidden)
+    contents = "1 repository" if count == 1 else f"{count} repositories"
+    if ACCESS_REPOSITORY.key in backup.repositories:
+        contents += " and the accounts"
+    return len(backup.repositories), contents
+
+
+def _edited[Value](kind: type[Value], table: Mapping[RepoId, Value]) -> Edited[RepoId, Value]:
+    return table if isinstance(table, Edited) else Edited(kind, table)
 
 
 def _sizes(wanted: PackRef | LargeFile) -> dict[str, int]:

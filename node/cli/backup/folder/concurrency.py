@@ -14,6 +14,10 @@ least one of them sees the other:
 The manifest's number is the successor of the newest one when the run began, and is created only if
 it is free. So a run that another has overtaken starts over, and a higher number is never older.
 
+A run does not list the files of the entries that it takes unchanged from the previous backup. It
+checks in step 2 that this backup is still there, because a pruner removes a backup before its
+files.
+
 A process may pause for any time, which looks the same as its death. The list of a killed pruner
 therefore stays in force, and runs store those files under other names (``files.py``). A claim stays
 as long as its backup. If a number has had two claims, a tombstone replaces the backup when that is

@@ -10,8 +10,9 @@ git needs plain local files. Unless the store has those, recently used files are
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from tempfile import SpooledTemporaryFile, TemporaryDirectory
@@ -29,12 +30,17 @@ CACHE_FILES_MAX = 1000
 BLOCK_BYTES = 256 * 1024
 
 _STORED = re.compile(
-    r"files/[0-9a-f]{2}/[0-9a-f]{64}\.(pack|idx|snapshot|lfs|table|keys)(\.age)?(~[0-9])?"
+    r"files/[0-9a-f]{2}/[0-9a-f]{64}"
+    r"\.(pack|idx|snapshot|history|lfs|bundle|table|keys)(\.age)?(~[0-9])?"
 )
 
 
 def file_of(digest: str, kind: str) -> str:
     return f"files/{digest[:2]}/{digest}.{kind}"
+
+
+def digest_in(file: str) -> str:
+    return file.rpartition("/")[2].partition(".")[0]
 
 
 def first_generation(stored: str) -> str:
@@ -79,7 +85,7 @@ class Files:
     def can_reuse(self, file: str, size_bytes: int | None = None) -> bool:
         """Like ``has``, for a new backup that will then refer to the file."""
         if not self._store.is_shared:
-            return self.has(file, size_bytes)
+            return any(self._presumed_sound(file, size_bytes))
         for name in self._presumed_sound(file, size_bytes):
             if name not in self.unusable:
                 self.relied_on[name] = True
@@ -141,14 +147,29 @@ class Files:
     def local(self, file: str) -> Path:
         """Returns a checked plain copy, which may disappear when two more files have been used.
         Raises ``Damaged``."""
+        return self._first_sound(file, partial(self._local, file))
+
+    def content(self, file: str) -> bytes:
+        """Reads and checks a small file. Raises ``Damaged``."""
+        if self._cache.has(file):
+            with temporary_writes():
+                return self._cache.path(file).read_bytes()
+        return self._first_sound(file, self._content)
+
+    def _content(self, stored: str) -> bytes:
+        content = bytearray()
+        self.check(stored, content.extend)
+        return bytes(content)
+
+    def _first_sound[Result](self, file: str, read: Callable[[str], Result]) -> Result:
         first = self.stored_name(file)
         try:
-            return self._local(file, first)
+            return read(first)
         except Damaged:
             for name in self._existing(file):
                 if name != first:
                     with suppress(Damaged):
-                        return self._local(file, name)
+                        return read(name)
             raise
 
     def _local(self, file: str, stored: str) -> Path:
@@ -212,7 +233,7 @@ class Files:
         name = self._free_name(file)
         digest = sha256()
         with ExitStack() as stack:
-            is_cached = not (self._plain or file.endswith((".lfs", ".keys")))
+            is_cached = not (self._plain or file.endswith((".lfs", ".keys", ".bundle")))
             keep: Write = stack.enter_context(self._cache.adding(file)) if is_cached else len
 
             def watched() -> Iterator[bytes]:
@@ -224,7 +245,7 @@ class Files:
             try:
                 with self._store.creating(name, size_bytes) as write:
                     self._encryption.encrypt(watched(), write)
-                    if digest.hexdigest() != Path(file).stem:
+                    if digest.hexdigest() != digest_in(file):
                         raise _OtherContent(digest.hexdigest())
             except FileExistsError:
                 if not self._store.is_shared:

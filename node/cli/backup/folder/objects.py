@@ -4,12 +4,12 @@ the saved packs."""
 import os
 import tempfile
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from node.cli.backup.folder.backup_set import Backup, BackupSet, Damaged, Saved, file_of, files_of
 from node.cli.backup.folder.files import CACHE_BYTES_MAX
-from node.cli.backup.folder.proof import pages_in, saved_value, value_of
+from node.cli.backup.folder.proof import lines_of, pages_in, saved_value, value_of
 from node.cli.client.disk_lists import lists_of
 from node.cli.client.disk_map import temporary_writes
 from node.cli.client.errors import CommandError
@@ -22,6 +22,8 @@ from node.protocol.model.register import Register
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.catalog.repositories import ENABLED_TAG, LIST_PREFIXES, Lists, cluster_tag
 from node.service.repositories.snapshot_reports import Signers
+lazy from node.storage.git.packs.packfile import EntryKind, MalformedPack
+lazy from node.storage.git.receive import small_pack
 
 BLOBS_AT_ONCE = 10_000
 
@@ -114,10 +116,9 @@ def lists_in(folder: BackupSet, saved: Saved, signers: Signers) -> Lists:
     if ENABLED_TAG not in access.refs:
         return Lists()
     with objects_of(folder, access) as objects:
-        lines = folder.lines(file_of(saved.snapshot, "snapshot"))
         tags = (
             (tag, oid)
-            for page in pages_in(lines)
+            for page in pages_in(lines_of(folder, saved))
             for tag, oid, _ in page.refs
             if tag.startswith(LIST_PREFIXES)
         )
@@ -171,9 +172,28 @@ def unlisted_pointers(
         CommandError: git cannot read the packs.
     """
     found: dict[str, Digest] = {}
-    if not packs:
+
+    def note(blobs: Iterable[tuple[str, bytes]]) -> None:
+        files = ((oid, file_named_by(blob)) for oid, blob in blobs)
+        found.update((oid, file) for oid, file in files if file and file not in register.files)
+
+    larger = []
+    for pack in packs:
+        try:
+            parsed = small_objects(folder, pack)
+        except Damaged as error:
+            raise CommandError(str(error)) from error
+        if parsed is None:
+            larger.append(pack)
+            continue
+        note(
+            (oid.hex(), content)
+            for oid, (kind, content) in parsed.items()
+            if kind is EntryKind.BLOB and len(content) in SIZES
+        )
+    if not larger:
         return found
-    with linked(folder, packs, register.object_format) as objects:
+    with linked(folder, larger, register.object_format) as objects:
         listing = map(
             str.split,
             objects.lines(
@@ -183,9 +203,18 @@ def unlisted_pointers(
         small = [oid for oid, kind, *size in listing if kind == "blob" and int(size[0]) in SIZES]
         for first in range(0, len(small), BLOBS_AT_ONCE):
             oids = small[first : first + BLOBS_AT_ONCE]
-            files = zip(oids, map(file_named_by, objects.blobs(oids)), strict=True)
-            found |= {oid: file for oid, file in files if file and file not in register.files}
+            note(zip(oids, objects.blobs(oids), strict=True))
     return found
+
+
+def small_objects(folder: BackupSet, pack: PackRef) -> dict[bytes, small_pack.Object] | None:
+    """Reads a very small pack without git, or returns ``None``. Raises ``Damaged``."""
+    if pack.size_bytes > small_pack.BYTES_MAX:
+        return None
+    content = folder.stored.content(file_of(pack.sha256, "pack"))
+    with suppress(MalformedPack):
+        return small_pack.SmallPack(content, pack.object_format).objects
+    return None
 
 
 def reached_files(

@@ -7,11 +7,22 @@ omitted from the returned register, although they are included when the digest o
 """
 
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from itertools import batched
 
 import msgspec
 from msgspec import structs
 
-from node.cli.backup.folder.backup_set import Backup, BackupSet, Damaged, Outline, Saved, file_of
+from node.cli.backup.folder.backup_set import (
+    Backup,
+    BackupSet,
+    Damaged,
+    Outline,
+    Saved,
+    Tag,
+    file_of,
+)
+from node.cli.backup.folder.tables import Table
 from node.common.crypto.keys import read_public, verify_by
 from node.protocol.messages import SnapshotPage
 from node.protocol.model.ids import NodeId, Position, RefName, RepoId
@@ -19,24 +30,30 @@ from node.protocol.model.refs import Ref, RefTable
 from node.protocol.model.register import Register
 from node.protocol.model.table import MODULUS, entry_hash
 from node.protocol.recovery.catch_up import HistoryRefused
-from node.protocol.recovery.snapshot import proved
+from node.protocol.recovery.snapshot import REFS_PER_PAGE, proved
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.catalog.repositories import ENTRY_PREFIX
 from node.service.repositories.snapshot_reports import Signers
 
+_public_key = lru_cache(256)(read_public)
 _PAGE = msgspec.json.Decoder(SnapshotPage)
 
 
 def value_in(
-    lines: Iterable[bytes], repository: RepoId, signers: Signers, *, with_list: bool = False
+    lines: Iterable[bytes],
+    repository: RepoId,
+    signers: Signers,
+    *,
+    with_list: bool = False,
+    omitted: int = 0,
 ) -> Register:
-    """Returns the snapshot's register.
+    """Returns the snapshot's register. ``omitted`` is the sum of the refs that the lines lack.
     Raises ``HistoryRefused`` unless a quorum of ``signers`` committed that exact value."""
     pages = list[SnapshotPage]()
-    list_sum = 0
+    list_sum = omitted
 
     def verify(node: NodeId, message: bytes, signature: bytes) -> bool:
-        return verify_by(map(read_public, signers.keys.get(node, ())), message, signature)
+        return verify_by(map(_public_key, signers.keys.get(node, ())), message, signature)
 
     def table(refs: dict[RefName, Ref]) -> RefTable:
         made = RefTable(refs)
@@ -80,22 +97,38 @@ def value_of(folder: BackupSet, backup: Backup, repository: RepoId) -> Register:
 
 def outline_of(folder: BackupSet, backup: Backup, repository: RepoId) -> Outline:
     """Reads the snapshot only if the backup has no outline of it. Raises ``Damaged``."""
-    outline = backup.repositories[repository].outline
-    return outline or Outline.of(value_of(folder, backup, repository))
+    saved = backup.repositories[repository]
+    folder.stored.locate(saved.bundled)
+    return saved.outline or Outline.of(value_of(folder, backup, repository))
 
 
 def base_of(folder: BackupSet, saved: Saved) -> Position | None:
     """Returns the position before the last change of a snapshot that has been verified."""
-    outline = next(pages_in(folder.lines(file_of(saved.snapshot, "snapshot")))).outline
+    outline = next(pages_in(lines_of(folder, saved))).outline
     return outline.entry.change.base if outline else None
 
 
-def saved_value(folder: BackupSet, repository: RepoId, saved: Saved, signers: Signers) -> Register:
-    """Raises ``Damaged``."""
+def lines_of(folder: BackupSet, saved: Saved, *, with_tags: bool = True) -> Iterator[bytes]:
+    """Yields a saved snapshot, and makes the files in its bundle readable. Raises ``Damaged``."""
+    folder.stored.locate(saved.bundled)
+    yield from folder.lines(file_of(saved.snapshot, "snapshot"))
+    if saved.tags and with_tags:
+        tags = Table[RefName, Tag](folder.stored, Tag, saved.tags.root).items()
+        for batch in batched(tags, REFS_PER_PAGE, strict=False):
+            refs = tuple((name, tag.oid, tag.peeled) for name, tag in batch)
+            yield msgspec.json.encode(SnapshotPage(saved.position.version, refs=refs))
+
+
+def saved_value(
+    folder: BackupSet, repository: RepoId, saved: Saved, signers: Signers, *, with_tags: bool = True
+) -> Register:
+    """Without ``with_tags``, the table of ``Saved.tags`` is not read. Raises ``Damaged``."""
+    omitted = saved.tags.total if saved.tags and not with_tags else 0
     file = file_of(saved.snapshot, "snapshot")
     name = folder.stored.stored_name(file)
     try:
-        register = value_in(folder.lines(file), repository, signers)
+        lines = lines_of(folder, saved, with_tags=with_tags)
+        register = value_in(lines, repository, signers, omitted=omitted)
     except HistoryRefused as error:
         raise Damaged(name, f"failed verification: {error}") from error
     if register.position != saved.position:

@@ -5,11 +5,14 @@ backups and other pruners (``concurrency.py``). It may be killed at any point: a
 list durably before any of its files is removed, and the next run removes the files that are left.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections import deque
+from collections.abc import Collection, Iterable, Iterator, Mapping, MutableMapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import batched
 from pathlib import Path
+
+from msgspec import Raw
 
 from node.cli.backup.destination import Destination
 from node.cli.backup.folder.backup_set import (
@@ -17,6 +20,7 @@ from node.cli.backup.folder.backup_set import (
     BackupSet,
     Damaged,
     NewerFormat,
+    Saved,
     backup_file,
     file_of,
     given_up_file,
@@ -26,10 +30,12 @@ from node.cli.backup.folder.files import first_generation
 from node.cli.backup.folder.notes import Notes
 from node.cli.backup.folder.opening import reading
 from node.cli.backup.folder.proof import outline_of
+from node.cli.backup.folder.tables import Table
 from node.cli.backup.prune.retention import Keep, Protected, protected
 from node.cli.client.disk_map import DiskMap, disk_set
 from node.cli.client.errors import CommandError, Exit
 from node.common.text.wording import SHOWN_MAX, some
+from node.protocol.model.ids import RepoId
 
 CONDEMNED_MAX = 5000
 """How many files a pruner announces at a time."""
@@ -105,6 +111,8 @@ class _Pruning:
         """The stored names of first generations."""
         self._examined: DiskMap[str, bool] = disk_set()
         """The records and snapshots whose files are in ``_needed``."""
+        self._pages: DiskMap[str, bool] = disk_set()
+        """The needed pages of tables. The files of their rows are in ``_needed``."""
         self._unneeded: Mapping[str, int] = {}
         folder.store.refresh()
         folder.damage.load()
@@ -128,6 +136,7 @@ class _Pruning:
             raise CommandError(
                 f"{error}; see: gitquorum backup verify {folder.quoted}; {advice}"
             ) from error
+        self._need_pages()
         self._check_readable(keep)
         removed = [number for number in self._numbers if number not in kept]
         self._unneeded = DiskMap(int, self._find_unneeded())
@@ -182,20 +191,39 @@ class _Pruning:
         if record in self._examined:
             return
         folder = self._folder
-        backup = folder.with_tables(folder.manifest(record))
-        for file in self._files_of(backup):
-            self._needed[folder.stored.stored_name(file)] = True
+        backup = folder.paged(record)
+        pages = self._pages
+        for table in backup.tables or ():
+            self._need(file_of(table, "table"))
+        if backup.keys_file:
+            self._need(file_of(backup.keys_file, "keys"))
+        for key, saved in _rows(backup.repositories, pages):
+            self._add_entry(backup, key, saved)
+        deque(_rows(backup.names, pages) if backup.is_paged else (), maxlen=0)
+        checkpoint = backup.checkpoint
+        for root in (checkpoint.feeds.copies, checkpoint.pending) if checkpoint else ():
+            # A run that misses one of these pages only compares everything.
+            deque(Table(folder.stored, Raw, root).walk(pages, lost=[]), maxlen=0)
         self._examined[record] = True
 
-    def _files_of(self, backup: Backup) -> Iterator[str]:
-        yield from (file_of(table, "table") for table in backup.tables or ())
-        if backup.keys_file:
-            yield file_of(backup.keys_file, "keys")
-        for key, saved in backup.repositories.items():
-            if saved.snapshot not in self._examined:
-                yield file_of(saved.snapshot, "snapshot")
-                yield from (saved.outline or outline_of(self._folder, backup, key)).files
-                self._examined[saved.snapshot] = True
+    def _need_pages(self) -> None:
+        for file in self._pages:
+            self._need(file)
+
+    def _add_entry(self, backup: Backup, key: RepoId, saved: Saved) -> None:
+        for file in saved.files:
+            self._need(file)
+        if saved.bundled:
+            self._need(saved.bundled.file)
+        if saved.tags:
+            deque(Table(self._folder.stored, Raw, saved.tags.root).walk(self._pages), maxlen=0)
+        if saved.snapshot not in self._examined:
+            for file in (saved.outline or outline_of(self._folder, backup, key)).files:
+                self._need(file)
+            self._examined[saved.snapshot] = True
+
+    def _need(self, file: str) -> None:
+        self._needed[self._folder.stored.stored_name(file)] = True
 
     def _find_unneeded(self) -> Iterator[tuple[str, int]]:
         """In a bucket, a file that is newer than all backups may belong to a run in progress.
@@ -214,7 +242,7 @@ class _Pruning:
         for batch in batched(self._unneeded, CONDEMNED_MAX, strict=False):
             self._remove_files(batch)
         Notes(folder).keep_only(folder.numbers())
-        folder.damage.remove_outdated()
+        folder.damage.remove_outdated(self._needed)
         markers = folder.given_up()
         for summary in folder.summaries() if markers else ():
             with suppress(Damaged):
@@ -257,10 +285,21 @@ class _Pruning:
 
     def _add_newcomers(self) -> None:
         """Adds the files of the runs that have claimed or added a backup since the listing. A run
-        whose claim cannot be read has lost its tables, and will start over."""
+        whose claim cannot be read has lost its tables, and will start over.
+
+        A run may take its entries from a backup that another pruner removes before it is read here.
+        So this repeats until the records have stayed the same while they were read."""
+        folder = self._folder
+        read = None
+        while (listed := (folder.others.claims(), folder.numbers())) != read:
+            self._add_records(*listed)
+            read = listed
+        self._need_pages()
+
+    def _add_records(self, claims: Mapping[str, int], numbers: Sequence[int]) -> None:
         folder = self._folder
         folder.store.refresh()
-        for claim, number in folder.others.claims().items():
+        for claim, number in claims.items():
             try:
                 if number > self._last_slot:
                     self._add_needed(claim)
@@ -269,8 +308,7 @@ class _Pruning:
             except Damaged as error:
                 if error.file in folder.store.unreadable:
                     raise
-        folder.store.refresh()
-        for number in folder.numbers():
+        for number in numbers:
             try:
                 if number > self._last_slot:
                     self._add_needed(backup_file(number))
@@ -314,12 +352,26 @@ def _last_copies(folder: BackupSet, removed: Collection[int]) -> list[str]:
     """Returns the names of the repositories that no remaining backup has, by ID or by name."""
     staying: DiskMap[str, bool] = disk_set()
     leaving: DiskMap[str, str] = DiskMap(str)
-    for number, backup in folder.newest_first() if removed else ():
-        for key in (key for key in backup.repositories if key not in backup.outposts):
-            if number in removed:
-                leaving.setdefault(key, backup.key_of(key))
-            else:
-                staying.update({key: True, backup.key_of(key): True})
+    pages: DiskMap[str, bool] = disk_set()
+    numbers = folder.numbers()[::-1] if removed else []
+    # The remaining backups come first, so that only the other pages of a removed one are read.
+    for number in sorted(numbers, key=removed.__contains__):
+        with suppress(Damaged):
+            backup = folder.paged(backup_file(number))
+            for key, _ in _rows(backup.repositories, pages):
+                if key in backup.outposts:
+                    continue
+                if number in removed:
+                    leaving.setdefault(key, backup.key_of(key))
+                else:
+                    staying.update({key: True, backup.key_of(key): True})
     return sorted(
         {name for key, name in leaving.items() if key not in staying and name not in staying}
     )
+
+
+def _rows[Value](
+    table: Mapping[RepoId, Value], pages: MutableMapping[str, bool]
+) -> Iterable[tuple[RepoId, Value]]:
+    """Skips the rows of the ``pages`` that were read before, and adds the others there."""
+    return table.walk(pages) if isinstance(table, Table) else table.items()

@@ -1,5 +1,10 @@
 """Saves a snapshot of each repository, along with the packs and large files that the folder lacks.
 
+A run starts from the entries of the previous backup, and looks only at the repositories that may
+have changed: those that the feeds name (``feeds.py``), those whose names or rights were edited, and
+those that the previous run left pending. It also checks a few others, in rotation. It compares all
+of them if the feeds cannot be trusted, if files are damaged, or if the cluster is below level 10.
+
 Each repository is captured at its own point in time. The access records are read before and after
 the repositories. If both a record and its repository changed in between, the repository is read
 again, a few times. After that, it is enough that the ID still belongs to the same repository. If it
@@ -22,17 +27,21 @@ It only warns if the file was never uploaded, because the backup is then as comp
 """
 
 import shutil
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from itertools import chain, filterfalse
+from itertools import chain, filterfalse, islice
 from pathlib import Path
 
 from node.cli.backup.destination import Destination
 from node.cli.backup.folder.backup_set import (
+    FORMAT_MAX,
+    INLINE_BYTES,
+    UNPAGED_FORMAT,
     Backup,
     BackupSet,
+    Checkpoint,
     Creation,
     Damaged,
     Outline,
@@ -45,11 +54,15 @@ from node.cli.backup.folder.keys import save_keys
 from node.cli.backup.folder.objects import PointerSearch, lists_in, reached_files
 from node.cli.backup.folder.opening import writing
 from node.cli.backup.folder.proof import saved_value
+from node.cli.backup.folder.tables import Edited, Table
 from node.cli.backup.prune.prune import Pruned, notices, remove_old
 from node.cli.backup.prune.retention import Keep, Protected
+from node.cli.backup.save.batches import Batches
+from node.cli.backup.save.feeds import Feeds
 from node.cli.backup.save.losses import Losses
 from node.cli.backup.save.outcome import BackupOutcome, Copied, LackingFile, WhyLacking
-from node.cli.backup.save.succession import succession_in
+from node.cli.backup.save.succession import Succession, succession_in
+from node.cli.backup.save.tags import AccessSnapshots, Taken, lists_in_table
 from node.cli.backup.source import Source
 from node.cli.client.disk_map import DiskMap, TemporaryFileFailed, disk_set
 from node.cli.client.errors import CommandError, Exit
@@ -59,7 +72,7 @@ from node.common.ports.errors import BucketFailed
 from node.common.text.sizes import decimal_size
 from node.protocol.model.ids import Digest, RefName, RepoId
 from node.protocol.model.register import Register
-from node.records.access.records import ACCESS_REPOSITORY, tag_of
+from node.records.access.records import ACCESS_REPOSITORY, REPOSITORY_PREFIX, name_of
 from node.records.catalog.references import reference_in
 from node.records.catalog.repositories import Lists, key_of
 from node.service.read.incomplete import unfinished_command
@@ -70,6 +83,8 @@ ROUNDS_MAX = 5
 """How often the access records are read again, in search of a moment that the refs share."""
 ATTEMPTS_MAX = 8
 """How often a run looks again because another run or a pruner has changed the bucket."""
+RECHECKED = 32
+"""How many repositories a run compares with the cluster and the folder for no particular reason."""
 FILES_SHOWN = 10
 MISSED_IN_A_ROW_MAX = 10
 """This many failures in a row indicate a problem with the node or the cluster rather than with the
@@ -80,9 +95,7 @@ repositories."""
 class _Copy:
     """A snapshot whose packs are in the folder."""
 
-    register: Register
-    lines: Iterable[bytes]
-    """The snapshot as it is stored. It is empty if the repository has not changed."""
+    snapshot: Taken
     search: PointerSearch
     lost_files: list[Digest]
 
@@ -98,35 +111,18 @@ def make_backup(
 ) -> BackupOutcome:
     """Adds a backup to the folder. It is complete only if the outcome's ``check`` passes."""
     with closing(Source(url)) as source, writing(where) as folder:
-        number, made, run = _add(source, folder, reporter, keys, scheduled=scheduled)
+        outcome = _add(source, folder, reporter, keys, scheduled=scheduled)
         folder.damage.remove_outdated()
-        only_copies = [Protected.of(each) for each in made.only_copies or ()]
         pruned = Pruned()
         prune_error = None
         try:
-            if keep and not made.unsure:
+            if keep and not outcome.backup.unsure:
                 pruned = remove_old(folder, keep)
         except (CommandError, TemporaryFileFailed, BucketFailed) as error:
             prune_error = str(error)
-        reasons = dict.fromkeys((*only_copies, *pruned.protected))
+        reasons = dict.fromkeys((*outcome.only_copies, *pruned.protected))
         told = list(notices(folder, reasons, pruned.last_copies))
-    return BackupOutcome(
-        destination=folder.destination,
-        number=number,
-        backup=made,
-        copied=run.copied,
-        pruned=pruned,
-        prune_error=prune_error,
-        notices=told,
-        only_copies=only_copies,
-        unfinished=sorted(map(made.key_of, run.unfinished)),
-        lacking_files=[
-            *_lacking(made, run.incomplete, "unavailable"),
-            *_lacking(made, run.never_uploaded, "never uploaded"),
-        ],
-        incomplete=[run.reference(each) for each in sorted(run.incomplete)],
-        unsearched=[run.reference(each) for each in sorted(run.unsearched)],
-    )
+    return replace(outcome, pruned=pruned, prune_error=prune_error, notices=told)
 
 
 def check_destination(url: str, where: Destination, reporter: Reporter) -> int:
@@ -140,40 +136,95 @@ def check_destination(url: str, where: Destination, reporter: Reporter) -> int:
 
 def _add(
     source: Source, folder: BackupSet, reporter: Reporter, keys: Welcome | None, *, scheduled: bool
-) -> tuple[int, Backup, BackupRun]:
-    """Returns the new backup with its number. A further attempt reuses what has been copied."""
+) -> BackupOutcome:
+    """A further attempt reuses what has been copied."""
     copied = Copied()
+    damage: Damaged | None = None
     for attempt in range(ATTEMPTS_MAX):
         folder.begin()
-        succession = succession_in(folder, source, reporter)
-        latest = succession.latest
-        if not attempt:
-            folder.check_writable()
-        keys_file = save_keys(folder, keys) if keys else _inherited_keys(folder, latest)
-        run = BackupRun(source, folder, latest.repositories if latest else {}, reporter, copied)
         try:
-            made = run.save_cluster()
-            only_copies = Losses(source, folder, made, run.never_uploaded, succession).find()
-            made = replace(
-                made,
-                cluster_id=source.cluster_id,
-                only_copies=only_copies,
-                lineage=succession.lineage,
-                with_keys=bool(keys or keys_file),
-                keys_file=keys_file,
-                scheduled=scheduled,
-            )
-            return folder.add(made), made, run
+            succession = _succession(folder, source, reporter, is_damaged=bool(damage))
+            if not attempt:
+                folder.check_writable()
+            run = BackupRun(source, folder, succession.latest, reporter, copied)
+            return _attempt(run, source, folder, succession, keys, scheduled=scheduled)
+        except Damaged as error:
+            damage = error
+            folder.stored.suspected.add(error.file)
+            reporter.progress(f"{error}; checking all repositories")
+            continue
         except Overtaken:
             pass
         except CommandError:
             if not (folder.store.is_shared and folder.others.has_lost_files()):
                 raise
         reporter.progress(f"{folder} has changed meanwhile; checking the repositories again")
+    if damage:
+        raise CommandError(f"{damage}; run: gitquorum backup verify {folder.quoted}")
     raise CommandError(
         f"no backup was added, because {folder} keeps changing or failing: run it again",
         Exit.UNAVAILABLE,
     )
+
+
+def _succession(
+    folder: BackupSet, source: Source, reporter: Reporter, *, is_damaged: bool
+) -> Succession:
+    """After news of damage, the previous backup is read as a whole, and nothing is taken from it
+    unchecked."""
+    if not is_damaged:
+        found = succession_in(folder, source, reporter, paged=True)
+        checkpoint = found.latest.checkpoint if found.latest else None
+        if not found.base or folder.damage.marks.issubset(checkpoint.noted if checkpoint else ()):
+            return found
+    return succession_in(folder, source, reporter)
+
+
+def _attempt(
+    run: BackupRun,
+    source: Source,
+    folder: BackupSet,
+    succession: Succession,
+    keys: Welcome | None,
+    *,
+    scheduled: bool,
+) -> BackupOutcome:
+    """Raises ``Damaged`` and ``Overtaken``."""
+    keys_file = save_keys(folder, keys) if keys else _inherited_keys(folder, succession.latest)
+    made = run.save_cluster()
+    losses = Losses(
+        source, folder, made, run.never_uploaded, succession, changed=run.changed, lists=run.lists
+    )
+    only_copies = losses.find()
+    made = replace(
+        made,
+        cluster_id=source.cluster_id,
+        only_copies=only_copies,
+        lineage=succession.lineage,
+        with_keys=bool(keys or keys_file),
+        keys_file=keys_file,
+        scheduled=scheduled,
+    )
+    # The tables cannot be read once the folder is closed, and must not fail after the publication.
+    names = {key: made.names[key] for key in made.unsure if key in made.names}
+    outcome = BackupOutcome(
+        destination=folder.destination,
+        number=0,
+        backup=replace(made, names=names, counted=(made.repository_count, made.contents)),
+        copied=run.copied,
+        pruned=Pruned(),
+        prune_error=None,
+        notices=[],
+        only_copies=[Protected.of(each) for each in only_copies],
+        unfinished=sorted(map(made.key_of, run.unfinished)),
+        lacking_files=[
+            *_lacking(made, run.incomplete, "unavailable"),
+            *_lacking(made, run.never_uploaded, "never uploaded"),
+        ],
+        incomplete=[run.reference(each) for each in sorted(run.incomplete)],
+        unsearched=[run.reference(each) for each in sorted(run.unsearched)],
+    )
+    return replace(outcome, number=folder.add(made, run.format, base=succession.base))
 
 
 def _inherited_keys(folder: BackupSet, latest: Backup | None) -> str:
@@ -196,15 +247,29 @@ def _was_erased(present: Register, *, since: Saved | None) -> bool:
     return present.deleted_at_version > (since.position.version if since else 0)
 
 
+def _subject_of(tag: RefName, lists: Lists) -> RepoId | None:
+    """Returns the repository whose entry in the list or whose record a tag stores."""
+    if key := key_of(tag):
+        return key if lists.get(key) else None
+    if not tag.startswith(REPOSITORY_PREFIX):
+        return None
+    name = name_of(tag)
+    key = lists.id_of(name)
+    return key if lists.subject(key) == name else None
+
+
 class BackupRun:
-    """One backup in progress. Only one snapshot is in memory at a time.
-    The per-repository entries are stored on disk."""
+    """One backup in progress. Only one large snapshot, or a few batches of small ones, are in
+    memory at a time. The per-repository entries are stored on disk.
+
+    If the previous backup ``is_paged``, its entries are trusted, and methods may raise ``Damaged``.
+    """
 
     def __init__(
         self,
         source: Source,
         folder: BackupSet,
-        before: Mapping[RepoId, Saved],
+        previous: Backup | None,
         reporter: Reporter,
         copied: Copied | None = None,
     ) -> None:
@@ -219,49 +284,135 @@ class BackupRun:
         One referring path is stored per file."""
         self.unsearched: set[RepoId] = set()
         """Repositories whose saved packs could not be searched for pointers."""
+        self.lists = Lists()
+        """As of the last read of the access records."""
+        self.format = FORMAT_MAX if previous and previous.roots else source.format
         self._source = source
         self._folder = folder
         self._reporter = reporter
         self._progress = Progress(reporter)
-        self._saved = DiskMap(Saved, before.items())
+        self._saved = Edited[RepoId, Saved](Saved, previous.repositories if previous else {})
+        self._names = Edited[RepoId, str](str, previous.names if previous else {})
+        self._outposts = dict(previous.outposts) if previous else {}
+        is_trusted = bool(previous and previous.is_paged)
+        self._checkpoint = previous.checkpoint if previous and is_trusted else None
+        self._trusts_tags = is_trusted
+        self._feeds = None
+        if source.has_feeds:
+            records = self._checkpoint.feeds if self._checkpoint else None
+            self._feeds = Feeds(source, folder, records, reporter)
+        self._batches = Batches(source, folder, self._feeds, self._saved)
+        self._access = AccessSnapshots(source, folder)
+        self._examined: DiskMap[RepoId, bool] = disk_set()
+        """The IDs whose entries this run may have to change."""
+        self._pending: DiskMap[RepoId, bool] = disk_set()
+        self._rechecks_from = ""
+        self._previous = previous
         self._missed: dict[RepoId, str] = {}
         self._recreated: set[RepoId] = set()
         """The IDs in the current pass whose repository was erased since its previous snapshot."""
-        self._lists = Lists()
         self._lists_version = 0
+
+    @property
+    def changed(self) -> Iterable[RepoId]:
+        """The IDs whose entries differ from those of the previous backup."""
+        return self._saved.changed
 
     def save_cluster(self) -> Backup:
         at = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        names = disk_set(self._source.repositories())
-        for lost in (key for key in self._saved if key not in names):
-            del self._saved[lost]
-        names.pop(ACCESS_REPOSITORY.key, None)
-
+        # What changes after this is in the feeds of the next run.
+        if self._feeds:
+            self._feeds.read()
+        rights_before = self._saved.get(ACCESS_REPOSITORY.key)
         version = self._save_rights()
-        self._save_all(names)
+        first_lists = self.lists
+        due = self._possibly_changed(rights_before, version)
+        self._save_all(self._all_repositories() if due is None else due)
+
+        def is_known(key: str) -> bool:
+            return key in self._examined or first_lists.get(key) is not None
+
         for rounds_left in reversed(range(ROUNDS_MAX)):
             since = version
             version = self._save_rights()
-            edited = self._edited(names, self._changed_tags(since, version))
-            due = disk_set(key for key in edited if not self._holds(key, exactly=rounds_left > 0))
-            due.update({home: True for home in map(self._lists.home_id, due) if home in names})
+            edited = self._among_known(self._edited(since, version), is_known)
+            with closing(self._batches.fetching(edited, self._is_wanted)) as keys:
+                due = disk_set(key for key in keys if not self._holds(key, exactly=rounds_left > 0))
+            due.update({home: True for home in map(self.lists.home_id, due) if is_known(home)})
             self._save_all(due)
             if not due:
                 break
         # The last pass came after the last read of the records.
         return self._result(at, unsure=tuple(sorted({*self._recreated, *self._missed})))
 
-    def _edited(self, names: DiskMap[RepoId, bool], tags: set[RefName]) -> Iterator[RepoId]:
-        """Returns the repositories whose names or rights are in these tags.
-        Those that have taken over the name of one in ``names`` are added there."""
-        listings = {key: self._lists.get(key) for key in map(key_of, tags) if key}
-        relisted = {key: listing for key, listing in listings.items() if listing}
-        successors = [key for key, listing in relisted.items() if listing.follows in names]
-        names.update(dict.fromkeys(successors, True))
-        examined = names if tags else ()
-        return (
-            key for key in examined if key in relisted or tag_of(self._lists.subject(key)) in tags
-        )
+    def _all_repositories(self) -> DiskMap[RepoId, bool]:
+        keys = disk_set(self._source.repositories())
+        for lost in disk_set(key for key in chain(self._saved, self._names) if key not in keys):
+            self._drop(lost)
+            self._examined[lost] = True
+        keys.pop(ACCESS_REPOSITORY.key, None)
+        return keys
+
+    def _possibly_changed(self, rights: Saved | None, version: int) -> DiskMap[RepoId, bool] | None:
+        """Returns ``None`` if all repositories must be compared.
+        ``rights`` is the previous backup's entry of ``gitquorum/access``."""
+        feeds = self._feeds
+        checkpoint = self._checkpoint
+        if not (feeds and feeds.is_whole and checkpoint and rights):
+            return None
+        try:
+            if not self._source.has_committed(ACCESS_REPOSITORY.key, rights.position):
+                return None
+            due = self._edited(rights.position.version, version)
+        except CommandError:
+            return None  # the node lacks that part of the history
+
+        for key in feeds.named():
+            saved = self._saved.get(key)
+            if not (saved and feeds.all_have(key, saved.position)):
+                due[key] = True
+        pending = Table[RepoId, bool](self._folder.stored, bool, checkpoint.pending)
+        others = chain(feeds.in_doubt, pending, self._rechecked(checkpoint.rechecks_from))
+        due.update((key, True) for key in others)
+        due.update({self.lists.home_id(key): True for key in filter(self.lists.outpost, due)})
+        due.pop(ACCESS_REPOSITORY.key, None)
+        return due
+
+    def _rechecked(self, first: str) -> list[RepoId]:
+        """Returns the next repositories of the rotation."""
+        table = self._previous.repositories if self._previous else None
+        assert isinstance(table, Table)
+        keys = list(islice(chain(table.keys_from(first), table), RECHECKED + 1))
+        self._rechecks_from = keys.pop()
+        return keys
+
+    def _edited(self, since: int, version: int) -> DiskMap[RepoId, bool]:
+        """Returns the repositories whose names or rights have changed between two versions of the
+        records, with their outposts."""
+        lists = self.lists
+        changes = self._source.changes(ACCESS_REPOSITORY.key, since, version)
+        requests = (request for change in changes for request in change.requests)
+        tags = disk_set(update.ref for request in requests for update in request.updates)
+        edited = disk_set(key for tag in tags if (key := _subject_of(tag, lists)))
+        listings = filter(None, map(lists.get, edited))
+        outposts = [outpost.id for listing in listings for outpost in listing.outposts]
+        outposts += (key for key, (home, _) in self._outposts.items() if home in edited)
+        edited.update(dict.fromkeys(outposts, True))
+        edited.pop(ACCESS_REPOSITORY.key, None)
+        return edited
+
+    def _among_known(
+        self, edited: Iterable[RepoId], is_known: Callable[[str], bool]
+    ) -> Iterator[RepoId]:
+        """Leaves the repositories that were created during the run to the next one, unless they
+        have taken over the name of an older one."""
+        for key in edited:
+            listing = self.lists.get(key)
+            if is_known(key) or (listing and listing.follows and is_known(listing.follows)):
+                self._examined[key] = True
+                yield key
+            else:
+                self._pending[key] = True
 
     def _holds(self, key: RepoId, *, exactly: bool) -> bool:
         """Whether the saved snapshot fits the records that were read after it: the repository has
@@ -277,38 +428,61 @@ class BackupRun:
             return False  # saving it again reports the error, if that lasts
         return found is not None and not _was_erased(found[0], since=saved)
 
-    def _changed_tags(self, since: int, version: int) -> set[RefName]:
-        """Returns the tags of names and rights that have changed between the two versions."""
-        changes = self._source.changes(ACCESS_REPOSITORY.key, since, version)
-        requests = (request for change in changes for request in change.requests)
-        return {update.ref for request in requests for update in request.updates}
-
     def _result(self, at: str, unsure: tuple[RepoId, ...]) -> Backup:
-        lists = self._lists
-        wanted = ((key, each) for key, each in self._saved.items() if self._is_wanted(key))
-        saved = DiskMap(Saved, wanted)
-        listed = (key for key in chain(saved, unsure) if lists.get(key))
-        names = DiskMap(str, ((key, lists.name_of(key)) for key in listed))
-        outposts = {
-            key: (lists.home_id(key), outpost.region)
-            for key in saved
-            if (outpost := lists.outpost(key))
-        }
+        lacking = {*unsure, *self.unfinished, *self.incomplete}
+        lacking.update(self.never_uploaded, self.unsearched)
+        self._pending.update(dict.fromkeys(lacking, True))
+        is_unsure = set(unsure).__contains__
+        for key in self._examined:
+            self._complete_entry(key, is_unsure=is_unsure(key))
+        self._batches.replace_outdated()
         return Backup(
             at=at,
             signers=self._source.signers,
-            repositories=saved,
+            repositories=self._saved,
             missed=self._missed,
             unsure=unsure,
-            names=names,
-            outposts=outposts,
+            names=self._names,
+            outposts=dict(sorted(self._outposts.items())),
+            checkpoint=self._new_checkpoint(),
         )
 
+    def _complete_entry(self, key: RepoId, *, is_unsure: bool) -> None:
+        """Applies the last read of the records."""
+        lists = self.lists
+        if not self._is_wanted(key):
+            self._drop(key)
+        saved = self._saved.get(key)
+        if (saved or is_unsure) and lists.get(key):
+            self._names[key] = lists.name_of(key)
+        else:
+            self._names.pop(key, None)
+        if saved and (outpost := lists.outpost(key)):
+            self._outposts[key] = lists.home_id(key), outpost.region
+        else:
+            self._outposts.pop(key, None)
+        if saved and self._feeds and not self._feeds.most_have(key, saved.position):
+            self._pending[key] = True
+
+    def _new_checkpoint(self) -> Checkpoint | None:
+        if not self._feeds:
+            return None
+        pending = Table[RepoId, bool](self._folder.stored, bool)
+        return Checkpoint(
+            feeds=self._feeds.written(),
+            pending=pending.written(self._pending.items(), INLINE_BYTES),
+            rechecks_from=self._rechecks_from,
+            noted=tuple(sorted(self._folder.damage.marks)),
+        )
+
+    def _drop(self, key: RepoId) -> None:
+        self._batches.still_bundled(self._saved.pop(key, None), ())
+
     def reference(self, repository: RepoId) -> str:
-        return reference_in(self._lists, repository)
+        return reference_in(self.lists, repository)
 
     def _is_wanted(self, key: RepoId) -> bool:
-        return self._lists.is_live(self._lists.home_id(key) if self._lists.outpost(key) else key)
+        return self.lists.is_live(self.lists.home_id(key) if self.lists.outpost(key) else key)
 
     def _save_rights(self) -> int:
         """Returns their version. The run reads these files, so it finds their damage by itself."""
@@ -330,61 +504,97 @@ class BackupRun:
     def _read_lists(self) -> None:
         """Raises ``Damaged``."""
         saved = self._saved.get(ACCESS_REPOSITORY.key)
-        if saved and saved.position.version != self._lists_version:
-            self._lists = lists_in(self._folder, saved, self._source.signers)
-            self._lists_version = saved.position.version
+        if not saved or saved.position.version == self._lists_version:
+            return
+        signers = self._source.signers
+        if saved.tags:
+            self.lists = lists_in_table(self._folder, saved, saved.tags, signers)
+        else:
+            self.lists = lists_in(self._folder, saved, signers)
+        self._lists_version = saved.position.version
 
     def _save_all(self, names: Collection[RepoId]) -> None:
         self._recreated.clear()
+        self._examined.update((name, True) for name in names)
         total = len(names)
         in_a_row = 0
-        outposts = filter(self._lists.outpost, names)
-        homes = filterfalse(self._lists.outpost, names)
-        for done, name in enumerate(chain(outposts, homes)):
-            self._progress.report(f"{done} of {total} repositories")
-            try:
-                self._save(name)
-            except CommandError as error:
-                # Do not count outposts, as their region may be cut off.
-                if not self._lists.outpost(name):
-                    in_a_row += 1
-                if in_a_row == MISSED_IN_A_ROW_MAX or error.code is Exit.USAGE:
-                    raise
-                self._reporter.warning(f"missed {error}")
-                self._missed[name] = str(error)
-            else:
-                in_a_row = 0
-                self._missed.pop(name, None)
+        with closing(self._outposts_first(names)) as in_order:
+            for done, name in enumerate(in_order):
+                self._progress.report(f"{done} of {total} repositories")
+                try:
+                    self._save(name)
+                except CommandError as error:
+                    # Do not count outposts, as their region may be cut off.
+                    if not self.lists.outpost(name):
+                        in_a_row += 1
+                    if in_a_row == MISSED_IN_A_ROW_MAX or error.code is Exit.USAGE:
+                        raise
+                    self._reporter.warning(f"missed {error}")
+                    self._missed[name] = str(error)
+                else:
+                    in_a_row = 0
+                    self._missed.pop(name, None)
+
+    def _outposts_first(self, names: Collection[RepoId]) -> Generator[RepoId]:
+        """An outpost never shares a batch with its home."""
+        yield from self._batches.fetching(filter(self.lists.outpost, names), self._is_wanted)
+        yield from self._batches.fetching(filterfalse(self.lists.outpost, names), self._is_wanted)
 
     def _save(self, name: RepoId) -> None:
         self.incomplete.pop(name, None)
         self.never_uploaded.pop(name, None)
         self.unsearched.discard(name)
         self.unfinished.discard(name)
+        if not self._is_wanted(name):
+            self._drop(name)
+            return
 
         before = self._saved.get(name)
-        previous = None
-        if before and self._folder.stored.can_reuse(file_of(before.snapshot, "snapshot")):
-            if self._keep_unchanged(name, before):
-                return
-            with suppress(Damaged):  # a damaged snapshot is copied again
-                previous = saved_value(self._folder, name, before, self._source.signers)
+        bundled = before.bundled if before else None
+        with self._folder.stored.saving(bundled, gathers=self._batches.gathers(name)):
+            previous = None
+            if before and self._can_reuse(before):
+                if self._keep_unchanged(name, before):
+                    return
+                previous = self._value_of(name, before)
+            copy = self._copy(name, before, previous)
+            if copy is None:
+                self._drop(name)
+            else:
+                self._record(copy, before, previous)
 
-        copy = self._copy(name, previous) if self._is_wanted(name) else None
-        if copy is None:
-            self._saved.pop(name, None)
-        else:
-            self._record(copy, before, previous)
+    def _can_reuse(self, saved: Saved) -> bool:
+        if saved.tags and not self._trusts_tags:
+            return False
+        return all(self._folder.stored.can_reuse(file, size) for file, size in saved.files.items())
 
-    def _copy(self, name: RepoId, previous: Register | None) -> _Copy | None:
+    def _value_of(self, name: RepoId, saved: Saved) -> Register | None:
+        """Returns ``None`` for a damaged snapshot, which is then copied again. A damaged bundle
+        concerns other repositories too, so the first time it raises ``Damaged``."""
+        try:
+            return saved_value(self._folder, name, saved, self._source.signers, with_tags=False)
+        except Damaged as error:
+            if ".bundle" in error.file and error.file not in self._folder.stored.suspected:
+                raise
+            return None
+
+    def _snapshot(
+        self, name: RepoId, before: Saved | None, previous: Register | None
+    ) -> Taken | None:
+        if name == ACCESS_REPOSITORY.key and self._source.format > UNPAGED_FORMAT:
+            return self._access.take(previous, before.tags if before else None)
+        found = self._source.snapshot(name, previous)
+        return Taken(*found) if found else None
+
+    def _copy(self, name: RepoId, before: Saved | None, previous: Register | None) -> _Copy | None:
         """Copies the packs and large files of a repository, unless it does not exist.
         If one is gone, retries with a newer snapshot and reuses what has been copied."""
         last_unavailable = ""
         for _ in range(SNAPSHOTS_MAX):
-            found = self._source.snapshot(name, previous)
-            if found is None:
+            snapshot = self._snapshot(name, before, previous)
+            if snapshot is None:
                 return None
-            register, lines = found
+            register = snapshot.register
             search = PointerSearch(self._folder, register)
 
             unavailable_pack = self._copy_packs(register, search)
@@ -400,7 +610,7 @@ class BackupRun:
             # A lost large file must not prevent the backup of the commits.
             lost_files = self._copy_files(register)
             if not lost_files or lost_files[0] == last_unavailable:
-                return _Copy(register, lines, search, lost_files)
+                return _Copy(snapshot, search, lost_files)
             last_unavailable = lost_files[0]
         raise CommandError(
             f"cannot back up {name}: its packs are being replaced faster than they can be copied"
@@ -408,36 +618,40 @@ class BackupRun:
 
     def _record(self, copy: _Copy, before: Saved | None, previous: Register | None) -> None:
         """Stores the snapshot, and replaces the entry ``before``, whose value is ``previous``."""
-        register = copy.register
+        register, lines, tags = copy.snapshot
         name = register.repository
         self._note_gaps(name, unfinished_command(register), copy.lost_files)
         if _was_erased(register, since=before):
             self._recreated.add(name)
 
-        if before and not copy.lines:
+        if before and not lines:
             saved = before
         else:
-            saved = Saved(register.position, self._folder.stored.put(copy.lines, "snapshot"))
+            saved = Saved(register.position, self._folder.stored.put(lines, "snapshot"), tags=tags)
+            self._trusts_tags |= bool(tags)
         searched = previous if before and before.pointers_listed else None
         pointers_listed, never_uploaded = self._search_pointers(register, searched, copy.search)
-        outline = None
-        if not self._folder.plain_path:
-            outline = replace(Outline.of(register), never_uploaded=never_uploaded)
+        outline = replace(Outline.of(register), never_uploaded=never_uploaded)
+        bundled = self._batches.still_bundled(before, [*saved.files, *outline.files])
+        has_outline = bundled or self._batches.gathers(name) or not self._folder.plain_path
         self._saved[name] = replace(
             saved,
             pointers_listed=pointers_listed,
             creation=saved.creation or self._creation(register),
-            outline=outline,
+            outline=outline if has_outline else None,
+            bundled=bundled,
         )
 
     def _keep_unchanged(self, name: RepoId, before: Saved) -> bool:
         """Keeps a repository's entry without reading from the folder, if its outline allows that.
         Returns whether it did."""
         outline = before.outline
-        if outline is None or outline.never_uploaded is None or not self._is_wanted(name):
+        if outline is None or outline.never_uploaded is None:
             return False
         stored = self._folder.stored
         is_whole = all(stored.can_reuse(file, size) for file, size in outline.files.items())
+        if before.bundled:  # another copy of the same files may have passed for it
+            is_whole &= stored.can_reuse(before.bundled.file, before.bundled.size_bytes)
         if not (is_whole and self._source.is_at(name, before.position)):
             return False
         self._note_gaps(name, outline.unfinished, [])

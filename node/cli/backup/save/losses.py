@@ -11,13 +11,22 @@ Nor is what a takeover has left behind, because an operator has chosen the backu
 newer ones are listed as *superseded*, and stay until they are given up.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, lru_cache
 from itertools import chain
 
-from node.cli.backup.folder.backup_set import Backup, BackupSet, Damaged, Lineage, OnlyCopy, Reason
+from node.cli.backup.folder.backup_set import (
+    Backup,
+    BackupSet,
+    Damaged,
+    Lineage,
+    OnlyCopy,
+    Reason,
+    Saved,
+    backup_file,
+)
 from node.cli.backup.folder.proof import value_of
 from node.cli.backup.restore.identity import CONTINUING, Relation, RepositoryMatcher
 from node.cli.backup.restore.protection import unfinished_restore
@@ -32,6 +41,7 @@ from node.cli.client.repositories import SELFCHECK_REPOSITORY
 from node.common.answers.records import ShownRecord
 from node.protocol.model.ids import Digest, RepoId
 from node.records.access.records import ACCESS_REPOSITORY, RecordRefused
+from node.records.catalog.repositories import Lists
 
 LOST = ("behind", "diverged", "missing")
 """The reasons which show that the cluster has lost acknowledged changes."""
@@ -40,7 +50,8 @@ _REASONS: Mapping[Relation, Reason] = {"behind": "behind", "diverged": "diverged
 
 class Losses:
     """``made`` is the backup that is about to be added.
-    ``not_uploaded`` has the large files that its repositories lack."""
+    ``not_uploaded`` has the large files that its repositories lack.
+    ``changed`` has the IDs of its entries that differ from ``succession.latest``."""
 
     def __init__(
         self,
@@ -49,7 +60,12 @@ class Losses:
         made: Backup,
         not_uploaded: Mapping[RepoId, Collection[Digest]],
         succession: Succession,
+        *,
+        changed: Iterable[RepoId],
+        lists: Lists,
     ) -> None:
+        self._changed = changed if succession.base else None
+        self._lists = lists
         self._source = source
         self._folder = folder
         self._made = made
@@ -58,7 +74,7 @@ class Losses:
         self._succession = succession
         self._superseded = set(succession.superseded)
         self._identity = RepositoryMatcher(source, folder)
-        self._backup = lru_cache(2)(folder.backup)
+        self._backup = lru_cache(2)(lambda number: folder.paged(backup_file(number)))
         self._homes = lru_cache(2)(self._homes_in)
         self._found: list[OnlyCopy] = []
         self._checked: DiskMap[str, bool] = disk_set()
@@ -71,7 +87,7 @@ class Losses:
         for copy in self._succession.only_copies:
             self._check(copy)
         previous = None
-        for number, backup in self._folder.newest_first():
+        for number, backup in self._earlier():
             changed = self._changed_since(number, backup, is_previous=not previous)
             for copy in chain(self._folder.only_copies(backup), changed):
                 self._check(copy)
@@ -83,6 +99,21 @@ class Losses:
         found = [copy for copy in self._found if copy.number not in self._superseded]
         found += map(OnlyCopy.of_superseded, self._superseded)
         return tuple(sorted(found, key=lambda copy: (copy.number, copy.name)))
+
+    def _earlier(self) -> Iterator[tuple[int, Backup]]:
+        base = self._succession.base
+        if base and self._succession.latest:
+            yield base, self._succession.latest
+        yield from self._folder.newest_first(base or None)
+
+    def _entries(self, backup: Backup) -> Iterable[tuple[RepoId, Saved]]:
+        """Of the new backup and the previous one, this skips the entries that are the same in both,
+        unless they have outposts."""
+        if self._changed is None or not (backup is self._made or backup is self._succession.latest):
+            return backup.repositories.items()
+        homes = (home for home, _ in backup.outposts.values())
+        keys = disk_set(chain(self._changed, homes))
+        return ((key, backup.repositories[key]) for key in keys if key in backup.repositories)
 
     def _check_restored(self, number: int) -> None:
         """Finds the repositories that the restore has not brought back."""
@@ -102,7 +133,7 @@ class Losses:
             for copy in self._found
             if copy.reason in LOST and copy.number > number
         }
-        for key, saved in backup.repositories.items():
+        for key, saved in self._entries(backup):
             now = self._made.repositories.get(key)
             is_unchanged = now and now.position == saved.position and key not in homes
             if key in backup.outposts or is_unchanged:
@@ -114,7 +145,7 @@ class Losses:
     def _restored_since(self, previous: Backup) -> Iterator[OnlyCopy]:
         """Yields the saved repositories that a restore has begun to copy since the previous
         backup."""
-        for key, saved in self._made.repositories.items():
+        for key, saved in self._entries(self._made):
             before = previous.repositories.get(key)
             if not saved.creation or (before and before.creation == saved.creation):
                 continue
@@ -173,9 +204,18 @@ class Losses:
                 return None
             rights = Rights(self._source, self._folder, backup, self._identity)
             return _REASONS.get(rights.comparison.relation(copy.number))
-        if restored := self._restored.get(copy.position.digest):
+        digest = copy.position.digest
+        # Only a suspicion is worth a search of all entries for a restored copy.
+        if copy.reason == "unverified" and digest not in self._restored_lately:
+            reason = self._lack(backup, copy)
+            if not reason or digest not in self._restored:
+                return reason
+        if restored := self._restored.get(digest):
             is_finished = any(self._is_finished(key, backup, copy.repository) for key in restored)
             return None if is_finished else "unfinished"
+        return self._lack(backup, copy)
+
+    def _lack(self, backup: Backup, copy: OnlyCopy) -> Reason | None:
         reason = self._lost(backup, copy.repository)
         if not reason and self._has_lacking_files(backup, copy):
             return "large files"
@@ -184,7 +224,8 @@ class Losses:
     def _lost(self, backup: Backup, key: RepoId) -> Reason | None:
         identity = self._identity
         served = key in self._made.repositories
-        recovered = not served and identity.state(key) == "abandoned"
+        listing = self._lists.get(key)
+        recovered = not served and listing is not None and listing.state == "abandoned"
         if (
             not recovered
             and identity.continues(backup, key, served=served)
@@ -232,9 +273,18 @@ class Losses:
     def _restored(self) -> Mapping[str, list[RepoId]]:
         """Maps the digests of saved positions to the repositories of the new backup that were
         restored from them."""
-        found: DiskMap[str, list[RepoId]] = DiskMap(list[RepoId])
-        for key, saved in self._made.repositories.items():
-            digest = saved.creation.restored_from if saved.creation else ""
-            if digest:
-                found[digest] = [*found.get(digest, ()), key]
-        return found
+        return _by_origin(self._made.repositories.items())
+
+    @cached_property
+    def _restored_lately(self) -> Mapping[str, list[RepoId]]:
+        """Like ``_restored``, for the entries that have changed."""
+        return _by_origin(self._entries(self._made))
+
+
+def _by_origin(entries: Iterable[tuple[RepoId, Saved]]) -> Mapping[str, list[RepoId]]:
+    found: DiskMap[str, list[RepoId]] = DiskMap(list[RepoId])
+    for key, saved in entries:
+        digest = saved.creation.restored_from if saved.creation else ""
+        if digest:
+            found[digest] = [*found.get(digest, ()), key]
+    return found

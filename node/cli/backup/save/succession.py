@@ -11,7 +11,7 @@ choice loses nothing, because the other cluster's backups stay (``losses.py``).
 
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 import msgspec
@@ -50,6 +50,8 @@ class Succession:
     """In the first run after a takeover, the backups that are newer than the restored one."""
     only_copies: Sequence[OnlyCopy] = ()
     """Those that the newest backup lists, even if its tables are damaged."""
+    base: int = 0
+    """The number of ``latest``, if its tables are read on demand."""
 
 
 def earlier_origins(folder: BackupSet, backup: Backup) -> tuple[Origin, ...]:
@@ -58,13 +60,16 @@ def earlier_origins(folder: BackupSet, backup: Backup) -> tuple[Origin, ...]:
     return () if record is None else msgspec.json.decode(record, type=Restoration).origins
 
 
-def succession_in(folder: BackupSet, source: Source, reporter: Reporter) -> Succession:
-    """Raises ``CommandError`` unless this cluster may add a backup."""
-    latest = _latest(folder, reporter)
+def succession_in(
+    folder: BackupSet, source: Source, reporter: Reporter, *, paged: bool = False
+) -> Succession:
+    """Raises ``CommandError`` unless this cluster may add a backup. With ``paged``, the newest
+    backup's tables are read on demand, so this and later lookups may raise ``Damaged``."""
+    number, latest = _latest(folder, reporter, paged=paged)
     if latest is None:
         return Succession()
     if not latest.repository_count or is_from(folder, latest, source):
-        return _continuation(folder, source, latest)
+        return replace(_continuation(folder, source, latest), base=number if latest.is_paged else 0)
 
     earlier = latest.lineage or Lineage()
     backups = folder.summaries()
@@ -111,23 +116,23 @@ def _unlisted(folder: BackupSet, latest: Backup, restored: int) -> list[int]:
     return [] if latest.lineage else sorted(Notes(folder).superseded() - {restored})
 
 
-def _latest(folder: BackupSet, reporter: Reporter) -> Backup | None:
+def _latest(folder: BackupSet, reporter: Reporter, *, paged: bool) -> tuple[int, Backup | None]:
     """Returns the newest readable backup. If its tables are damaged, it has no repositories, but
     still says whose folder this is."""
     for number in reversed(folder.numbers()):
         try:
-            return folder.backup(number)
+            return number, folder.paged(backup_file(number)) if paged else folder.backup(number)
         except Damaged as error:
             if number not in folder.numbers():
-                return _latest(folder, reporter)  # it was pruned
+                return _latest(folder, reporter, paged=paged)  # it was pruned
             reporter.warning(
                 f"{error}; check the folder with: gitquorum backup verify {folder.quoted}"
             )
         with suppress(Damaged):
             manifest = folder.manifest(backup_file(number))
             if manifest.cluster_id:
-                return manifest
-    return None
+                return number, manifest
+    return 0, None
 
 
 def _newer(backups: Sequence[Summary], origin: ShownOrigin) -> list[int]:

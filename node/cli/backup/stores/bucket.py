@@ -13,18 +13,19 @@ import re
 import secrets
 import threading
 from collections import deque
-from collections.abc import Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from io import BytesIO
+from itertools import chain
 from typing import Any
 
 from node.cli.backup.destination import Destination
 from node.cli.backup.folder.concurrency import Overtaken
 from node.cli.backup.stores.store import MARKERS, Entry, Write
 from node.cli.backup.stores.unreadable import FailingRead
-from node.cli.client.disk_map import DiskMap
+from node.cli.client.disk_map import DiskMap, disk_set
 from node.cli.client.progress import Progress, request_reporter
 from node.common.ports.errors import BucketFailed, BucketRefused, BucketUnavailable
 from node.storage.s3.client import Retries, S3Client
@@ -38,6 +39,8 @@ PARTS_MAX = 9000
 PARTS_AT_ONCE = 4
 RETRY_PAUSES_S = (0.2, 1.0, 3.0, 6.0, 12.0)
 OUTAGE_S = 600.0
+LOOKUPS_PER_PAGE = 50
+"""A page of a listing costs about as much as looking up so many names."""
 OTHERS_TRIED_MAX = 3
 """How many other objects are tried to see whether the bucket works, since those may be damaged."""
 
@@ -57,7 +60,7 @@ class BucketStore:
         retries = Retries(RETRY_PAUSES_S, OUTAGE_S, Progress(request_reporter()).report)
         self._client = S3Client(address, credentials, retries)
         self.unreadable: set[str] = set()
-        self._sizes: DiskMap[str, int] | None = None
+        self._sizes: _Sizes | None = None
         self._loop = _Loop()
 
     def markers(self) -> list[str]:
@@ -78,19 +81,22 @@ class BucketStore:
         return self._list(f"{folder}/")
 
     def _list(self, prefix: str) -> Iterator[Entry]:
+        return chain.from_iterable(self._pages(prefix))
+
+    def _pages(self, prefix: str) -> Iterator[list[Entry]]:
         pages = self._client.pages(self._prefix + prefix)
 
         async def following() -> Any:
             return await anext(pages, None)
 
         while (page := self._loop.run(following())) is not None:
-            for each in page:
-                yield Entry(each.key.removeprefix(self._prefix), each.size_bytes, each.modified_at)
+            yield [
+                Entry(each.key.removeprefix(self._prefix), each.size_bytes, each.modified_at)
+                for each in page
+            ]
 
     def size(self, name: str) -> int | None:
-        if self._sizes is None:
-            listed = ((each.name, each.size_bytes) for each in self.entries("files"))
-            self._sizes = DiskMap(int, listed)
+        self._sizes = self._sizes or _Sizes(self._pages)
         return self._sizes.get(name)
 
     def refresh(self) -> None:
@@ -176,7 +182,7 @@ class BucketStore:
 
     def _note(self, name: str, entry: Entry | None) -> None:
         if self._sizes is not None and entry:
-            self._sizes[name] = entry.size_bytes
+            self._sizes.known[name] = entry.size_bytes
 
     def overwrite(self, name: str, content: bytes) -> None:
         self._loop.run(self._client.call("PutObject", Key=self._prefix + name, Body=content))
@@ -191,7 +197,7 @@ class BucketStore:
             if error.status != 404:
                 raise
         if self._sizes is not None:
-            self._sizes.pop(name, None)
+            self._sizes.known.pop(name, None)
 
     def can_delete(self) -> bool:
         try:
@@ -205,6 +211,50 @@ class BucketStore:
 
     def close(self) -> None:
         self._loop.stop(self._client.close())
+
+
+class _Sizes:
+    """The sizes of the files. A run that needs few of them looks each one up, and one that needs
+    many lists them all. It need not know which it is: the listing advances with the lookups, so
+    the cost is at most about twice that of the better way."""
+
+    def __init__(self, pages: Callable[[str], Iterator[list[Entry]]]) -> None:
+        self.known: DiskMap[str, int] = DiskMap(int)
+        self._pages = pages
+        self._listing: Iterator[list[Entry]] | None = pages("files/")
+        self._listed_until = ""
+        self._looked_up: DiskMap[str, bool] = disk_set()
+        self._lookups = 0
+        self._advance()
+
+    def get(self, name: str) -> int | None:
+        first = name.partition("~")[0]  # one lookup finds all generations
+        if self._is_open(name, first) and not self._lookups % LOOKUPS_PER_PAGE:
+            self._advance()
+        if self._is_open(name, first):
+            self._add(chain.from_iterable(self._pages(first)))
+            self._looked_up[first] = True
+            self._lookups += 1
+        return self.known.get(name)
+
+    def _is_open(self, name: str, first: str) -> bool:
+        return bool(self._listing) and name > self._listed_until and first not in self._looked_up
+
+    def _advance(self) -> None:
+        assert self._listing
+        try:
+            page = next(self._listing, None)
+        except BaseException:
+            self._listing = self._pages("files/")  # a failed generator would seem to have ended
+            raise
+        if page is None:
+            self._listing = None
+        elif page:
+            self._add(page)
+            self._listed_until = max(self._listed_until, page[-1].name)
+
+    def _add(self, entries: Iterable[Entry]) -> None:
+        self.known.update((each.name, each.size_bytes) for each in entries)
 
 
 class _UploadLost(Overtaken, BucketUnavailable):

@@ -43,7 +43,7 @@ class Store(Protocol):
         """Lists ``backups``, ``files`` or ``partial`` as they are now."""
 
     def size(self, name: str) -> int | None:
-        """Returns the size of an entry of ``files``, without a request of its own.
+        """Returns the size of an entry of ``files``, usually without a request of its own.
         It may not reflect what others have done since the last ``refresh``."""
 
     def refresh(self) -> None: ...

@@ -247,9 +247,9 @@ def _save(
                 Exit.USAGE,
             )
         folder.check_writable()
-        run = BackupRun(source, folder, {}, output)
+        run = BackupRun(source, folder, None, output)
         made = run.save_cluster()
-        folder.add(made)
+        folder.add(made, run.format)
     problems = [
         f"the backup lacks {_reference(best[key])}; save it with: {_mirror(best[key])}"
         for key in made.missed

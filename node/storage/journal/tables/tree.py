@@ -13,13 +13,17 @@ import sqlite3
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
+from node.common.ports.anti_entropy import Checksum
 from node.common.ports.errors import StorageError
 from node.common.ports.journal import UnverifiedRow
-from node.protocol.model.ids import Digest, NodeId, Position, RepoId
+from node.protocol.model.ids import ORIGIN, Digest, NodeId, Position, RepoId
 from node.protocol.recovery.hash_tree import Difference, HashTree, Subtree, Sum
 from node.storage.journal import reads
 from node.storage.journal.tables.epochs import Run, Submit
 from node.storage.journal.tables.rows import row_sum
+
+_LAYOUTS = {False: "tree", True: "trees and tree"}
+"""They are part of a checksum, so a release with another layout rebuilds the tables."""
 
 
 class SqliteTree:
@@ -47,6 +51,14 @@ class SqliteTree:
             self._damaged = False
         return root
 
+    async def checksum(self, sequence: int, limit: int) -> Checksum | None:
+        if self._damaged:
+            return None
+        with self._damage_noticed():
+            return await self._run(
+                lambda db: _checksum(db, sequence, limit, per_peer=self.per_peer)
+            )
+
     async def subtrees(self, prefixes: Sequence[str], peer: str = "") -> Sequence[Subtree]:
         with self._damage_noticed():
             return await self._run(
@@ -72,42 +84,64 @@ class SqliteTree:
 
 def _grow(db: sqlite3.Connection, limit: int, *, anew: bool, per_peer: bool) -> str | None:
     me, incarnation = db.execute("SELECT node, incarnation FROM identity").fetchone()
-    layout = "trees" if per_peer else "tree"
-    *kept, kept_sum = db.execute("SELECT incarnation, sequence, sum FROM tree").fetchone() or (
-        0,
-        0,
-        0,
-    )
-    anew = anew or kept[0] != incarnation or row_sum(layout, *kept) != kept_sum
+    grown = _grown_until(db, per_peer=per_peer)
+    anew = anew or grown is None
     if anew:
         for table in ("tree", "tree_sums", "tree_leaves"):
             db.execute(f"DELETE FROM {table}")
-    reached, page = reads.changed(db, 0 if anew else kept[1], limit)
+    reached, page = reads.changed(db, 0 if anew else grown or 0, limit)
     trees = {peer: _Cells(db, peer) for peer in _peers(db)}
     for held in page:
-        for peer, position in (
-            leaves(held, me, trees).items() if per_peer else [("", held.position)]
-        ):
+        for peer, position in leaves(held, me, trees, per_peer=per_peer).items():
             HashTree(cells=trees.setdefault(peer, _Cells(db, peer))).put(held.repository, position)
     for cells in trees.values():
         cells.write_sums()
     if page:
         db.execute(
             "REPLACE INTO tree VALUES (1, ?, ?, ?)",
-            (incarnation, reached, row_sum(layout, incarnation, reached)),
+            (incarnation, reached, row_sum(_LAYOUTS[per_peer], incarnation, reached)),
         )
     return HashTree(cells=_Cells(db, "")).hash() if len(page) < limit else None
 
 
-def leaves(held: UnverifiedRow, me: NodeId, peers: Iterable[str]) -> dict[str, Position | None]:
-    """Returns the repository's leaf in each peer's hash tree.
+def _grown_until(db: sqlite3.Connection, *, per_peer: bool) -> int | None:
+    """Returns the sequence number that the tree has reached, or ``None`` if it is unusable."""
+    (current,) = db.execute("SELECT incarnation FROM identity").fetchone()
+    row = db.execute("SELECT incarnation, sequence, sum FROM tree").fetchone()
+    incarnation, sequence, kept_sum = row or (0, 0, 0)
+    is_sound = row_sum(_LAYOUTS[per_peer], incarnation, sequence) == kept_sum
+    return int(sequence) if is_sound and incarnation == current else None
+
+
+def _checksum(
+    db: sqlite3.Connection, sequence: int, limit: int, *, per_peer: bool
+) -> Checksum | None:
+    grown = _grown_until(db, per_peer=per_peer)
+    if grown is None:
+        return None if reads.sequence(db) else Checksum(0, ())
+    _, newer = reads.changed(db, grown, limit)
+    _, later = reads.changed(db, sequence, limit)
+    if limit in (len(newer), len(later)):
+        return None
+    replaced = {row.repository: row.position for row in newer}
+    replaced |= {row.repository: ORIGIN for row in later}
+    total = HashTree(cells=_Cells(db, "")).checksum(replaced)
+    return Checksum(total, [row.repository for row in later])
+
+
+def leaves(
+    held: UnverifiedRow, me: NodeId, peers: Iterable[str], *, per_peer: bool
+) -> dict[str, Position | None]:
+    """Returns the repository's leaf in the tree of all copies, and in each peer's tree.
     ``None`` means that the leaf must be removed after a handover."""
-    if held.voters is None:
-        return {}
+    own: dict[str, Position | None] = {"": held.position if held.position.version else None}
+    if held.voters is None or not per_peer:
+        return own
     shared = held.voters.others(me) if me in held.voters.nodes else ()
     return {
         **dict.fromkeys(peers if held.voters.number else ()),
         **dict.fromkeys(shared, held.position),
+        **own,
     }
 
 

@@ -93,7 +93,7 @@ async def test_requests_survive_a_rename_the_trash_and_a_restore(
         await shell.run(f"repo undelete acme/shop --as {WEB}")
         assert (await said(shell), await proof(shell)) == (texts, rows)
         await shell.run(f"backup {saved}")
-        assert json.loads((saved / "backups/000001.json").read_text())["format"] == 7
+        assert json.loads((saved / "backups/000001.json").read_text())["format"] == 8
 
     async with site(tmp_path / "new") as here, terminal(here, capsys) as shell:
         await shell.run(f"restore {saved} --trust-names")

@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from node.cli.backup.folder.backup_set import Backup, Saved, backup_file, file_of
+from node.cli.backup.folder.backup_set import UNPAGED_FORMAT, Backup, Saved, backup_file, file_of
 from node.cli.backup.folder.objects import objects_of
 from node.cli.backup.folder.opening import writing
 from node.cli.backup.folder.proof import value_in
@@ -119,10 +119,12 @@ def test_a_large_backup_uses_separate_table_files(tmp_path, monkeypatch, capsys)
             made.register.position,
             folder.stored.put([msgspec.json.encode(made.page(0))], "snapshot"),
         )
-        folder.add(Backup("now", SIGNERS, {NAME: saved}, {}, (), {NAME: "acme/Web"}))
+        folder.add(
+            Backup("now", SIGNERS, {NAME: saved}, {}, (), {NAME: "acme/Web"}), UNPAGED_FORMAT
+        )
         monkeypatch.setattr("node.cli.backup.folder.backup_set.INLINE_MAX", 0)
         for name in ("acme/old", "acme/new", "acme/new"):
-            folder.add(Backup("now", SIGNERS, {NAME: saved}, {}, (), {NAME: name}))
+            folder.add(Backup("now", SIGNERS, {NAME: saved}, {}, (), {NAME: name}), UNPAGED_FORMAT)
         assert json.loads((tmp_path / backup_file(1)).read_bytes())["backup"]["names"] == {
             NAME: "acme/Web"
         }

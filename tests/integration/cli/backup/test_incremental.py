@@ -1,0 +1,228 @@
+"""The work of a backup follows the changes, and small repositories share their requests and files.
+The rules in ``tests/stateful/rules/later_backups.py`` add several nodes and their faults."""
+
+import json
+import os
+import subprocess
+from base64 import b64encode
+from collections import Counter
+from contextlib import ExitStack, contextmanager
+from unittest.mock import patch
+
+import pytest
+
+from node.cli.backup import BackupSet, Keep, make_backup, prune_backups, verify_backups
+from node.cli.backup.folder.files import Files
+from node.cli.backup.folder.proof import value_of
+from node.cli.client.rest import Connection, at_once
+from tests.stateful.limits import small_backups
+from tests.support.backup_bucket import backup_bucket, destination
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.in_process.operated import operated
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def node(tmp_path):
+    with operated(tmp_path / "node") as node, small_backups():
+        node.do("PATCH", "/access", {"acme": {"kind": "group"}})
+        yield node
+
+
+@pytest.fixture(params=["folder", "bucket"])
+def where(request, tmp_path):
+    if request.param == "folder":
+        yield tmp_path / "backups"
+        return
+    with backup_bucket() as server:
+        server.page = 5
+        yield destination(server)
+
+
+def name_of(number):
+    return f"acme/r{number:03}"
+
+
+def commit(node, number, path="a"):
+    body = {"message": path, "content": b64encode(f"{number} {path}".encode()).decode()}
+    node.do("PUT", f"/api/v3/repos/{name_of(number)}/contents/{path}", body)
+
+
+def fill(node, numbers):
+    def add(number):
+        node.do("POST", "/repos", {"repo_id": name_of(number)})
+        commit(node, number)
+
+    at_once(add, numbers, 4)
+
+
+def back_up(node, where, **options):
+    outcome = make_backup(node.url, where, Recorder(), **options)
+    outcome.check()
+    return outcome
+
+
+@contextmanager
+def counting():
+    counts = Counter()
+
+    def counted(owner, name, what, amount=lambda *_: 1):
+        original = getattr(owner, name)
+
+        def call(*arguments, **options):
+            counts[what] += amount(*arguments)
+            return original(*arguments, **options)
+
+        return patch.object(owner, name, call)
+
+    def is_git_of_backup(process, arguments, *_):
+        return arguments[0] == "git"  # a node names git by its path
+
+    with ExitStack() as stack:
+        for each in (
+            counted(Connection, "request", "requests to the node"),
+            counted(Files, "check", "files read"),
+            counted(Files, "_put", "files written"),
+            counted(Files, "_put", "bytes written", lambda *arguments: arguments[-1]),
+            counted(Files, "_existing", "files looked up"),
+            counted(subprocess.Popen, "__init__", "processes", is_git_of_backup),
+        ):
+            stack.enter_context(each)
+        yield counts
+
+
+def contents(where, number):
+    folder = BackupSet(where)
+    try:
+        backup = folder.backup(number)
+        return {
+            backup.key_of(key): value_of(folder, backup, key).value for key in backup.repositories
+        }
+    finally:
+        folder.close()
+
+
+@pytest.mark.long
+def test_a_later_backup_costs_the_same_with_six_times_the_repositories(node, where, tmp_path):
+    costs = []
+    for numbers in range(8), range(8, 48):
+        fill(node, numbers)
+        back_up(node, where)
+        for number in numbers[:3]:
+            commit(node, number, "b")
+        node.do("PATCH", "/access", {name_of(numbers[5]): {"about": "edited"}})
+        with counting() as counts:
+            later = back_up(node, where)
+        costs.append(counts)
+
+    few, many = costs
+    assert later.copied.packs < 10
+    assert not many["processes"]
+    assert many["requests to the node"] < 20
+    # The tables have a few more levels.
+    assert all(many[what] <= 2 * few[what] for what in few), costs
+    back_up(node, tmp_path / "full")
+    assert contents(where, later.number) == contents(tmp_path / "full", 1)
+
+
+def test_small_repositories_share_requests_and_files_and_a_deleted_one_leaves_no_trace(
+    node, tmp_path
+):
+    where = tmp_path / "backups"
+    fill(node, range(20))
+    with counting() as counts:
+        back_up(node, where)
+    assert counts["requests to the node"] < 25
+    assert not counts["processes"]
+    assert len(list(where.glob("files/*/*.bundle"))) == 1
+    assert len(list(where.glob("files/*/*.snapshot"))) == 1  # that of the accounts
+
+    folder = BackupSet(where)
+    (listed,) = value_of(folder, folder.backup(1), name_of(7)).packs.values()
+    pack = folder.stored.content(f"files/{listed.pack.sha256[:2]}/{listed.pack.sha256}.pack")
+    node.do("DELETE", f"/repos/{name_of(7)}")
+    commit(node, 8, "b")
+    back_up(node, where)
+    assert any(pack in file.read_bytes() for file in where.glob("files/*/*"))
+    prune_backups(where, Keep(1))
+    assert not any(pack in file.read_bytes() for file in where.glob("files/*/*"))
+    assert not verify_backups(where, Recorder()).damages
+    assert len(contents(where, 2)) == 20
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "harm", [os.unlink, lambda file: file.write_bytes(file.read_bytes()[::-1])]
+)
+def test_the_backup_after_a_verification_repairs_the_earlier_ones_too(node, tmp_path, harm):
+    where = tmp_path / "backups"
+    fill(node, range(4))
+    back_up(node, where)
+    harm(next(where.glob("files/*/*.bundle")))
+    back_up(node, where)
+    (damage,) = verify_backups(where, Recorder()).damages.values()
+    assert damage.backups == {1, 2}
+    prune_backups(where, Keep(2))  # it must keep the note
+    back_up(node, where)
+    assert not verify_backups(where, Recorder()).damages
+
+
+@pytest.mark.long
+def test_the_rotation_finds_a_missing_file_without_a_verification(node, tmp_path):
+    where = tmp_path / "backups"
+    fill(node, range(4))
+    back_up(node, where)
+    next(where.glob("files/*/*.bundle")).unlink()
+    with patch("node.cli.backup.save.backup.RECHECKED", 2):
+        copied = [back_up(node, where).copied.packs for _ in range(3)]
+    assert copied == [2, 2, 0]
+    assert not verify_backups(where, Recorder()).damages
+
+
+@pytest.mark.long
+def test_a_run_that_meets_a_damaged_table_compares_everything(node, tmp_path):
+    where = tmp_path / "backups"
+    fill(node, range(4))
+    back_up(node, where)
+    before = contents(where, 1)
+    for page in where.glob("files/*/*.table"):
+        page.write_bytes(b"")
+    assert contents(where, back_up(node, where).number) == before
+
+
+@pytest.mark.long
+def test_a_run_starts_over_if_the_backup_that_it_continues_is_given_up(node):
+    with backup_bucket() as server:
+        where = destination(server)
+        fill(node, range(2))
+        back_up(node, where)
+        fill(node, range(2, 5))
+        back_up(node, where)
+        sync = BackupSet._publish
+        pruned = []
+
+        def publish(*arguments):
+            if not pruned:
+                pruned.append(prune_backups(where, Keep(5), give_up=[2])[0])
+            sync(*arguments)
+
+        with patch.object(BackupSet, "_publish", publish):
+            number = back_up(node, where).number
+        assert pruned[0].files
+        assert not verify_backups(where, Recorder()).damages
+        assert len(contents(where, number)) == 6
+
+
+@pytest.mark.long
+def test_below_level_10_a_backup_has_the_format_of_the_previous_release(node, tmp_path):
+    where = tmp_path / "backups"
+    fill(node, range(4))
+    with patch("node.protocol.features.Feature.allowed_at", lambda *_: False):
+        back_up(node, where)
+    manifest = json.loads((where / "backups/000001.json").read_bytes())
+    assert manifest["format"] == 7
+    assert len(manifest["backup"]["repositories"]) == 5
+    assert {file.suffix for file in where.glob("files/*/*")} == {".pack", ".idx", ".snapshot"}
+    assert back_up(node, where).copied.packs == 0
+    assert contents(where, 2) == contents(where, 1)
