@@ -24,6 +24,7 @@ from api.web import autolinks
 from api.web.browse import code_owners
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.pulls import links as pull_links
+from node.common.search import parser
 from node.records.access.rules import Right
 from node.service.workers.charsets import visible
 from node.service.workers.html.job import PageResult
@@ -90,7 +91,13 @@ async def log(req: PageRequest) -> Page | Response:
 async def find(req: PageRequest) -> Page | Response:
     rev, path = rev_and_path(req.refs, req.parts["location"])
     return await _with_bar(
-        req, "find", rev, path, query=_search_text(req), names_only=bool(req.query("names"))
+        req,
+        "find",
+        rev,
+        path,
+        query=req.query("q").strip()[: parser.LENGTH_MAX + 1],
+        names_only=bool(req.query("names")),
+        start=req.number("start", 0, 10**9),
     )
 
 

@@ -4,6 +4,7 @@ from base64 import urlsafe_b64encode
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 from node.common.answers.common import DIGEST, EXAMPLES, SHA1, Default, example
+from node.common.answers.search import SkippedFiles
 from node.protocol.model.object_format import ObjectFormat
 
 
@@ -273,4 +274,7 @@ class SearchResult(TypedDict):
 
     commit: Annotated[str, "The commit that was searched."]
     matches: list[SearchMatch]
-    complete: Annotated[bool, "False if a limit on matches, bytes or time ended the search early."]
+    complete: Annotated[
+        bool, "False if a limit on matches or time ended the search early, or a file was too large."
+    ]
+    skipped: NotRequired[SkippedFiles]

@@ -41,6 +41,7 @@ class Matcher:
         self._patterns = {
             term: _compiled(term) for term, _ in leaves if isinstance(term, Text | Path)
         }
+        self.has_paths = any(isinstance(term, Path) for term, _ in leaves)
         shown = {term for term, is_wanted in leaves if is_wanted and isinstance(term, Text)}
         self._shown = [self._patterns[term] for term in shown]
 

@@ -67,7 +67,10 @@ def codec_of(charset: str) -> str:
 
 
 def charset_of(raw: bytes) -> str:
-    """Detects the encoding, and returns the name that browsers use for it."""
+    """Detects the encoding, and returns the name that browsers use for it.
+    UTF-8 with a few stray bytes stays UTF-8, although it may happen to be valid Korean."""
+    if _ISO_2022 not in raw and _is_mostly_utf_8(raw):
+        return wide_charset(raw) or UTF_8
     # Otherwise, the code of a source file would outweigh the language of its comments.
     lines = (line for line in raw.split(b"\n") if not line.isascii() or b"\x1b" in line)
     found = chardet.detect(b"\n".join(lines), include_encodings=_DETECTED, compat_names=False)
@@ -96,7 +99,7 @@ def saved_charset(raw: bytes) -> str:
 def _is_mostly_utf_8(raw: bytes) -> bool:
     valid = raw.decode(errors="ignore")
     stray = len(raw) - len(valid.encode())
-    return not stray or 2 * stray <= sum(not each.isascii() for each in valid)
+    return not stray or 2 * stray <= len(valid) - len(valid.encode("ascii", "ignore"))
 
 
 def diff_charset(raw: bytes) -> str:

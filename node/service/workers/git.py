@@ -7,6 +7,7 @@ Git receives object ids; user input is never passed as an option or a revision. 
 ``--``, and are literal.
 """
 
+import fcntl
 import os
 import re
 import select
@@ -44,8 +45,6 @@ from node.service.workers.git_output import (
     Commit,
     Entry,
     Header,
-    Match,
-    Matches,
     commits_of,
     entries_of,
     header_of,
@@ -60,7 +59,6 @@ OUTPUT_BYTES_MAX = 8 * 1024**2
 SAMPLED_BYTES_MAX = 100 * 1000**2
 """Nothing is read of a larger file. If it is stored as a delta, git needs the memory for two whole
 versions to send the first byte, which may exceed a worker's limit."""
-GREP_BYTES_MAX = 2 * 1024**2
 READ_BYTES = 256 * 1024
 PIPE_BYTES = 64 * 1024
 """An object of up to this size is always read whole, so that the process can be used again."""
@@ -122,6 +120,27 @@ class ObjectReader:
         self.has_unread_content = True
         return header, None
 
+    def objects(self, oids: Sequence[str], bytes_max: int) -> Iterator[tuple[Header, bytes | None]]:
+        """Reads objects, while git works ahead. Ends with the first one that is larger than
+        ``bytes_max``, whose content is ``None``. Raises ``Unreadable``."""
+        if hasattr(fcntl, "F_SETPIPE_SZ"):
+            with suppress(OSError):  # the system limits the pipes of a user
+                fcntl.fcntl(self._answers, fcntl.F_SETPIPE_SZ, READ_AHEAD_BYTES_MAX)
+        step = BATCH // 2
+        self._request(*oids[:step])
+        self.has_unread_content = True
+        for at, oid in enumerate(oids):
+            if not at % step:
+                self._write(oids[at + step : at + 2 * step])
+            header = self._header()
+            if header is None:
+                raise Unreadable(f"missing object {oid}")
+            if header.size > bytes_max:
+                yield header, None
+                return
+            yield header, self._content(header.size)
+        self.has_unread_content = False
+
     def headers(self, names: Sequence[str]) -> list[Header | None]:
         """Looks up objects, if the process is ``git cat-file --batch-check``."""
         self._request(*names)
@@ -130,6 +149,9 @@ class ObjectReader:
     def _request(self, *names: str) -> None:
         if self.has_unread_content:
             raise TooMuch
+        self._write(names)
+
+    def _write(self, names: Sequence[str]) -> None:
         with suppress(BrokenPipeError):
             os.write(self._requests, "".join(f"{name}\n" for name in names).encode())
 
@@ -440,53 +462,6 @@ class Git:
         with self.reader() as reader:
             parsed = {oid: identity_fields(reader.contents(oid)[0] or b"") for oid in oids}
         return [replace(commit, **parsed.get(commit.oid, {})) for commit in commits]
-
-    def grep(
-        self,
-        query: str,
-        top: str,
-        path: str,
-        for_s: float,
-        *,
-        regex: bool = False,
-        ignore_case: bool = True,
-        enough: Callable[[Match], bool] = lambda match: False,
-        meanwhile: Callable[[], None] = lambda: None,
-    ) -> tuple[list[Match], bool]:
-        """Returns the matching lines below ``path``, and whether the search stayed within its
-        limits. It ends with the first match for which ``enough`` is true. ``for_s`` limits
-        anonymous callers, and regular expressions, which can be hostile. ``meanwhile`` is called
-        before the first match is read."""
-        if regex:
-            how = ["-E"]
-        elif "\\" in query:
-            how = ["-G"]
-            query = literal_pattern(query)
-        else:
-            how = ["-F"]
-        if ignore_case:
-            how.append("-i")
-        # In the C locale, which is faster, git knows the case of ASCII letters only.
-        needs_unicode = ignore_case and not query.isascii()
-        git = self.with_variables(LC_ALL="C.UTF-8") if needs_unicode else self
-
-        # Most of the time goes into inflating files, which two threads can share.
-        threads = 2 if self.budget.limits.signed_in and not regex else 1
-        words = ["grep", f"--threads={threads}", "-I", "-n", "-z", *how, "-e", query, top, "--"]
-        if path:
-            words.append(path)
-        found = Matches(enough)
-        with git.ahead(tuple(words), walks=not regex):
-            meanwhile()
-            with nullcontext() if regex else self.budget.walking():
-                _, complete = git.limited_output(
-                    *words,
-                    for_s=for_s if regex else self.budget.for_walk(for_s),
-                    bytes_max=GREP_BYTES_MAX,
-                    enough=found.add,
-                    may_find_nothing=True,
-                )
-        return found.matches, complete or found.suffice
 
     def blob(self, oid: str, bytes_max: int) -> bytes:
         """Returns the first ``bytes_max`` bytes of a blob."""

@@ -1,13 +1,10 @@
 """Parses what git prints: commits, the entries of trees, object headers and matching lines.
 Nothing here runs git, which ``git.py`` does."""
 
-import re
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from node.common.recorder import RECORDER
-from node.protocol.model.object_format import OID_PATTERN
 from node.service.workers.charsets import decode_field, text_of
 from node.service.workers.identities import identity_in
 
@@ -17,9 +14,6 @@ COMMIT_FIELDS = 6
 FOLDER = "040000"
 SUBMODULE = "160000"
 LINK = "120000"
-Match = tuple[bytes, bytes, bytes]
-"""The path, number and text of a line that ``git grep`` found."""
-_MATCH = re.compile(OID_PATTERN.encode() + rb":([^\0]*)\0(\d+)\0([^\n]*)\n")
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,28 +54,6 @@ class Header(NamedTuple):
     oid: str
     kind: str
     size: int
-
-
-class Matches:
-    """Parses the output of ``git grep`` as it arrives."""
-
-    def __init__(self, enough: Callable[[Match], bool]) -> None:
-        self.matches: list[Match] = []
-        self.suffice = False
-        self._enough = enough
-        self._unparsed = b""
-
-    def add(self, piece: bytes) -> bool:
-        """Returns whether the matches suffice."""
-        output = self._unparsed + piece
-        at = 0
-        while not self.suffice and (found := _MATCH.match(output, at)):
-            match = found[1], found[2], found[3]
-            self.matches.append(match)
-            self.suffice = self._enough(match)
-            at = found.end()
-        self._unparsed = output[at:]
-        return self.suffice
 
 
 def is_record(commit: bytes) -> bool:

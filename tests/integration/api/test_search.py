@@ -1,11 +1,13 @@
 """Tests text search through the REST API and the CLI, with real git."""
 
-from unittest.mock import Mock
+import re
+from html import unescape
+from unittest.mock import ANY, Mock
 from urllib.parse import urlencode
 
 import pytest
 
-from tests.support.in_process.site import site
+from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
 
 FILES = {
@@ -37,6 +39,7 @@ async def test_search_finds_lines_at_any_revision(tmp_path, capsys):
             "commit": first,
             "matches": [{"path": "a.txt", "line": 2, "text": "Needle"}],
             "complete": False,
+            "skipped": ANY,
         }
         assert await places(q="Needle") == []
         for text, line in {r"App\Entity\User": 1, r"new \Exception([$a.*^])": 2, "C:\\": 3}.items():
@@ -72,7 +75,8 @@ async def test_search_finds_lines_at_any_revision(tmp_path, capsys):
 
 async def test_search_ignores_case_beyond_ascii(tmp_path, capsys):
     lines = ["Übersicht", "Привет", "ΟΔΟΣ", r"État\Entity"]
-    files = {"words": b"caf\xe9 " + "\n".join(lines).encode(), "ΟΔΟΣΗΜΑ": "", "old": b"\xdcber"}
+    old = "Änderungen für später\nGröße der Übergänge".encode("cp1252")
+    files = {"words": b"caf\xe9 " + "\n".join(lines).encode(), "ΟΔΟΣΗΜΑ": "", "old": old}
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         await here.create("root/web", files)
 
@@ -83,8 +87,41 @@ async def test_search_ignores_case_beyond_ascii(tmp_path, capsys):
         for number, line in enumerate(lines, 1):
             assert await numbers(q=line.swapcase(), ignore_case=True) == [number]
         assert await numbers(q="übersicht") == []
-        assert await numbers(q="^[éè]tat|üb.r", regex=True, ignore_case=True) == [1, 4]
+        assert await numbers(q="^[éè]tat|üb.rs", regex=True, ignore_case=True) == [1, 4]
+        assert await numbers(q="größe", ignore_case=True) == [2]
 
         ada = await here.account("ada", admin=True)
         page = await ada.reads(f"/root/web/find/main:?{urlencode({'q': 'οδος'})}")
-        assert "ΟΔΟΣΗΜΑ Lines words 3" in page
+        assert "ΟΔΟΣΗΜΑ 1 matching file words" in page
+
+
+@pytest.mark.long
+async def test_the_page_takes_the_query_language_in_a_folder_of_any_revision(tmp_path):
+    many = {f"src/{number:03}.py": f"before\nneedle {number}\n" for number in range(300)}
+    files = {**many, "src/wide.txt": "Größe\r\n".encode("utf-16"), "top": "needle\n" * 9}
+    async with site(tmp_path) as here:
+        ada = await here.account("ada")
+        first = await here.create("ada/web", {**files, "src/bin": b"\0"})
+        await here.commit("ada/web", {"src/007.py": None})
+
+        async def reads(place, query, status=200):
+            return await ada.reads(f"/ada/web/find/{place}?{urlencode({'q': query})}", status)
+
+        page = await reads(f"{first}:src", r"/e 7$/ OR GRÖßE")
+        assert "2 matching files src/007.py 1before 2needle 7 src/wide.txt 1Größe" in page
+        assert "Not searched: 1 binary file." in page
+        assert "No code matches" in await reads("main:", "/e 7$/")
+        assert "No code matches" in await reads("main:src", "needle NOT language:python")
+        assert "All matching lines" in await reads("main:", "needle path:top")
+        assert (await reads("main:top", "needle")).count("needle") == 9
+        assert "OR needs a term" in await reads("main:", "a OR", 422)
+
+        seen = []
+        address = "/ada/web/find/main:src?q=needle+path:2"
+        while address:
+            answer = await ada.get(address)
+            seen += re.findall(r"src/\d+\.py", words(answer))
+            following = re.search(r'rel="next" href="([^"]+)"', answer.body.decode())
+            address = following and unescape(following[1])
+            await here.commit("ada/web", {f"src/0-{len(seen)}": "It shifts the later files."})
+        assert seen == [path for path in many if "2" in path]

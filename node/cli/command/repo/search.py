@@ -10,6 +10,7 @@ from node.cli.client.rest import get
 from node.cli.command.options import NodeUrl, RepoName
 from node.cli.command.output import Output
 from node.common.answers.repositories import SearchResult
+from node.common.search.notices import skipped_sentence
 from node.common.text.printable import printable
 
 SEARCH_S = 600.0
@@ -54,6 +55,9 @@ def search(
         for each in found["matches"]
     ]
     output.result(found, "\n".join(lines) or None)
+    skipped = found.get("skipped")
+    if skipped and (sentence := skipped_sentence(skipped, is_partial=not found["complete"])):
+        output.progress(sentence)
     if not found["complete"]:
         output.warning(
             "there may be more matches: raise --limit, narrow the search with --path, "

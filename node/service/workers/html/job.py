@@ -52,6 +52,8 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
     page: int = 1
     query: str = ""
     names_only: bool = False
+    start: int = 0
+    """The number of the file at which a search resumes."""
     text: str = ""
     """The notes of a release."""
     autolinks: Autolinks = ()

@@ -1,138 +1,98 @@
-"""Searches file names, and then file contents."""
+"""The page that searches one revision: first the names of its files, and then their contents."""
 
-import re
-from itertools import groupby
-from operator import itemgetter
+from contextlib import closing
+from dataclasses import replace
+from urllib.parse import urlencode
 
-from markupsafe import Markup, escape
-
-from node.service.workers.charsets import charset_of, decode, text_of, visible
-from node.service.workers.git import WORD_LENGTH_MAX, Git
-from node.service.workers.git_output import Match
-from node.service.workers.html.formatting import render
+from node.common.answers.search import FoundFile
+from node.common.search.matcher import Matcher
+from node.common.search.parser import parse
+from node.common.search.query import InvalidQuery
+from node.service.workers.charsets import visible
+from node.service.workers.git import Git
+from node.service.workers.html.formatting import links_of, render
 from node.service.workers.html.job import PageJob, PageResult
-from node.service.workers.html.markup.formats import is_rendered
-from node.service.workers.links import fits
+from node.service.workers.html.search_results import DETAIL, FILES_MAX, ResultsView
+from node.service.workers.revision_search import FILE_BYTES_MAX, RevisionSearch
 
 NAMES_MAX = 50
-NAMES_BYTES_MAX = 64 * 1024**2
-"""The limit on all paths together, which suffices for about a million files."""
-LINES_MAX = 200
-FILE_LINES_MAX = 10
-GREP_S = 0.8
-AROUND = 120
-"""How many characters of a long line are shown before and after the match."""
-
-Hits = tuple[str, list[tuple[int, Markup]], int]
-"""A file's path, its first matches as (line number, HTML) pairs, and the number of remaining
-matches."""
+NAMES_ABOVE_LINES_MAX = 8
+FILE_LINES_MAX = 1000
+"""How many matching lines are shown if only one file is searched."""
 
 
 def show(git: Git, job: PageJob) -> PageResult:
     git.advise("grep", "-i", "-F", "-e", job.query, job.rev)
     commit, entry = git.locate(job)
-    where = ("--", entry.path) if entry.path else ()
     top = commit or git.commit_id(job.oid, job.rev)
-    title = visible(f"Find {job.query}".strip())
-    names = list[str]()
+    search = RevisionSearch(git, top, entry.path, job.repository)
+    reads_contents = bool(job.query) and not job.names_only
+    is_first_page = not job.start and not (entry.is_file and reads_contents)
+    names = _names(search, job.query) if is_first_page else []
 
-    def rendered(**values: object) -> bytes:
-        shown = names[:NAMES_MAX]
-        return render(
-            "find.html", job, is_rendered=is_rendered, names=shown, count=len(names), **values
+    def page(view: ResultsView | None, status: int = 200) -> PageResult:
+        shown = names[: NAMES_ABOVE_LINES_MAX if reads_contents else NAMES_MAX]
+        html = render(
+            "find.html",
+            job,
+            names=shown,
+            count=len(names),
+            view=view,
+            reads_contents=reads_contents,
         )
+        title = visible(f"Search for {job.query}" if job.query else "Search")
+        return PageResult(title, html, status, commit=commit, is_file=entry.is_file)
 
-    def preview() -> PageResult:
-        html = rendered(oids={}, files=[], complete=True, searching=True)
-        return PageResult(title, html, commit=commit)
+    if not reads_contents:
+        return page(None)
+    view = ResultsView(job.query, job.root, FILE_BYTES_MAX, is_later_page=job.start > 0)
+    try:
+        matcher = Matcher(parse(job.query))
+    except InvalidQuery as error:
+        return page(replace(view, error=str(error)), 422)
 
-    def search_names() -> None:
-        words = ("ls-tree", "-r", "-z", "--name-only", top, *where)
-        listing = git.output(*words, bytes_max=NAMES_BYTES_MAX)
-        names.extend(_names(text_of(listing).split("\0")[:-1], job.query))
+    git.budget.preview = lambda: page(None)
+    detail = replace(DETAIL, lines_max=FILE_LINES_MAX) if entry.is_file else DETAIL
+    files = list[FoundFile]()
+    has_more = False
+    with closing(search.files(matcher, detail, job.start)) as found:
+        for file in found:
+            has_more = len(files) == FILES_MAX
+            if has_more:
+                break
+            files.append(file)
 
-    git.budget.preview = preview
-    matches = list[Match]()
-    complete = True
-    if job.query and not job.names_only:
-        matches, complete = git.grep(
-            job.query, top, entry.path, GREP_S, enough=_Room().lacks, meanwhile=search_names
+    following = ""
+    if has_more or search.is_out_of_time:
+        # The position is valid only in this commit, and the branch may move.
+        query = urlencode({"q": job.query, "start": search.position})
+        following = f"{links_of(job).at(top).to('find', job.path)}?{query}"
+    result = page(
+        replace(
+            view,
+            files=files,
+            skipped=search.skipped,
+            has_partial_counts=bool(following or job.start),
+            following=following,
+            is_one_file=entry.is_file,
         )
-    else:
-        search_names()
-    files, all_shown = _lines(matches, job.query)
-    odd = [
-        path
-        for path in (*names[:NAMES_MAX], *(hit[0] for hit in files))
-        if not fits(path) and len(path) <= WORD_LENGTH_MAX
-    ]
-    oids = (
-        {each.path: each.oid for each in git.entries(top, "--", *odd[:NAMES_MAX]) if each.is_file}
-        if odd
-        else {}
     )
-    html = rendered(oids=oids, files=files, complete=complete and all_shown, searching=False)
-    return PageResult(title, html, commit=commit, hurried=not complete)
+    result.hurried = search.is_out_of_time
+    return result
 
 
-class _Room:
-    """Counts the lines that the page will show, so that git can stop when the page is full."""
-
-    def __init__(self) -> None:
-        self._lines = 0
-        self._path = b""
-        self._file_lines = 0
-
-    def lacks(self, match: Match) -> bool:
-        """Whether the match is in the first file that does not fit."""
-        path, _, _ = match
-        if path != self._path:
-            if self._lines >= LINES_MAX:
-                return True
-            self._path = path
-            self._file_lines = 0
-        self._file_lines += 1
-        if self._file_lines <= FILE_LINES_MAX:
-            self._lines += 1
-        return False
-
-
-def _names(paths: list[str], query: str) -> list[str]:
-    """Returns the paths that contain every query word.
+def _names(search: RevisionSearch, query: str) -> list[tuple[str, str]]:
+    """Returns the paths that contain every word of the query, each with its object's ID.
     File names with the last word come first; ties sort by path length."""
     words = query.casefold().split()
     if not words:
-        return paths
-    for word in words:
-        paths = [path for path in paths if word in path.casefold()]
-    last = words[-1]
-    return sorted(
-        paths, key=lambda path: (last not in path.casefold().rpartition("/")[2], len(path))
-    )
+        return list(search.entries())
 
+    def matches(path: str) -> bool:
+        return all(map(path.casefold().__contains__, words))
 
-def _lines(matches: list[Match], query: str) -> tuple[list[Hits], bool]:
-    """Groups the matches by file. Also returns whether all files are included."""
-    files = list[Hits]()
-    shown = 0
-    for path, group in groupby(matches, itemgetter(0)):
-        if shown >= LINES_MAX:
-            return files, False
-        hits = list(group)
-        charset = charset_of(b"\n".join(text for _, _, text in hits))
-        lines = [
-            (int(number), _marked(decode(text, charset), query))
-            for _, number, text in hits[:FILE_LINES_MAX]
-        ]
-        files.append((text_of(path), lines, len(hits) - len(lines)))
-        shown += len(lines)
-    return files, True
+    def rank(entry: tuple[str, str]) -> tuple[bool, int]:
+        path, _ = entry
+        return words[-1] not in path.casefold().rpartition("/")[2], len(path)
 
-
-def _marked(line: str, query: str) -> Markup:
-    found = re.search(re.escape(query), line, re.IGNORECASE)
-    start, end = found.span() if found else (0, 0)
-    before = line[max(0, start - AROUND) : start]
-    after = line[end : end + AROUND].removesuffix("\r")
-    before, marked, after = (escape(visible(part)) for part in (before, line[start:end], after))
-    return Markup(f"{before}<mark>{marked}</mark>{after}")
+    return sorted((entry for entry in search.entries() if matches(entry[0])), key=rank)

@@ -1,61 +1,48 @@
-"""Searches file contents for the REST API."""
+"""Searches one revision for the REST API."""
 
-from itertools import count
+from contextlib import closing
 
 import msgspec
 
-from node.service.workers.charsets import decode_field
-from node.service.workers.git import Absent, Git, Unreadable
+from node.common.answers.repositories import SearchMatch, SearchResult
+from node.common.search.matcher import Detail, Matcher
+from node.common.search.patterns import from_posix
+from node.common.search.query import InvalidQuery, Text
+from node.service.workers.git import Absent, Git
 from node.service.workers.jobs import PARTIAL_CACHE_S
 from node.service.workers.objects.calls import CallResult, Search
-from node.service.workers.objects.lookup import valid
-
-CHECK_S = 0.8
-GREP_S = 3.0
-TEXT_LENGTH_MAX = 500
+from node.service.workers.revision_search import RevisionSearch
 
 
 def run(git: Git, job: Search) -> CallResult:
+    pattern = from_posix(job.query) if job.regex else job.query
     try:
         commit = git.commit_id(job.oid, job.rev)
         path = git.locate(job)[1].path
+        matcher = Matcher(Text(pattern, job.regex, job.ignore_case))
     except Absent as absent:
         return CallResult(problem="no-such-path", detail=str(absent), cache_s=0)
-    if job.regex:
-        try:
-            git.grep(
-                job.query,
-                git.object_format.empty_tree,
-                "",
-                CHECK_S,
-                regex=True,
-                ignore_case=job.ignore_case,
+    except InvalidQuery as error:
+        return CallResult(problem="invalid-request", detail=str(error))
+
+    search = RevisionSearch(git, commit, path)
+    detail = Detail(job.matches_max + 1, follows_match=False)
+    matches = list[SearchMatch]()
+    with closing(search.files(matcher, detail)) as files:
+        for file in files:
+            matches += (
+                SearchMatch(path=file["path"], line=line["number"], text=line["text"])
+                for line in file["lines"]
             )
-        except Unreadable as error:
-            # This error means that the pattern is invalid, not that the repository is corrupt.
-            reason = str(error).rpartition(": ")[2]
-            return CallResult(
-                problem="invalid-request", detail=f"The regular expression is not valid: {reason}."
-            )
-    numbers = count(1)
-    found, complete = git.grep(
-        job.query,
-        commit,
-        path,
-        GREP_S,
-        regex=job.regex,
-        ignore_case=job.ignore_case,
-        enough=lambda match: next(numbers) > job.matches_max,
+            if len(matches) > job.matches_max:
+                break
+
+    is_cut = len(matches) > job.matches_max or search.is_out_of_time
+    result = SearchResult(
+        commit=commit,
+        matches=matches[: job.matches_max],
+        complete=not (is_cut or search.skipped["too_large"]),
+        skipped=search.skipped,
     )
-    matches = [
-        {
-            "path": name.decode(errors="replace"),
-            "line": int(number),
-            "text": valid(decode_field(text)).removesuffix("\r")[:TEXT_LENGTH_MAX],
-        }
-        for name, number, text in found[: job.matches_max]
-    ]
-    body = msgspec.json.encode(
-        {"commit": commit, "matches": matches, "complete": complete and len(found) == len(matches)}
-    )
-    return CallResult(body) if complete else CallResult(body, cache_s=PARTIAL_CACHE_S)
+    body = msgspec.json.encode(result)
+    return CallResult(body, cache_s=PARTIAL_CACHE_S) if search.is_out_of_time else CallResult(body)

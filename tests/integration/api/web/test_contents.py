@@ -371,12 +371,15 @@ async def test_the_search_and_blame_pages_show_the_expected_results(
     await here.create(WEB, {"pkt/a.py": "one\nread(PKT)\n", "src/pkt.py": "x\n", "bin": b"pkt\0"})
     await here.commit(WEB, {"pkt/a.py": "eins\nread(PKT)\n"}, "German")
     assert re.search(
-        r"src/pkt.py ?pkt/a.py Lines pkt/a.py 2read\(PKT\)$",
+        r"src/pkt.py ?pkt/a.py 1 matching file pkt/a.py 1eins 2read\(PKT\) "
+        r"Not searched: 1 binary file\.$",
         await you.reads(f"/{WEB}/find/main:?q=pkt"),
     )
-    assert "Lines" not in await you.reads(f"/{WEB}/find/main:?q=pkt&names=1")
-    for query in ("--version", ".*", "%00", "%ff", "a%0Ab", "%5C"):
-        assert "Lines" not in await you.reads(f"/{WEB}/find/main:?q={query}")
+    assert "PKT" not in await you.reads(f"/{WEB}/find/main:?q=pkt&names=1")
+    for query in ("--version", ".*", "%ff", "%5C"):
+        assert "No code matches" in await you.reads(f"/{WEB}/find/main:?q={query}")
+    for query in ("%00", "a%0Ab"):
+        assert "one line" in await you.reads(f"/{WEB}/find/main:?q={query}", 422)
     assert re.search("German.*eins Work.*read", await you.reads(f"/{WEB}/blame/main:pkt/a.py"))
 
 

@@ -74,7 +74,7 @@ async def test_a_preview_comes_first_and_the_complete_page_follows(slow, tmp_pat
             ("log", "", "<em>me</em>", "The subject"),
             ("blame", "/blame/main:needle.txt", "a needle", "The subject"),
             ("log", "/log/main:needle.txt", "needle.txt", "The subject"),
-            ("grep", "/find/main:?q=needle", "needle.txt", "<mark>needle</mark>"),
+            ("ls-tree", "/find/main:?q=needle", "Searching…", "<mark>needle</mark>"),
             ("tag", "/commit/main", "The subject", " · in "),
         ):
             slow.hold(command)
@@ -128,7 +128,7 @@ async def test_forwarded_work_ends_when_its_client_leaves(slow, tmp_path, monkey
         await here.create(WEB, FILES)
         outsider, _ = await here.places(WEB)
         host = here.url(outsider).removeprefix("http://")
-        slow.hold("blame", "rev-list", "grep")
+        slow.hold("blame", "rev-list", "ls-tree")
         for path, accept in (
             (f"/{WEB}/blame/main:needle.txt", "text/html"),
             (f"/api/v3/repos/{WEB}/commits?path=needle.txt", "*/*"),

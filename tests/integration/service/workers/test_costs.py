@@ -7,16 +7,17 @@ import resource
 import shutil
 from contextlib import closing
 from io import BytesIO
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from node.service.workers import git as git_module
-from node.service.workers import processes, worker
+from node.service.workers import processes, revision_search, worker
 from node.service.workers.budget import Budget
 from node.service.workers.git import Git, ObjectReader
 from node.service.workers.git_output import Header
-from node.service.workers.html import search
+from node.service.workers.html import search_results
 from node.service.workers.html.job import PageJob
 from node.service.workers.jobs import Limits
 from node.service.workers.objects.calls import Call, Search
@@ -211,25 +212,44 @@ def test_a_large_raw_file_is_left_to_the_node(place):
 
 
 def test_a_search_reads_no_further_than_the_first_match_that_it_does_not_show(place, monkeypatch):
-    read = []
-    grep = Git.grep
-
-    def recorded(*arguments, **options):
-        matches, complete = grep(*arguments, **options)
-        read.append(len(matches))
-        return matches, complete
-
-    monkeypatch.setattr(Git, "grep", recorded)
+    read = Mock(side_effect=revision_search.searchable)
+    monkeypatch.setattr(revision_search, "searchable", read)
     page = run(PageJob(*place, kind="find", repository="a/b", query="needle"))
-    files = search.LINES_MAX // search.FILE_LINES_MAX
-    assert page.html.count(b"and 2 more lines") == files
-    assert b"Results may be incomplete" in page.html
+    assert page.html.count(b"All matching lines") == search_results.FILES_MAX
+    assert b'rel="next"' in page.html
     assert not page.hurried
+    assert read.call_count == search_results.FILES_MAX + 1
 
+    read.reset_mock()
     job = Search(*place, query="needle", regex=False, ignore_case=True, matches_max=5)
     found = json_of(run(job))
     assert (len(found["matches"]), found["complete"]) == (5, False)
-    assert read == [12 * files + 1, 6]
+    assert read.call_count == 1
+
+
+def test_a_search_counts_a_file_that_is_too_large_and_goes_on(place, monkeypatch):
+    monkeypatch.setattr(revision_search, "FILE_BYTES_MAX", len(LARGE) - 1)
+    job = Search(*place, query="^(plain|run|x+)$", regex=True, ignore_case=False, matches_max=9)
+    found = json_of(run(job))
+    assert [each["path"] for each in found["matches"]] == ["src/plain", "src/run"]
+    assert found["skipped"]["too_large"] == 1
+    assert not found["complete"]
+
+
+def test_a_search_that_runs_out_of_time_offers_the_next_page(place, monkeypatch):
+    monkeypatch.setattr(Budget, "for_walk", lambda budget, anonymous_s: -1)
+    page = run(PageJob(*place, kind="find", repository="a/b", query="needle", start=7))
+    assert b"The next page continues the search" in page.html
+    assert b"start=7" in page.html
+    assert page.hurried
+
+
+def test_a_slow_search_shows_the_matching_names_first(place):
+    budget = Budget(Limits())
+    worker.run(PageJob(*place, kind="find", repository="a/b", query="plain"), budget)
+    preview = budget.preview().html
+    assert b"src/plain" in preview
+    assert b"<mark>" not in preview
 
 
 def test_a_tree_that_arrives_in_pieces_is_listed_whole(place, monkeypatch):

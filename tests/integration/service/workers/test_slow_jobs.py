@@ -155,18 +155,16 @@ async def test_a_worker_that_computes_beyond_its_limit_is_ended(workers, blame, 
 
 
 @pytest.mark.long
-async def test_a_regular_expression_gets_no_more_time_but_plain_text_does(
-    workers, slow, blame, monkeypatch
-):
+async def test_a_search_gets_the_time_of_a_walk(workers, slow, blame, monkeypatch):
     monkeypatch.setattr(pool, "GIT_S", 1.0)
-    slow.spin("grep")
-    options = {"query": "text", "ignore_case": False, "matches_max": 9}
+    slow.spin("ls-tree")
     target = blame.folder, (), "main", blame.oid
-    plain = asyncio.create_task(workers.run(Search(*target, regex=False, **options), "ada"))
-    cut = await workers.run(Search(*target, regex=True, **options), "ada")
-    assert b'"complete":false' in cut.body
+    job = Search(*target, query="te.t", regex=True, ignore_case=False, matches_max=9)
+    search = asyncio.create_task(workers.run(job, "ada"))
+    done, _ = await asyncio.wait([search], timeout=2 * pool.GIT_S)
+    assert not done
     slow.release()
-    assert b'"complete":true' in (await plain).body
+    assert b'"complete":true' in (await search).body
 
 
 async def test_cancelling_a_job_ends_its_git_process(workers, slow, blame):
