@@ -1,13 +1,14 @@
 """Turns an HTTP request into the arguments of the service of pull requests."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from api.disconnects import while_connected
 from api.forwarding.http import KEPT_BYTES_MAX
 from api.git.exchange import take_txn
-from api.shared.jobs import jobs_of
+from api.shared.jobs import jobs_of, run_job
 from api.shared.request import ClientRequest
+from api.shared.revisions import Rev
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.records.pulls.commits import Commits, Diff
@@ -15,7 +16,7 @@ from node.records.pulls.records import Pull
 from node.service.pulls.writes import Caller
 from node.service.routing import to_first_voter
 from node.service.workers.pulls.commits import WorkerCommits
-from node.service.workers.pulls.jobs import PullJob, PullResult
+from node.service.workers.pulls.jobs import PullJob, PullResult, Template
 
 
 def caller_of(req: ClientRequest, name: RepositoryName, key: str | None = None) -> Caller:
@@ -37,6 +38,15 @@ async def note_reading(
         fork = await commits_of(req).fork(req.register, pull.base_oid, pull.head_oid)
         diff = Diff(fork, pull.head_oid)
     await readings.note(name, req.by, pull, req.who, diff)
+
+
+async def templates_of(req: ClientRequest) -> Sequence[Template]:
+    """Returns the default branch's templates for a description."""
+    default = req.register.refs.get(req.register.head)
+    if default is None:
+        return ()
+    job_of = partial(PullJob, operation="templates", base="")
+    return (await run_job(req, job_of, Rev(default.oid, default.oid), "")).templates
 
 
 def commits_of(req: ClientRequest) -> Commits:

@@ -21,6 +21,7 @@ class Feature(Enum):
     LAST_WISH = 10, "keeping the method and the message of an automatic merge that has ended"
     INCREMENTAL_BACKUPS = 10, "backups that read and write only what has changed"
     WAITING_REASONS = 10, "listing declined reviews, group mentions and idle pull requests"
+    OWNER_PULLS = 10, "searching the pull requests of an owner"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

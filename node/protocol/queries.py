@@ -207,6 +207,9 @@ class PullQuery(DirectRequest["PullReport"]):
     repositories: tuple[RepoId, ...] = ()
     """If set, the reply has only these repositories, and has them even if no pull request
     matches."""
+    search: str | Unset = UNSET
+    """If set, the query asks for the matches of this search, which names an owner, in any state.
+    The reply has all of that owner's repositories with pull requests."""
 
     def __post_init__(self) -> None:
         if len(self.repositories) > LOCATIONS_MAX:
@@ -258,6 +261,8 @@ class OpenPull:
     ``AWAITED_MAX`` if there are more."""
     seen: str | Unset = UNSET
     """What the query's reviewer would mark as done (``Unanswered.seen_by``)."""
+    state: str | Unset = UNSET
+    """It is set for a query with a ``search``, which also finds closed pull requests."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -281,3 +286,5 @@ class PullReport(DirectReply):
     """The repositories whose requests the node could not read in time."""
     is_partial: bool
     """Whether the node has left out further repositories."""
+    is_cut: bool | Unset = UNSET
+    """Whether a ``search`` has reached its limit of records before it had enough matches."""

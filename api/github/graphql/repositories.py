@@ -69,6 +69,10 @@ def _owner(work: Work, source: Json) -> Json:
     return owners.owner(work, source["shown"]["owner"]["login"])
 
 
+async def _templates(work: Work, source: Json) -> Any:
+    return await work.read(f"{source['path']}/pulls/templates", costly=True)
+
+
 async def _of_owner(
     work: Work,
     owner: Json,
@@ -135,5 +139,6 @@ RESOLVERS: Resolvers = {
     "User.repositories": _of_owner,
     "Organization.repositories": _of_owner,
     "Repository.owner": _owner,
+    "Repository.pullRequestTemplates": _templates,
     **{f"Repository.{field}": partial(_detail, name) for field, name in pairs(_DETAILS)},
 }

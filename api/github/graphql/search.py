@@ -1,5 +1,6 @@
 """Searches for repositories and for pull requests."""
 
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -10,7 +11,7 @@ from api.problems import problem
 from node.protocol.model.names import RepositoryName, check_owner
 from node.records.access.search import FIELDS, LENGTH_MAX, RepositoryFilter
 from node.records.pulls import people
-from node.records.pulls.inbox import REQUESTS
+from node.records.pulls.inbox import REQUESTS, Item
 from node.records.pulls.search import PullSearch
 from node.service.github.values import Json
 
@@ -25,8 +26,9 @@ _QUALIFIERS = (
 )
 _ONLY_PEOPLE = (
     "A search in all repositories needs is:open with author: or review-requested:, and takes "
-    "nothing else. Add repo:OWNER/NAME for other terms."
+    "nothing else. Add org:OWNER or repo:OWNER/NAME for other terms."
 )
+_INCOMPLETE = "A part of the cluster has not answered. Try again, or add repo:."
 
 
 async def _search(
@@ -70,6 +72,8 @@ async def _for_repositories(work: Work, query: str, first: int, after: str | Non
 
 async def _for_pulls(work: Work, query: str, first: int, after: str | None) -> Json:
     search = PullSearch.parse(query, work.req.login)
+    if search.owner and not search.repository:
+        return await _of_owner(work, query, first, after)
     if not search.repository:
         return await _in_all_repositories(work, search, first, after)
     name = RepositoryName.parse(search.repository)
@@ -96,7 +100,7 @@ async def _in_all_repositories(
         req.who, author=search.author, reviewer=search.reviewer, client=req.client
     )
     if not found.is_complete:
-        raise RestFailed(503, "A part of the cluster has not answered. Try again, or add repo:.")
+        raise RestFailed(503, _INCOMPLETE)
 
     items = found.authored
     if search.reviewer:
@@ -104,6 +108,20 @@ async def _in_all_repositories(
     if search.reviewer and search.author:
         by_author = partial(people.is_among, req.access_state, search.author)
         items = [each for each in items if by_author([each.pull.author])]
+    return await _page(work, items, first, after)
+
+
+async def _of_owner(work: Work, query: str, first: int, after: str | None) -> Json:
+    req = work.req
+    work.spend(calls=SCAN_CALLS)
+    found = await req.service.pulls.inbox.of_owner(req.who, query, req.client)
+    if not found.is_complete:
+        raise RestFailed(503, _INCOMPLETE)
+    return await _page(work, found.items, first, after)
+
+
+async def _page(work: Work, items: Sequence[Item], first: int, after: str | None) -> Json:
+    req = work.req
     part = window(first, after)
     nodes = []
     for each in items[part]:

@@ -15,6 +15,7 @@ from api.github.pulls import (
     requests,
     reviews,
     search,
+    templates,
 )
 from api.github.request import ApiRequest
 
@@ -30,6 +31,7 @@ ROUTES: tuple[tuple[str, str, Needs, Callable[[ApiRequest], Awaitable[Response]]
     ("POST", "/pulls", WRITE, requests.create),
     ("GET", "/pulls/search", FETCH, search.index),
     ("GET", "/pulls/checks", FETCH, checks.show),
+    ("GET", "/pulls/templates", FETCH, templates.index),
     ("GET", "/pulls/queue", FETCH, auto_merges.queue),
     ("PUT", "/pulls/last_number", ADMIN, numbers.skip),
     ("GET", _PULL, FETCH, requests.show),

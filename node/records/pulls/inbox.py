@@ -184,11 +184,12 @@ def _encoded(notice: Notice) -> PullNotice:
     return PullNotice(notice.name, notice.reason.value, notice.by, notice.id, notice.kind)
 
 
+def recency(item: Item) -> tuple[int, RepoId, int]:
+    return item.pull.updated_ms, item.repository, item.pull.number
+
+
 def _newest(items: Iterable[Item]) -> list[Item]:
     """If there are too many, the requests for a review are kept, because a search needs those."""
-
-    def recency(item: Item) -> tuple[int, RepoId, int]:
-        return item.pull.updated_ms, item.repository, item.pull.number
 
     def importance(item: Item) -> tuple[bool, tuple[int, RepoId, int]]:
         return item.notice is not None and item.notice.reason in REQUESTS, recency(item)

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Any, get_args
 
 from node.common.ports.errors import EditRefused
+from node.protocol.model.ids import RepoId
 from node.records.access.state import AccessState
 from node.records.pulls import people
 from node.records.pulls.records import Pull, State
@@ -16,6 +17,7 @@ ALL_STATES: frozenset[str] = frozenset(get_args(State))
 
 _TERM = re.compile(r'(?:(?P<key>-?[A-Za-z][A-Za-z-]*):)?(?:"(?P<quoted>[^"]*)"|(?P<plain>\S+))')
 _COMMIT = re.compile(r"[0-9a-f]{7,}")
+_PULL = re.compile(r"[^\s/]+/[^\s#]+#[0-9]+")
 _STATES = {
     "open": {"open"},
     "closed": {"closed", "merged"},
@@ -27,13 +29,14 @@ _LACKING = ("label", "assignee", "milestone", "project")
 _SORT = re.compile(r"(created|updated)(?:-(asc|desc))?")
 _KNOWN = (
     "use words, in:title, in:body, is:open, is:closed, is:merged, is:unmerged, draft:, sort: by "
-    "created or updated, and one each of repo:, author:, review-requested:, reviewed-by:, head: "
-    "and base:"
+    "created or updated, and one each of org:, repo:, author:, review-requested:, reviewed-by:, "
+    "head: and base:"
 )
 
 
 @dataclass(frozen=True, slots=True)
 class PullSearch:
+    owner: str = ""
     repository: str = ""
     states: frozenset[str] = ALL_STATES
     """It is empty if nothing can match."""
@@ -74,6 +77,8 @@ class PullSearch:
         match key.lower():
             case "":
                 return replace(self, words=(*self.words, value.casefold()))
+            case "org" | "user" | "owner":
+                return self._once("owner", login if lower == "@me" else lower)
             case "repo":
                 return self._once("repository", value)
             case "head" | "base" as field:
@@ -106,13 +111,21 @@ class PullSearch:
         change: dict[str, Any] = {field: value}
         return replace(self, **change)
 
+    @property
+    def is_only_open(self) -> bool:
+        return self.states <= {"open"}
+
+    def has_owner_of(self, access: AccessState, repository: RepoId) -> bool:
+        owner = access.lists.subject(repository).partition("/")[0]
+        return not self.owner or access.present_owner(self.owner) == access.present_owner(owner)
+
     def by_guest(self, access: AccessState, login: str) -> PullSearch:
         """A guest finds all requests for its own review, but only those to others that it sees."""
         is_own = bool(login) and people.is_among(access, login, [self.reviewer])
         return replace(self, withholds_requests=bool(self.reviewer) and not is_own)
 
     def matches(self, access: AccessState, pull: Pull) -> bool:
-        """Judges all terms but the repository and the branches, which select the candidates."""
+        """Leaves out the owner, the repository and the branches, which select the candidates."""
         involved = (
             (self.author, [pull.author]),
             (self.reviewed_by, {each.author for each in pull.reviews}),
@@ -141,7 +154,12 @@ class PullSearch:
                 return any(oid.startswith(word) for oid in commits)
             return word.removeprefix("#") == str(pull.number)
 
-        return all(word in text or (not self.places and is_name(word)) for word in self.words)
+        def is_in_text(word: str) -> bool:
+            if _PULL.fullmatch(word):  # acme/web#1 is no part of acme/web#12
+                return bool(re.search(f"{re.escape(word)}(?![0-9])", text))
+            return word in text
+
+        return all(is_in_text(word) or (not self.places and is_name(word)) for word in self.words)
 
 
 def _is_operator(word: str) -> bool:

@@ -36,7 +36,7 @@ async def search(
 ) -> Found:
     """``window`` starts at an earlier page's ``end``. A page may be empty and yet not the last.
     Raises ``NodeError``. The caller checks rights."""
-    if not wanted.states:
+    if not (wanted.states and wanted.has_owner_of(access, register.repository)):
         return Found([], 0, 0, False)
     states = next(each for each in _INDEXED if wanted.states <= each)
     candidates = Selection(
@@ -46,7 +46,8 @@ async def search(
         by_update=wanted.by_update,
         ascending=wanted.ascending,
     )
-    filters = replace(wanted, repository="", head="", base="", by_update=False, ascending=False)
+    filters = replace(wanted, owner="", repository="", head="", base="")
+    filters = replace(filters, by_update=False, ascending=False)
     if filters == PullSearch(states=states):
         page = await reader.select(register, candidates, window)
         end = window.start + len(page.pulls)

@@ -1,4 +1,4 @@
-"""Finds a person's open pull requests in all repositories, by asking every node.
+"""Finds a person's open pull requests in all repositories, or an owner's, by asking every node.
 
 Of the copies of a repository, the newest counts. A node names only the repositories in which it has
 a match, so an outdated copy may be the only one that is named. If one of its voters has not named
@@ -18,11 +18,14 @@ from node.cluster.peers.fan_out import ask_each, covers_every_repository
 from node.cluster.replica.parts import ClusterView
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.common.lru_cache import LruCache
+from node.common.ports.errors import EditRefused
+from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.queries import PULLS_MAX, CopyPulls, PullQuery, PullReport
 from node.records.access.rules import Who
 from node.records.pulls import inbox, people
 from node.records.pulls.inbox import Item, Matches
+from node.records.pulls.search import PullSearch
 from node.service.access.authorizer import Access
 from node.service.pulls.attention.open_pulls import WAIT_S, OpenPulls
 
@@ -51,6 +54,17 @@ class Found:
     @property
     def count(self) -> int:
         return PULLS_MAX + 1 if self.has_more_waiting else len(self.waiting)
+
+
+@dataclass(frozen=True, slots=True)
+class OfOwner:
+    """The matches of a search, beginning with the most recently updated one."""
+
+    items: list[Item] = field(default_factory=list)
+    has_more: bool = False
+    is_cut: bool = False
+    """Whether a node has not searched its oldest pull requests."""
+    is_complete: bool = True
 
 
 class _Counted(NamedTuple):
@@ -91,6 +105,30 @@ class Inbox:
         repositories that ``who`` may read now. Raises ``Busy``."""
         async with self._limiter.turn(ANY, client):
             return await self._search(who, author, reviewer)
+
+    async def of_owner(self, who: Who, text: str, client: str = "") -> OfOwner:
+        """Searches the owner's repositories that ``who`` may read now.
+        Raises ``Busy`` and ``EditRefused``."""
+        wanted = PullSearch.parse(text, people.login_of(who))
+        if not wanted.owner:
+            raise EditRefused("a search in several repositories needs an owner: add org:NAME")
+        if wanted.ascending:
+            raise EditRefused("an owner's pull requests begin with the most recently updated one")
+        if refusal := Feature.OWNER_PULLS.refusal("a search with org:", self._access.state.level):
+            raise EditRefused(refusal)
+
+        query = PullQuery(who.holder, "", "", self._catalog.version, search=text)
+        async with self._limiter.turn(ANY, client):
+            reports = await self._ask(query)
+        items = [
+            Item(repository, pull)
+            for repository, copy in _newest(_copies_in(reports)).items()
+            if copy.pulls and inbox.is_shown(self._access.state, who, repository)
+            for pull in copy.pulls
+        ]
+        items.sort(key=inbox.recency, reverse=True)
+        is_cut = any(report.is_cut for report in reports.values())
+        return OfOwner(items[:PULLS_MAX], len(items) > PULLS_MAX, is_cut, self._suffice(reports))
 
     async def count(self, who: Who, age_s_max: float = COUNT_FRESH_S) -> int | None:
         """Returns how many pull requests wait for the client, or ``None`` if too few nodes have

@@ -20,7 +20,7 @@ from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.ports.errors import NodeError
 from node.common.ports.journal import UnverifiedRow
-from node.common.tasks import Tasks
+from node.common.tasks import Tasks, offloaded
 from node.protocol.model.ids import Oid, Position, RepoId
 from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
@@ -29,10 +29,12 @@ from node.protocol.queries import LOCATIONS_MAX, CopyPulls, OpenPull, PullQuery,
 from node.records.access.rules import Right, Who
 from node.records.pulls import inbox, people
 from node.records.pulls.inbox import Known
+from node.records.pulls.search import PullSearch
 from node.records.pulls.unanswered import merger_of
 from node.service.access.authorizer import Access
 from node.service.metadata.statuses import log_of
 from node.service.pulls.attention.facts import FAILED, Attention
+from node.service.pulls.attention.owner_pulls import OwnerPulls
 from node.service.pulls.reads import PullReader, tip_of
 from node.service.pulls.store import OPEN_REFS, Entry
 from node.service.read.reads import Consistency, Reads
@@ -40,6 +42,8 @@ from node.service.read.reads import Consistency, Reads
 REPOSITORIES_MAX = 10_000
 KEPT_MAX = 50_000
 """Beyond so many repositories with open requests, or so many requests, replies are incomplete."""
+SEARCHED_REPOSITORIES_MAX = 100_000
+"""Among so many repositories with pull requests, a search finds those of its owner."""
 READS_AT_ONCE = 2
 JUDGED_AT_ONCE = 100
 """So many pull requests are judged without a pause for other work."""
@@ -104,6 +108,7 @@ class OpenPulls:
         self._attention = attention
         self._access = access
         self._tasks = tasks
+        self._owner_pulls = OwnerPulls(reads, reader, access, tasks)
         self._kept: dict[RepoId, _Read] = {}
         self._kept_count = 0
         self._reading: dict[RepoId, asyncio.Task[_Read | None]] = {}
@@ -116,6 +121,8 @@ class OpenPulls:
         if self._catalog.version < query.access_version:
             await self._access.load(query.access_version)
         undecided = await self._await_decisions(query, ends_at)
+        if query.search:
+            return await self._report_search(query, query.search, undecided, ends_at)
 
         rows = await self._rows(query)
         is_cut = len(rows) > REPOSITORIES_MAX
@@ -146,6 +153,49 @@ class OpenPulls:
         )
         is_partial = is_cut or len(unread) > LOCATIONS_MAX or self._fence.restoring > 0
         return PullReport(tuple(copies), tuple(unread[:LOCATIONS_MAX]), is_partial)
+
+    async def _report_search(
+        self, query: PullQuery, text: str, undecided: Sequence[RepoId], ends_at: float
+    ) -> PullReport:
+        wanted = PullSearch.parse(text, query.reader)
+        listed = await self._journal.with_pulls(SEARCHED_REPOSITORIES_MAX + 1)
+        rows = await offloaded(listed, partial(self._of_owner, query, wanted, listed))
+        searched = [row for row in rows if row.voters]
+        if wanted.is_only_open:
+            with_open = await self._journal.with_open_pulls(SEARCHED_REPOSITORIES_MAX)
+            names = {row.repository for row in with_open}
+            searched = [row for row in searched if row.repository in names]
+        wait_s = ends_at - self._clock.now()
+        found = await self._owner_pulls.search(searched, wanted, query.reader, wait_s)
+        if found is None:
+            return PullReport((), (), is_partial=True)
+
+        unread = [*found.unread, *(row.repository for row in rows if not row.voters), *undecided]
+        copies = (
+            CopyPulls(
+                row.repository,
+                row.position.version,
+                row.voters,
+                tuple(found.pulls.get(row.repository, ())),
+            )
+            for row in rows[:REPOSITORIES_MAX]
+            if row.voters and row.repository not in found.unread
+        )
+        has_too_many = len(listed) > SEARCHED_REPOSITORIES_MAX or len(rows) > REPOSITORIES_MAX
+        is_partial = has_too_many or len(unread) > LOCATIONS_MAX or self._fence.restoring > 0
+        return PullReport(tuple(copies), tuple(unread[:LOCATIONS_MAX]), is_partial, found.is_cut)
+
+    def _of_owner(
+        self, query: PullQuery, wanted: PullSearch, rows: Sequence[UnverifiedRow]
+    ) -> list[UnverifiedRow]:
+        state = self._access.state
+        only = state.lists.id_of(wanted.repository) if wanted.repository else None
+        return [
+            row
+            for row in rows
+            if only in (None, row.repository) and wanted.has_owner_of(state, row.repository)
+            if self._counts(row) and self._may_read(query, row.repository)
+        ]
 
     def has(self, repository: RepoId) -> bool:
         """Whether this node has read the repository's open pull requests from a copy of its own."""
