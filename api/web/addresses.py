@@ -41,6 +41,8 @@ from api.web.pulls import (
 )
 from api.web.pulls import new as new_pull
 from api.web.pulls import queue as merge_queue
+from api.web.pulls.writing import names, quotes
+from api.web.pulls.writing.previews import with_preview
 from api.web.pushes import pushes, undo
 from api.web.settings import report, settings
 from node.records.access.mail import UNSUBSCRIBE_PATH
@@ -142,18 +144,20 @@ ADDRESSES = (
     _of("/pulls/?", FETCH, listing.index),
     _of("/queue(?:/(?P<branch>.*))?", FETCH, merge_queue.show),
     _of(r"/pull/new(?:/(?:(?P<base>.+)\.\.\.)?(?P<head>.*))?", READ, new_pull.ask),
-    _of("/pull/new/(?P<head>.+)", WRITE, new_pull.create, "POST"),
+    _of("/pull/new/(?P<head>.+)", WRITE, with_preview(new_pull.create), "POST"),
+    _of("/pull/names", READ, names.complete, for_programs=True),
+    _of("/pull/quote", READ, quotes.for_script, for_programs=True),
     _of(f"{_PULL}/?", FETCH, conversation.show),
     _of(f"{_PULL}/files", FETCH, files.show),
-    _of(f"{_PULL}/files", READ, review.change, "POST"),
-    _of(f"{_PULL}/threads", READ, threads.change, "POST"),
+    _of(f"{_PULL}/files", READ, with_preview(review.change), "POST"),
+    _of(f"{_PULL}/threads", READ, with_preview(threads.change), "POST"),
     _of(f"{_PULL}/mute", READ, muting.change, "POST"),
-    _of(_PULL, READ, conversation.change, "POST"),
+    _of(_PULL, READ, with_preview(conversation.change), "POST"),
     _of(f"{_PULL}/commits", FETCH, commits.show),
     _of(f"{_PULL}/edit", WRITE, editing.ask),
-    _of(f"{_PULL}/edit", WRITE, editing.save, "POST"),
+    _of(f"{_PULL}/edit", WRITE, with_preview(editing.save), "POST"),
     _of(_COMMENT, READ, editing.ask_comment),
-    _of(_COMMENT, READ, editing.save_comment, "POST"),
+    _of(_COMMENT, READ, with_preview(editing.save_comment), "POST"),
     _of("/releases/?", FETCH, releases.index, for_programs=True),
     _of(
         "/releases/(?:latest|tag/(?P<tag>.+)|(?P<bare_tag>[^/]+))",

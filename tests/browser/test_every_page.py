@@ -15,6 +15,7 @@ from api.web import addresses
 from api.web.account import sign_in
 from api.web.browse import contents, downloads, releases
 from api.web.pulls import inbox
+from api.web.pulls.writing import names, quotes
 from api.web.settings import report
 from tests.browser.chromium import tab
 from tests.browser.examination import SQUEEZED, TWO_VIEWS, VIEWS, examine
@@ -68,6 +69,7 @@ VISITS = {
     "restore a push": Visit("/ada/web/restore/push?version=2&id={push}", "earlier values"),
     "push": Visit("/-/push/{push}", "committed"),
     "new": Visit("/-/new", "Default branch"),
+    "pull requests of an owner": Visit("/-/pulls?q=org:ada&state=all", "Add a list"),
     "inbox": Visit("/-/pulls", "Waiting for you"),
     "trash": Visit("/-/trash", "ada/old"),
     "account": Visit("/-/account", "laptop"),
@@ -132,7 +134,7 @@ def visit(page: Page, scene: Scene, wanted: Visit) -> None:
 
 def test_the_tests_visit_every_page_route() -> None:
     files = {downloads.raw, downloads.patch, downloads.archive, releases.asset, report.download}
-    files.add(inbox.count)
+    files |= {inbox.count, names.complete, quotes.for_script}
     showing = {
         each for each in addresses.ADDRESSES if each.method == "GET" and each.answer not in files
     }

@@ -70,6 +70,7 @@ OF_THE_SITE = (
     "/-/unsubscribe",
     "/-/new",
     "/-/pulls",
+    "/-/pulls?q=org:town&state=all",
     COUNT,
     "/-/trash",
     "/-/none",
@@ -107,6 +108,7 @@ OF_A_REPOSITORY = (
     *("/releases", "/releases/latest", "/releases/download/v1/app.zip"),
     *("/settings/reviews", "/settings/reviews.csv"),
     *("/pulls", "/pulls?q=author:viewer", "/pull/new/waits", "/pull/1", "/pull/1/edit"),
+    *("/pull/names?pull=1", "/pull/quote"),
     *("/queue", "/pull/1/commits", "/pull/1/files", f"/pull/1/comments/{ON_LINE}"),
 )
 FORMS = (

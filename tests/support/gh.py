@@ -75,6 +75,10 @@ class Gh:
         """Splits the command like a shell, runs it, and returns its output and errors."""
         return await self._run(self.program, command, stdin, fails)
 
+    async def in_terminal(self, command):
+        words = ("--quiet", "--return", "--command", f"{self.program} {command}", "/dev/null")
+        return await self._run("script", shlex.join(words), "", False)
+
     async def git(self, command):
         return (await self._run("git", command, "", False)).strip()
 

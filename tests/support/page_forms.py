@@ -1,5 +1,6 @@
 """Fills in and sends a page's form, as a browser without scripts does."""
 
+from collections import defaultdict
 from html.parser import HTMLParser
 from urllib.parse import urljoin
 
@@ -19,6 +20,7 @@ class FormPage(HTMLParser):
         self.fields = {}
         self.controls = []
         self._form = {"action": "", "fields": {}}
+        self._forms_by_id = defaultdict(lambda: {"action": "", "fields": {}})
         self._field = None
         self._select = None
         self._control = None
@@ -32,7 +34,8 @@ class FormPage(HTMLParser):
     def handle_starttag(self, tag, attrs):
         given = dict(attrs)
         if tag == "form":
-            self._form = {"action": given.get("action", ""), "fields": {}}
+            self._form = self._forms_by_id[given["id"]] if "id" in given else {"fields": {}}
+            self._form["action"] = given.get("action", "")
         elif tag == "input":
             is_sent = given.get("type") != "checkbox" or "checked" in given
             self._print(given["name"], given.get("value", "") if is_sent else "")
@@ -44,7 +47,8 @@ class FormPage(HTMLParser):
         elif tag == "option" and ("selected" in given or self._select not in self._form["fields"]):
             self._print(self._select, given["value"])
         elif tag in ("button", "a"):
-            self._control = given | {"label": given.get("aria-label", ""), "form": self._form}
+            form = self._forms_by_id[given["form"]] if "form" in given else self._form
+            self._control = given | {"label": given.get("aria-label", ""), "form": form}
             self.controls.append(self._control)
 
     def _print(self, name, value):

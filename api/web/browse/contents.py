@@ -57,7 +57,12 @@ def _default(req: PageRequest) -> Rev:
 
 async def files(req: PageRequest) -> Page | Response:
     rev, path = rev_and_path(req.refs, req.parts["location"])
-    return await _with_bar(req, "files", rev, path, source=req.query("source") == "1")
+    return await _with_bar(req, "files", rev, path, source=_wants_source(req))
+
+
+def _wants_source(req: PageRequest) -> bool:
+    """Links to a line of a rendered file have ``plain`` on GitHub, and ``display`` on Gitea."""
+    return "1" in (req.query("source"), req.query("plain")) or req.query("display") == "source"
 
 
 async def of_other_servers(req: PageRequest) -> Response:
@@ -74,7 +79,8 @@ async def of_other_servers(req: PageRequest) -> Response:
             raise NotFound
         rev = Rev(oid, oid)
     kind = "raw" if req.query("raw") else "files"
-    return RedirectResponse(req.links.at(rev.word).to(kind, path), 302)
+    query = "?source=1" if kind == "files" and _wants_source(req) else ""
+    return RedirectResponse(req.links.at(rev.word).to(kind, path) + query, 302)
 
 
 async def log(req: PageRequest) -> Page | Response:

@@ -1,4 +1,4 @@
-"""The branches that a form offers."""
+"""The branches that a form offers, and the reviewers that it names."""
 
 from itertools import islice
 
@@ -19,3 +19,8 @@ def branch_names(register: Register) -> list[str]:
         return []
     found.sort(key=lambda name: (name != register.head, name))
     return [name.removeprefix(_PREFIX) for name in found]
+
+
+def names_in(typed: str) -> list[str]:
+    """Splits a list of accounts and groups."""
+    return [each.removeprefix("@") for each in typed.replace(",", " ").split()]

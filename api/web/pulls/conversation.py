@@ -9,6 +9,7 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from api.web import static
+from api.web.autolinks import for_reader
 from api.web.forms import UNSENT, SubmittedForm, redirect
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import forms as pull_forms
@@ -21,6 +22,7 @@ from api.web.pulls.threads import Thread, threads_of
 from api.web.pulls.viewed import number_of, pull_page, viewed
 from node.records.pulls.events import Event
 from node.records.pulls.records import Comment, Pull, Review
+from node.service.pulls.cross_references import CrossReference, Found
 from node.service.pulls.requests import Changes
 
 LOOP_COMMENTS_MAX = 30
@@ -38,6 +40,7 @@ class Entry(NamedTuple):
     dismissed: Review | None = None
     thread: Thread | None = None
     event: Event | None = None
+    reference: CrossReference | None = None
 
 
 async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
@@ -49,7 +52,8 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     texts = await rendered(req, {0: pull.body or "", **bodies})
     happened = await events_of(req, pull)
     written = _entries(pull, comments, await threads_of(req, view, comments))
-    entries = _with_events(written, happened.events)
+    later = await _later_mentions(req, pull)
+    entries = _with_events(written, happened.events, later.references)
     awaited = await waiting.waiting_for(req, [view.stored], waiting.SHOWN_MAX)
     render = partial(
         pull_page,
@@ -60,6 +64,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         status=typed.status,
         entries=entries,
         happened=happened,
+        later=later,
         texts=texts,
         box=await merge_box.box_of(req, view),
         flaws=await flaws_of(req, pull),
@@ -90,10 +95,21 @@ def _entries(pull: Pull, comments: Sequence[Comment], threads: Sequence[Thread])
     return sorted(entries, key=lambda entry: entry.id)
 
 
-def _with_events(entries: Sequence[Entry], events: Sequence[Event]) -> list[Entry]:
+async def _later_mentions(req: PageRequest, pull: Pull) -> Found:
+    """An autolink may have taken ``#12`` for another tracker's issues."""
+    if any(prefix == "#" for prefix, _ in for_reader(req)):
+        return Found()
+    return await req.service.pulls.cross_references.of(req.register, pull.number)
+
+
+def _with_events(
+    entries: Sequence[Entry], events: Sequence[Event], references: Sequence[CrossReference]
+) -> list[Entry]:
     """Events have no IDs. Each list keeps its own order, and only their times interleave them."""
     others = (Entry(0, each.at_ms, event=each) for each in events)
-    return list(heapq.merge(others, entries, key=lambda entry: entry.at_ms))
+    by_time = sorted(references, key=lambda each: each.at_ms)
+    mentions = (Entry(0, each.at_ms, reference=each) for each in by_time)
+    return list(heapq.merge(others, entries, mentions, key=lambda entry: entry.at_ms))
 
 
 async def change(req: PageRequest) -> Page | Response:

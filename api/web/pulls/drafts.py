@@ -2,6 +2,7 @@
 
 No node stores them. Each is a field of the Files tab's form, and its name says where it belongs:
 ``body:FORK:HEAD:RIGHT:12:PATH``, with a percent-encoded path. So it keeps its place after a push.
+It stands below that line. If it covers a range, the field ``start:FORK:…`` has the first line.
 """
 
 import re
@@ -13,6 +14,7 @@ from api.web.pulls import repeats
 from api.web.pulls.diff_view import diff_in
 from node.records.pulls.commits import Diff, Place
 from node.records.pulls.records import Side
+from node.records.pulls.suggestions import Lines
 from node.service.pulls.reviews import LineComment
 from node.service.workers.links import PATH_LENGTH_MAX
 from node.service.workers.pulls.jobs import Changes
@@ -20,6 +22,7 @@ from node.service.workers.pulls.jobs import Changes
 _NAME = re.compile(
     rf"body:(\w+):(\w+):(LEFT|RIGHT):([1-9][0-9]{{0,8}}):(.{{1,{3 * PATH_LENGTH_MAX}}})"
 )
+_LINE = re.compile(r"[0-9]{1,9}")
 _BUTTON = re.compile(r"([0-9]{1,9})([LR])([1-9][0-9]{0,8})")
 
 
@@ -31,6 +34,14 @@ class Draft:
     side: Side
     line: int
     body: str = ""
+    start_line: int | None = None
+
+    @property
+    def replaced(self) -> Lines | None:
+        """The lines that a suggestion would replace."""
+        if self.side == "LEFT":
+            return None
+        return Lines(self.diff.head, self.path, self.start_line or self.line, self.line)
 
     @property
     def lines(self) -> str:
@@ -42,20 +53,26 @@ class Draft:
 
     @property
     def comment(self) -> LineComment:
-        return LineComment(Place(self.path, self.side, self.line), self.body, self.diff)
+        place = Place(self.path, self.side, self.line, self.start_line)
+        return LineComment(place, self.body, self.diff)
 
 
 def drafts_in(fields: Fields) -> dict[str, Draft]:
     """Returns the drafts that have a text, by their fields' names."""
-    drafts = {}
-    for name, body in fields.items():
-        found = _NAME.fullmatch(name)
-        if found is None or not body.strip():
-            continue
-        if diff := diff_in(found[1], found[2]):
-            side: Side = "LEFT" if found[3] == "LEFT" else "RIGHT"
-            drafts[name] = Draft(name, diff, unquote(found[5]), side, int(found[4]), body)
-    return drafts
+    drafts = (draft_named(name, fields) for name, body in fields.items() if body.strip())
+    return {draft.name: draft for draft in drafts if draft}
+
+
+def draft_named(name: str, fields: Fields) -> Draft | None:
+    found = _NAME.fullmatch(name)
+    diff = diff_in(found[1], found[2]) if found else None
+    if found is None or diff is None:
+        return None
+    side: Side = "LEFT" if found[3] == "LEFT" else "RIGHT"
+    line = int(found[4])
+    start = fields.get(name.replace("body:", "start:", 1), "").strip()
+    start_line = int(start) if _LINE.fullmatch(start) and int(start) != line else None
+    return Draft(name, diff, unquote(found[5]), side, line, fields.get(name, ""), start_line)
 
 
 def begun_at(button: str, diff: Diff, changes: Changes) -> Draft | None:

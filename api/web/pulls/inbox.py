@@ -9,6 +9,7 @@ from starlette.responses import JSONResponse, Response
 from api.etags import REVALIDATE
 from api.shared.headers import GUARDS
 from api.web.page_request import Page, PageRequest
+from api.web.pulls import owner_list
 from api.web.pulls.listing import UNCHECKED, approval_state, obstacle
 from api.web.pulls.queue import queue_state
 from api.web.pulls.quick_commits import checking_address
@@ -37,6 +38,8 @@ class Row(NamedTuple):
 
 
 async def show(req: PageRequest) -> Page:
+    if req.query("q").strip():
+        return await owner_list.show(req)
     login = people.login_of(req.who)
     found = await req.service.pulls.inbox.search(
         req.who, author=login, reviewer=login, client=req.client

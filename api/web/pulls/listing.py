@@ -24,7 +24,7 @@ from node.service.pulls.search import search
 SHOWN = 25
 UNCHECKED = "", "Approval not checked"
 
-_TABS = {"open": frozenset({"open"}), "closed": frozenset({"closed", "merged"}), "all": ALL_STATES}
+TABS = {"open": frozenset({"open"}), "closed": frozenset({"closed", "merged"}), "all": ALL_STATES}
 _STATE_TERM = re.compile(r"(?<!\S)(is|states?):(open|closed|merged|unmerged)\S*", re.IGNORECASE)
 
 
@@ -41,17 +41,16 @@ async def index(req: PageRequest) -> Page:
     reader = req.service.pulls.reader
     viewer = Viewer(req)
     text = req.query("q").strip()
-    state = req.query("state") if req.query("state") in _TABS else "open"
+    state = req.query("state") if req.query("state") in TABS else "open"
     refusal = ""
     try:
         wanted = PullSearch.parse(text, viewer.login)
     except EditRefused as refused:
         refusal = str(refused)
         wanted = PullSearch(states=frozenset())
+    state = tab_of(wanted, state)
     if wanted.states == ALL_STATES:
-        wanted = replace(wanted, states=_TABS[state])
-    elif wanted.states:
-        state = next(name for name, states in _TABS.items() if wanted.states <= states)
+        wanted = replace(wanted, states=TABS[state])
     if viewer.is_guest:
         wanted = wanted.by_guest(req.service.access.state, viewer.login)
 
@@ -69,7 +68,7 @@ async def index(req: PageRequest) -> Page:
         viewer=viewer,
         state=state,
         text=text,
-        text_for_tabs=_STATE_TERM.sub("", text).strip(),
+        text_for_tabs=without_states(text),
         refusal=refusal,
         counts={"open": open_count, "closed": count - open_count, "all": count},
         rows=rows,
@@ -78,6 +77,16 @@ async def index(req: PageRequest) -> Page:
         skipped=skipped,
         following=found.end if found.has_more else 0,
     )
+
+
+def tab_of(wanted: PullSearch, chosen: str) -> str:
+    if wanted.states in (ALL_STATES, frozenset()):
+        return chosen
+    return next(name for name, states in TABS.items() if wanted.states <= states)
+
+
+def without_states(text: str) -> str:
+    return _STATE_TERM.sub("", text).strip()
 
 
 async def _rows(req: PageRequest, pulls: Sequence[Pull]) -> list[Row]:

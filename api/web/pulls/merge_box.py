@@ -20,6 +20,7 @@ from api.web.forms import NotDone, check, redirect
 from api.web.page_request import PageRequest
 from api.web.pulls import forms as pull_forms
 from api.web.pulls.auto_merge import AutoMerge, auto_merge_of
+from api.web.pulls.choices import names_in
 from api.web.pulls.forms import PullForm
 from api.web.pulls.stacks import EndedBase, ended_base
 from api.web.pulls.viewed import Viewed, number_of
@@ -288,7 +289,7 @@ async def _set_draft(is_draft: bool, req: PageRequest, form: PullForm) -> Respon
 
 
 async def _ask(req: PageRequest, form: PullForm) -> Response:
-    names = [each.removeprefix("@") for each in form.get("reviewers").replace(",", " ").split()]
+    names = names_in(form.get("reviewers"))
     await form.write(
         lambda caller: req.service.pulls.requests.ask(caller, number_of(req), names),
         lambda pull: any(_is_asked(req, pull, name) for name in names),

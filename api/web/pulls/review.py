@@ -17,6 +17,7 @@ from api.web.pulls import forms as pull_forms
 from api.web.pulls.drafts import drafts_in
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewer, number_of, viewed
+from api.web.pulls.writing import quotes, suggestions
 from node.common.ports.errors import EditRefused
 from node.records.pulls.commits import Diff
 from node.records.pulls.records import Pull, Review, Verdict
@@ -34,6 +35,10 @@ async def _pressed(req: PageRequest, form: PullForm) -> Page | Response:
     if "single" in form.fields:
         thread = await _comment(req, form)
         return await _after_write(req, form, form.get("single"), f"#thread-{thread}")
+    if suggestions.BUTTON in form.fields:
+        return await _apply(req, form)
+    if quotes.BUTTON in form.fields:
+        return await files.show(req, SubmittedForm(await quotes.added_to(req, form.fields)))
     if any(name in form.fields for name in threads.BUTTONS):
         thread = await threads.answer(req, form)
         return await _after_write(req, form, f"{threads.REPLY_FIELD}{thread}", f"#thread-{thread}")
@@ -96,6 +101,15 @@ async def _comment(req: PageRequest, form: PullForm) -> int:
         new=draft.comment,
     )
     return (await form.write(comment)).id
+
+
+async def _apply(req: PageRequest, form: PullForm) -> Page | Response:
+    """Leads to the new diff, unless unsent texts belong to the one that was shown."""
+    await suggestions.apply(req, form)
+    left = _without(form, *(name for name in form.fields if name.startswith(suggestions.CHECKBOX)))
+    if _has_text(left):
+        return await _show_again(req, left)
+    return redirect(req.links.pull(number_of(req), "files"))
 
 
 async def _after_write(

@@ -47,7 +47,7 @@ async def rendered(req: PageRequest, texts: Mapping[int, str]) -> dict[int, Mark
     def html_of(identifier: int) -> Markup:
         html = found.get(identifier)
         if html is None or len(html.encode()) > PAGE_BYTES_MAX:
-            html = _PLAIN.format(visible(texts[identifier].replace("\r\n", "\n")))
+            html = _plain(texts[identifier])
         is_chosen = req.query("text") == str(identifier)
         return Markup('<span id="text"></span>') + html if is_chosen else html
 
@@ -56,6 +56,16 @@ async def rendered(req: PageRequest, texts: Mapping[int, str]) -> dict[int, Mark
     return {
         each: shown[each] if each in shown else _LEFT_OUT.format(address, each) for each in texts
     }
+
+
+async def previewed(req: PageRequest, identifier: int, text: str) -> Markup:
+    """Returns the HTML of a text that is not written yet. Raises ``Busy``."""
+    html = (await _render(req, {identifier: text})).get(identifier)
+    return _plain(text) if html is None else html
+
+
+def _plain(text: str) -> Markup:
+    return _PLAIN.format(visible(text.replace("\r\n", "\n")))
 
 
 def fitted(
@@ -90,18 +100,23 @@ async def _as_markdown(req: PageRequest, texts: Mapping[int, str]) -> dict[int, 
     if not missing:
         return found
 
-    job_of = partial(
-        CommentsJob,
-        repository=links.repository,
-        root=links.root,
-        texts=tuple(missing.items()),
-        autolinks=autolinks,
-    )
     with suppress(Busy):
-        result = await run_job(req, job_of, Rev("HEAD", ""), "")
-        for identifier, made in result.texts.items():
+        for identifier, made in (await _render(req, missing)).items():
             text = missing[identifier]
             size_bytes = _ENTRY_BYTES + len(text) + len(made)
-            key = links, autolinks, identifier, text
-            found[identifier] = _rendered.put(key, Markup(made), size_bytes)
+            found[identifier] = _rendered.put(
+                (links, autolinks, identifier, text), made, size_bytes
+            )
     return found
+
+
+async def _render(req: PageRequest, texts: Mapping[int, str]) -> dict[int, Markup]:
+    job_of = partial(
+        CommentsJob,
+        repository=req.links.repository,
+        root=req.links.root,
+        texts=tuple(texts.items()),
+        autolinks=for_reader(req),
+    )
+    result = await run_job(req, job_of, Rev("HEAD", ""), "")
+    return {identifier: Markup(html) for identifier, html in result.texts.items()}

@@ -17,10 +17,12 @@ from api.web.pulls import forms as pull_forms
 from api.web.pulls import repeats, texts
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewed
+from api.web.pulls.writing import suggestions
 from node.common.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
 from node.records.pulls.commits import Diff, Moved
 from node.records.pulls.records import Anchor, Comment, Pull, Resolution, number_of_id
+from node.records.pulls.suggestions import lines_of
 from node.service.workers.charsets import revealed, visible
 from node.service.workers.html.rows import row_html, rows_of
 
@@ -34,12 +36,14 @@ _ID_LENGTH_MAX = 16
 @dataclass(frozen=True, slots=True)
 class Thread:
     comments: Sequence[Comment]
-    texts: Mapping[int, Markup]
+    texts: Mapping[int, Sequence[suggestions.Part]]
     anchor: Anchor
     moved: Moved | None
     """Where its lines are in the diff that the page shows."""
     resolution: Resolution | None
     may_resolve: bool
+    may_apply: bool
+    """Whether the viewer may push to the branch. The thread's own state decides the rest."""
     excerpt: Markup
     """The rows that the first comment was written on, if the page has room for them."""
 
@@ -96,10 +100,19 @@ async def threads_of(
     places = await _followed(req, view, list(anchors.values()), diff)
     bodies = {each.id: each.body for group in groups.values() for each in group}
     html = await texts.rendered(req, bodies)
+    replaced = {
+        each.id: lines
+        for thread, group in groups.items()
+        if (lines := lines_of(anchors[thread]))
+        for each in group
+    }
+    parts = await suggestions.parts_of(req, html, replaced)
     hunks = {thread: anchor.hunk for thread, anchor in anchors.items() if anchor.hunk}
     excerpts = await asyncio.to_thread(texts.fitted, req, hunks, lambda each: _excerpt(hunks[each]))
     resolutions = {each.thread: each for each in view.pull.resolutions}
     viewer = view.viewer
+    has_branch = view.pull.is_open and view.pull.head_ref in req.register.refs
+    may_apply = has_branch and viewer.may_change(view.pull.head)
 
     def may_resolve(first: Comment) -> bool:
         has_begun = first.id == first.thread and viewer.wrote(first.author)
@@ -109,11 +122,12 @@ async def threads_of(
     return [
         Thread(
             group,
-            html,
+            parts,
             anchors[thread],
             moved,
             resolutions.get(thread),
             may_resolve(group[0]),
+            may_apply,
             excerpts.get(thread, Markup()),
         )
         for (thread, group), moved in zip(groups.items(), places, strict=True)
@@ -141,8 +155,13 @@ async def _followed(
 
 
 async def change(req: PageRequest) -> Page | Response:
-    """Takes the form of one thread in the conversation."""
-    return await pull_forms.submit(req, {"thread": _answer_in_conversation})
+    """Takes the form of one thread in the conversation, or that of its suggestions."""
+    return await pull_forms.submit(req, {"thread": _answer_in_conversation, "apply": _apply})
+
+
+async def _apply(req: PageRequest, form: PullForm) -> Response:
+    await suggestions.apply(req, form)
+    return redirect(f"{req.links.pull(int(req.parts['number']))}#merge")
 
 
 async def _answer_in_conversation(req: PageRequest, form: PullForm) -> Response:

@@ -26,7 +26,7 @@ const forms = [...document.querySelectorAll("form[data-draft]")];
 
 // ---- fields
 
-const isKept = (field) => Boolean(field.name) && field.matches("textarea, select, input:not([hidden], [type=hidden], [type=password], [type=radio])");
+const isKept = (field) => Boolean(field.name) && field.matches("textarea, select, input:not([data-unkept], [hidden], [type=hidden], [type=password], [type=radio])");
 const fieldsOf = (form) => [...form.elements].filter(isKept);
 const shownOf = (field) => field.form.elements.namedItem(`shown-${field.name}`) ?? field.form.elements.namedItem("shown");
 const valueOf = (field) => (field.type === "checkbox" && !field.checked ? "" : field.value);

@@ -20,6 +20,7 @@ function addDraft(name) {
   for (const button of all("button", draft)) button.value = name;
   if (row) insertBelow(row, draft);
   else form.querySelector("#other-drafts").append(draft);
+  draft.dispatchEvent(new CustomEvent("placed", { bubbles: true }));
   return draft.querySelector("textarea");
 }
 

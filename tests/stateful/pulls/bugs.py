@@ -6,7 +6,7 @@ from node.records.access.protection import protect
 from node.records.access.protection.shown_refs import ShownRefs
 from node.records.pulls import people, queue, requirements, unanswered
 from node.records.pulls.owners.approvals import Owners
-from node.service.pulls import merging, reads, requests, reviews, writes
+from node.service.pulls import merging, reads, requests, reviews, suggestions, writes
 from node.service.pulls.approvals import former_bases, pushers
 from node.service.pulls.approvals.makers import CredentialMakers
 from node.service.pulls.approvals.readings import Readings
@@ -52,6 +52,16 @@ async def _lands_untested(_self, _attempt, _facts, landing, candidate):
 
 
 _BUGS = (
+    _bug(
+        "suggestion-without-pusher",
+        "apply_a_suggestion",
+        "Whoever applies a suggestion has pushed.",
+        rewritten(
+            suggestions.Suggestions,
+            "apply",
+            ("edited.change(head_oid=", "edited.change(pushed_oid=applied.commit, head_oid="),
+        ),
+    ),
     _bug(
         "stale-approval",
         "add_a_commit",

@@ -134,7 +134,7 @@ class Forms:
         before = await self._record(form.request)
         receipt = None
         try:
-            await form.write(await self._caller(form))
+            await form.write(await self.caller(form))
         except AlreadyWritten as earlier:
             receipt = earlier.receipt
         except AccessRefused, PullAbsent:
@@ -149,7 +149,7 @@ class Forms:
         form = Form(f"key-{self.count}", person, request, write)
         may = may and not person.is_disabled
         try:
-            written = await write(await self._caller(form))
+            written = await write(await self.caller(form))
         except AccessRefused as refused:
             require(not may, f"{person.login} must not be refused: {refused}")
             return None
@@ -161,7 +161,7 @@ class Forms:
             self.written.append(form)
         return form
 
-    async def _caller(self, form):
+    async def caller(self, form):
         name = next(name for name, person in self.s.people.items() if person is form.by)
         by = await self.service.access.credential(self.s.team.tokens[name])
         return Caller(await self.service.access.resolve(self.name, by), by, key=form.key)

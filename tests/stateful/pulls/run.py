@@ -10,6 +10,7 @@ from tests.stateful.pulls.marks import Marks
 from tests.stateful.pulls.merge_queue import MergeQueue, stopped_runner
 from tests.stateful.pulls.model import GROUP
 from tests.stateful.pulls.scenario import Scenario
+from tests.stateful.pulls.suggestions import Suggestions
 from tests.stateful.pulls.waiting import Waiting
 from tests.support.pulls import team
 
@@ -49,6 +50,8 @@ SITUATIONS = (
     "updated",
     "form: sent again",
     *(f"mark: {what}" for what in ("written", "refused", "ended by a mention")),
+    "suggestion: applied",
+    "suggestion: refused",
     "waiting: checked",
     "thread: resolved",
     "thread: reopened",
@@ -85,9 +88,11 @@ async def run(folder, seed, count, favored=""):
         forms = Forms(scenario, seed)
         marks = Marks(scenario, seed, favored)
         waiting = Waiting(scenario, marks, seed)
+        suggestions = Suggestions(scenario, forms, seed, favored)
         for number in range(1, count + 1):
             try:
                 await (_take_a_step(scenario, favored) if number > 1 else _begin(scenario))
+                await suggestions.take_a_step()
                 await forms.take_a_step()
                 await marks.take_a_step()
                 await scenario.check()

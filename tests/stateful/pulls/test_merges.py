@@ -15,6 +15,13 @@ async def test_only_what_a_second_person_has_approved_reaches_the_protected_bran
         assert any(name.startswith(situation) for name in counts), counts
 
 
+@pytest.mark.long
+async def test_an_applied_suggestion_cannot_get_round_the_rules_about_approvals(tmp_path):
+    counts = await run(tmp_path, seed=3, count=40, favored="apply_a_suggestion")
+    for situation in ("suggestion: applied", "suggestion: refused", "refused: approver has pushed"):
+        assert counts[situation], counts
+
+
 def test_every_planted_bug_still_fits_the_code():
     for bug in BUGS.values():
         with bug.planted():

@@ -4,6 +4,7 @@ Each connection goes to the next node, and one of them has no copy of the reposi
 import asyncio
 import json
 import re
+from base64 import b64encode
 from contextlib import asynccontextmanager
 from datetime import timedelta
 
@@ -70,6 +71,21 @@ async def team(tmp_path):
 async def test_a_team_chooses_how_it_merges_with_gh(tmp_path):
     async with team(tmp_path) as (_, edit, (ada, bob, carol, *_)):
         await choose_how_to_merge(ada, bob, carol, edit)
+
+
+async def test_gh_finds_a_template_that_its_clone_lacks_and_an_owners_pull_requests(tmp_path):
+    async with team(tmp_path) as (_, edit, (ada, bob, carol, *_)):
+        await edit({"acme/app": {"protect": None}})
+        content = b64encode(b"How can it be undone?\r\n").decode()
+        path = "repos/acme/app/contents/.github/pull_request_template.md"
+        await ada(f"api -X PUT {path} -f message=Add -f content={content}")
+        await bob.git("switch -c topic")
+        await bob.git("commit --allow-empty -m Work")
+        await bob.git("push -u origin topic")
+        bob.environment |= {"GH_EDITOR": "true", "TERM": "dumb"}
+        await bob.in_terminal("pr create --editor --title Work --template pull_request_template.md")
+        assert "How can it be undone?" in await carol("pr view 1 --json body")
+        assert "Work" in await carol("pr list --search org:acme")
 
 
 async def test_a_team_reviews_and_merges_with_gh(tmp_path):

@@ -46,6 +46,8 @@ OPEN = {
 SIGNED_IN = {
     "/pushes": 200,
     "/pull/new/topic": 302,
+    "/pull/names?pull=1": 200,
+    f"/pull/quote?suggest=body:{'1' * 40}:{'1' * 40}:RIGHT:1:a": 200,
     "/pull/1/comments/1000001": 404,
     "/log?page=2": 404,
     "/find/main:?q=the": 200,

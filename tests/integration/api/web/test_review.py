@@ -44,7 +44,7 @@ async def files_of(t, name="carol", query=""):
 async def draft(page, line, body, index=0):
     before = set(page.fields)
     page = await page.press(f"Comment on {line}", index)
-    (name,) = set(page.fields) - before
+    (name,) = (each for each in page.fields.keys() - before if each.startswith("body:"))
     page.type(name, body)
     return page
 

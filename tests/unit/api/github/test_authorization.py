@@ -25,7 +25,7 @@ ROWS = (
     (READERS, "GET", f"{PULL} {PULL}/commits {PULL}/files {PULL}/merge {PULL}/comments {COMMENTS}"),
     (READERS, "GET", f"{PULL}/reviews {PULL}/reviews/{{review}} {PULL}/requested_reviewers"),
     (READERS, "GET", f"{PULL}/reviews/{{review}}/comments ~/pulls/search ~/pulls/checks"),
-    (READERS, "GET", "~/codeowners/errors ~/pulls/queue"),
+    (READERS, "GET", "~/codeowners/errors ~/pulls/queue ~/pulls/templates"),
     (READERS, "GET", "~/issues/{number} ~/issues/{number}/comments ~/issues/{number}/labels"),
     (READERS, "POST", f"{PULL}/reviews {PULL}/comments {PULL}/comments/{{comment}}/replies"),
     (READERS, "POST", "~/issues/{number}/comments"),

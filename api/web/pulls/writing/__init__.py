@@ -1,0 +1,1 @@
+"""What helps to write a review: previews, the completion of names, and suggestions."""
