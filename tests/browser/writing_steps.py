@@ -45,6 +45,7 @@ def comment_on_range(page, path, first, last, *, drags=True):
     draft = page.locator(f'.draft:has(textarea[name$=":RIGHT:{last}:{path}"])')
     expect(draft.locator("textarea")).to_be_focused()
     expect(draft.get_by_label("From line")).to_have_value(str(first) if first < last else "")
+    expect(draft).to_contain_text(f"lines {first} to {last}" if first < last else f"line {last}")
     expect(page.locator(".chosen")).to_have_count(last - first + 1)
     return draft
 

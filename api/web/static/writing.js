@@ -210,6 +210,18 @@ document.addEventListener("placed", ({ target: draft }) => {
   draft.querySelector("[name=suggest]").hidden = side === "LEFT";
 });
 
+/** Names each draft's range in its heading. */
+function nameRanges() {
+  for (const start of all(".draft .start input")) {
+    const where = start.closest(".draft").querySelector(".where");
+    const lines = start.value && Number(start.value) < Number(start.max) ? `lines ${start.value} to ${start.max}` : `line ${start.max}`;
+    where.textContent = where.textContent.replace(/lines? \d+( to \d+)?(?=( of \w+)?$)/, lines);
+  }
+}
+
+document.addEventListener("input", ({ target }) => target.closest(".start") && nameRanges());
+document.addEventListener("drafts", nameRanges, { capture: true });
+
 for (const kind of ["focusin", "input"]) document.addEventListener(kind, ({ target }) => drag || highlightDraft(target));
 
 // ---- names, after an @ in a text, and in a list of reviewers
@@ -256,7 +268,7 @@ async function offerNames(field) {
   placeList();
   field.setAttribute("aria-autocomplete", "list");
   field.setAttribute("aria-controls", list.id);
-  // Without a typed letter, Enter keeps its meaning until an arrow key has chosen a name.
+  // Between two reviewers, Enter sends the form, unless an arrow key has chosen a name.
   if (asked.typed || !asked.isList) activate(list.firstChild);
 }
 
@@ -293,7 +305,7 @@ const isOffering = () => list.matches(":popover-open");
 document.addEventListener("input", (event) => event.isTrusted && offerNames(event.target));
 document.addEventListener("click", ({ target }) => (target.matches("input[name=reviewers]") ? offerNames(target) : closeNames()));
 document.addEventListener("focusout", closeNames);
-addEventListener("scroll", () => isOffering() && placeList(), { capture: true, passive: true });
+for (const kind of ["scroll", "resize"]) addEventListener(kind, () => isOffering() && placeList(), { capture: true, passive: true });
 
 list.addEventListener("mousedown", (event) => event.preventDefault()); // the field keeps the focus
 list.addEventListener("click", ({ target }) => target.matches("li") && accept(target));
