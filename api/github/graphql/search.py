@@ -26,7 +26,7 @@ _QUALIFIERS = (
 )
 _ONLY_PEOPLE = (
     "A search in all repositories needs is:open with author: or review-requested:, and takes "
-    "nothing else. Add org:OWNER or repo:OWNER/NAME for other terms."
+    "nothing else. Add repo:OWNER/NAME or org:OWNER for other terms."
 )
 _INCOMPLETE = "A part of the cluster has not answered. Try again, or add repo:."
 

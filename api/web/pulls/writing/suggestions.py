@@ -85,7 +85,7 @@ async def block_for(req: PageRequest, lines: Lines | None) -> str:
     if result.refusal:
         raise EditRefused(result.refusal)
     if len(result.quoted) > BODY_LENGTH_MAX:
-        raise EditRefused("these lines are too long for a comment: choose fewer")
+        raise EditRefused(f"a comment can have {BODY_LENGTH_MAX:,} characters: choose fewer lines")
     longest = max(map(len, re.findall("`+", result.quoted)), default=0)
     fence = "`" * max(3, longest + 1)
     return f"{fence}suggestion\n{result.quoted}{fence}\n"

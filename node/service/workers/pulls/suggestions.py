@@ -87,7 +87,9 @@ def commit(
     made = builder.commit(editor.write(builder), [head], Authored(message=message))
     pack = builder.pack()
     if len(pack) > PACK_BYTES_MAX:
-        raise Refused("these files are too large for one commit: apply fewer suggestions at once")
+        raise Refused(
+            f"the changed files exceed {PACK_BYTES_MAX >> 20} MiB: select fewer suggestions"
+        )
     return Applied(made.oid, pack)
 
 
