@@ -86,9 +86,9 @@ class _Folder:
 
 class TreeEditor:
     """Edits the tree of ``base``, or an empty tree. It reads only the folders on the edited paths.
-    Raises ``Refused``."""
+    Raises ``Refused``. Putting files into an empty tree needs no ``reader``."""
 
-    def __init__(self, git: Git, reader: ObjectReader, base: str) -> None:
+    def __init__(self, git: Git, reader: ObjectReader | None, base: str) -> None:
         self._format = git.object_format
         self._reader = reader
         self._root = self._load(f"{base}^{{tree}}") if base else _Folder(Tree())
@@ -146,6 +146,7 @@ class TreeEditor:
         return folder, last
 
     def _load(self, name: str) -> _Folder:
+        assert self._reader is not None
         tree = Tree()
         tree.object_format = get_object_format(self._format.value)
         tree.set_raw_string(content_of(self._reader, name))

@@ -7,13 +7,14 @@ send if the push commits.
 from base64 import b64decode
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
 from stat import S_ISDIR, S_ISLNK, S_ISREG
 
 from dulwich.objects import Blob, Commit, Tag, Tree
 
 from node.protocol.model.names import BadRefName, check_ref_format
 from node.service.github.values import Json
-from node.service.workers.git import Absent, Git
+from node.service.workers.git import Absent, Git, ObjectReader
 from node.service.workers.git_output import Entry
 from node.service.workers.objects import calls, shapes
 from node.service.workers.objects.builder import Builder, Leaf, TreeEditor, object_id
@@ -27,7 +28,7 @@ def put_file(git: Git, call: Call) -> CallResult:
     asked = decoded(call.body, calls.PutFile)
     builder = Builder(git, call.login, call.email)
     content = _bytes(asked.content, "base64", call.path)
-    with git.reader() as reader:
+    with _reader_for(git, call.oid) as reader:
         editor = TreeEditor(git, reader, call.oid)
         old = editor.get(call.path)
         _check_file(call.path, old, asked.sha)
@@ -172,7 +173,7 @@ def _commit_files(git: Git, call: Call, builder: Builder, parent: str) -> Parsed
         if count > 1:
             raise Refused(f"The request sets the content of {path} more than once.")
 
-    with git.reader() as reader:
+    with _reader_for(git, parent) as reader:
         editor = TreeEditor(git, reader, parent)
         for file in asked.files:
             if file.content is None:
@@ -190,6 +191,11 @@ def _commit_files(git: Git, call: Call, builder: Builder, parent: str) -> Parsed
     )
     tree = editor.write(builder)
     return builder.commit(tree, [parent] if parent else [], authored)
+
+
+def _reader_for(git: Git, parent: str) -> AbstractContextManager[ObjectReader | None]:
+    """A first commit reads no object, so git is not started for it."""
+    return git.reader() if parent else nullcontext()
 
 
 def _native(made: Parsed, pack: bytes) -> CallResult:
