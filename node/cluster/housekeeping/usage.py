@@ -24,7 +24,7 @@ LARGEST = 20
 REST_TIMES = 100
 """A count is cached for this multiple of the time that it took, within the bounds below."""
 REST_S_MIN = 10.0
-REST_S_MAX = 3600.0
+REST_S_MAX = 86_400.0
 
 log = structlog.get_logger()
 
