@@ -78,6 +78,7 @@ from node.storage.journal.integrity.wal_guard import WalGuard
 from node.storage.journal.levels import BASE_FORMAT, SqliteLevels
 from node.storage.journal.read_pool import ReadPool, held_reader
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, schema_of
+from node.storage.journal.startup import last_run
 from node.storage.journal.startup.clean_shutdown import seal
 from node.storage.journal.startup.file_check import abandon, after_close
 from node.storage.journal.startup.members import check_members
@@ -231,7 +232,7 @@ class SqliteJournal:
                 if members is not None:
                     check_members(connection, members)
                 convert(connection, schema_of(BASE_FORMAT))
-                return cls(
+                journal = cls(
                     data_dir,
                     identity,
                     connection,
@@ -241,6 +242,8 @@ class SqliteJournal:
                     linger_s=linger_s,
                     transactions_max=transactions_max,
                 )
+                last_run.note_opened(file)
+                return journal
             except StorageError, MemoryError:
                 abandon(connection, file)
                 raise
@@ -569,6 +572,7 @@ class SqliteJournal:
         if self._closed:
             return
         self._closed = True
+        last_run.note_closed(self._file)
         self.integrity.close()
         self._writer.write_last()
         if self._is_suspect:

@@ -292,7 +292,7 @@ def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, scope: Sco
             "the journal's file system does not support write-ahead logging "
             f"(journal mode {mode!r})"
         )
-    damage = "" if scope is Scope.NOTHING else _damaged_pages(connection, scope)
+    damage = _damaged_pages(connection, scope) if scope.checks_first else ""
     if damage:
         raise JournalDamaged(None, DamagedPart.DATABASE, damage)
 

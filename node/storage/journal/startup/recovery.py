@@ -143,7 +143,7 @@ def _open_checked(
         return connection, identity
 
     try:
-        damaged = None if scope is Scope.NOTHING else damaged_records(connection)
+        damaged = damaged_records(connection) if scope.checks_first else None
         if damaged:
             log.error("acceptor record lost", found=damaged)
             lose(connection, f"acceptor records are corrupt: {', '.join(damaged[:3])}")

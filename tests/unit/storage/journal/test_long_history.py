@@ -15,6 +15,7 @@ from node.protocol.recovery.epochs import MemberState
 from node.storage.journal.integrity import rotation_file, verify
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
+from node.storage.journal.startup import last_run, scope
 from node.storage.journal.startup.scope import Scope, mark_suspect, scope_of_start
 from node.storage.journal.tables import departures
 from tests.support.in_process.insides import damage
@@ -106,6 +107,43 @@ async def test_a_start_after_a_crash_finds_damage_in_what_votes_depend_on(tmp_pa
     spoil(data, name)
     async with opened(data) as journal:
         assert rejoins(journal)
+
+
+async def killed_in_place(folder, monkeypatch):
+    """Returns a data directory whose journal counts as large, and was open in this boot."""
+    monkeypatch.setattr(scope, "SMALL_BYTES_MAX", 0)
+    data = await crashed(folder)
+    database = data / FOLDER_NAME / FILE_NAME
+    assert scope_of_start(database) is Scope.LIVE, "a copy is not the file that was open"
+    last_run.note_opened(database)
+    return data
+
+
+async def test_after_a_kill_a_large_journal_is_checked_by_the_scrub(tmp_path, monkeypatch):
+    data = await killed_in_place(tmp_path, monkeypatch)
+    spoil(data, "packs")
+    async with opened(data) as journal:
+        assert not rejoins(journal)
+        assert not journal.integrity.untouched
+        assert await journal.integrity.verify_database(0.0, whole_bytes_max=0) != ""
+    assert scope_of_start(data / FOLDER_NAME / FILE_NAME) is Scope.WHOLE
+
+
+async def test_after_a_reboot_a_large_journal_is_checked_first(tmp_path, monkeypatch):
+    data = await killed_in_place(tmp_path, monkeypatch)
+    spoil(data, "packs")
+    (tmp_path / "boot_id").write_text("another boot")
+    monkeypatch.setattr(last_run, "BOOT_ID", tmp_path / "boot_id")
+    async with opened(data) as journal:
+        assert rejoins(journal)
+
+
+async def test_only_a_journal_that_was_never_closed_counts_as_killed(tmp_path):
+    database = tmp_path / FOLDER_NAME / FILE_NAME
+    async with opened(tmp_path) as journal:
+        assert last_run.was_only_killed(database)
+        journal.fail("its disk has failed")
+    assert not last_run.was_only_killed(database)
 
 
 async def test_a_write_that_meets_an_unchecked_damaged_page_leads_to_a_rejoin(tmp_path):
