@@ -48,6 +48,7 @@ from api.rest.operations.bucket import BucketRoutes
 from api.rest.operations.drills import DrillRoutes
 from api.rest.operations.expiries import ExpiryRoutes
 from api.rest.operations.health import HealthRoutes
+from api.rest.operations.incomplete import IncompleteRoutes
 from api.rest.operations.links import LinkRoutes
 from api.rest.operations.lost_archives import LostArchiveRoutes
 from api.rest.operations.nodes import NodeRoutes
@@ -166,6 +167,7 @@ def create_app(
         OffboardingRoutes(service, config),
         LastUseRoutes(service, config),
         ExpiryRoutes(service, config),
+        IncompleteRoutes(service, config),
         LostArchiveRoutes(service, config),
         QuotaRoutes(service, config),
         MissingFileRoutes(service, config),

@@ -170,6 +170,7 @@ TABLE = {
     ("GET", "/-/bucket/unneeded/{prefix}"): ROOTS,
     ("DELETE", "/-/bucket/unneeded/{prefix}"): ROOTS,
     ("GET", "/-/expiring"): ROOTS,
+    ("GET", "/-/incomplete"): ROOTS,
     ("GET", "/-/lost-archives"): ROOTS,
     ("DELETE", "/-/lost-archives/{sha256}"): OPERATORS,
     ("GET", "/-/restoration"): ROOTS,

@@ -26,6 +26,13 @@ class RepositoryPage(TypedDict):
     next: Annotated[str | None, "Cursor of the next page; the Link header has it too."]
 
 
+class IncompletePage(TypedDict):
+    """The names of half restored and half imported repositories."""
+
+    repositories: list[str]
+    next: str | None
+
+
 _LIMITS = {"level": 10, "pack_bytes_max": 2 * 1024**3, "lfs_file_bytes_max": 4 * 1024**3}
 
 

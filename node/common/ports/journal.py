@@ -410,6 +410,11 @@ class Journal(Protocol):
         """Like ``with_open_pulls``, for those in which one waits for an automatic merge."""
         ...
 
+    async def incomplete(self, after: str, limit: int) -> Sequence[RepoId]:
+        """Returns a sorted page of the repositories that have a ref below ``INCOMPLETE_PREFIXES``.
+        Before level 10, this reads all refs."""
+        ...
+
     async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[UnverifiedRow]:
         """Like ``with_open_pulls``, but returns those of the given repositories that have a row."""
         ...

@@ -136,6 +136,15 @@ class Directory:
         self._replicas.check()
         return bool(why_owner_is_used(self._catalog.lists, self._catalog.index, owner))
 
+    async def incomplete(self, after: str) -> tuple[list[str], str | None]:
+        """Returns the names of the live repositories whose copies on this node are half restored or
+        half imported, and the cursor of the next page."""
+        self._replicas.check()
+        ids = await self._storage.journal.incomplete(after, NAMES)
+        lists = self._catalog.lists
+        names = [lists.name_of(each) for each in ids if lists.is_live(each)]
+        return names, ids[-1] if len(ids) == NAMES else None
+
     async def located(self, ids: Sequence[RepoId]) -> list[Register]:
         """Returns these repositories without refs, in the given order.
         Omits repositories that do not exist."""

@@ -526,6 +526,9 @@ class SqliteJournal:
     async def with_intents(self, limit: int) -> Sequence[UnverifiedRow]:
         return await self._query_history(lambda db: reads.with_intents(db, limit))
 
+    async def incomplete(self, after: str, limit: int) -> Sequence[RepoId]:
+        return await self._query_history(lambda db: reads.incomplete(db, after, limit))
+
     async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[UnverifiedRow]:
         return await self._query_history(lambda db: reads.held_among(db, repositories))
 

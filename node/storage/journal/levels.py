@@ -26,10 +26,20 @@ class FormatChange(NamedTuple):
     statements: tuple[str, ...] = ()
 
 
+IS_INCOMPLETE_REF = """(
+    name > 'refs/gitquorum/incomplete/' AND name < 'refs/gitquorum/incomplete0'
+    OR name > 'refs/notes/gitquorum/incomplete/' AND name < 'refs/notes/gitquorum/incomplete0'
+)"""
+"""Matches ``INCOMPLETE_PREFIXES``. SQLite stores this text, so it must not change. It uses the
+index ``refs_of_incomplete`` only for a query with this very condition."""
+
 BASE_FORMAT = 21
 FORMATS = {
     BASE_FORMAT: FormatChange(LOWEST),
     22: FormatChange(10),
+    23: FormatChange(
+        10, (f"CREATE INDEX refs_of_incomplete ON refs (repository) WHERE {IS_INCOMPLETE_REF}",)
+    ),
 }
 
 

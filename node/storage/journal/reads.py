@@ -38,6 +38,7 @@ from node.storage.journal.codec import (
     read_transaction,
     read_voters,
 )
+from node.storage.journal.levels import IS_INCOMPLETE_REF
 from node.storage.journal.schema import IS_OPEN_PULLS_REF
 from node.storage.journal.tables import versions
 from node.storage.journal.tables.departures import SEQUENCE, departure
@@ -235,6 +236,10 @@ def with_intents(db: sqlite3.Connection, limit: int) -> list[UnverifiedRow]:
     return [_held(*row) for row in db.execute(_READ_WITH_INTENTS, (limit,))]
 
 
+def incomplete(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
+    return [RepoId(repository) for (repository,) in db.execute(_READ_INCOMPLETE, (after, limit))]
+
+
 def held_among(db: sqlite3.Connection, repositories: Sequence[RepoId]) -> list[UnverifiedRow]:
     query = f"SELECT {_HELD_IN_SERVICE} WHERE repository {AMONG}"
     return [_held(*row) for row in db.execute(query, among(repositories))]
@@ -373,6 +378,9 @@ _READ_WITH_PULLS = f"""
         SELECT 1 FROM refs
         WHERE refs.repository = registers.repository AND refs.name = '{PULLS_PREFIX}counter'
     ) LIMIT ?"""
+_READ_INCOMPLETE = f"""
+    SELECT DISTINCT repository FROM refs
+    WHERE repository > ? AND {IS_INCOMPLETE_REF} ORDER BY repository LIMIT ?"""
 _READ_WITH_INTENTS = f"""
     SELECT {_HELD_IN_SERVICE}
     WHERE repository IN (

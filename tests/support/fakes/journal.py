@@ -47,6 +47,7 @@ from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Ballot, NodeId, Position, RepoId, TxnId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, Lock
 from node.protocol.model.metadata_refs import INTENTS_REF, OPEN_PULLS_PREFIX, PULLS_PREFIX
+from node.protocol.model.names import INCOMPLETE_PREFIXES
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY
 from node.protocol.model.register import NO_PACKS, Register
@@ -497,6 +498,17 @@ class MemoryJournal:
             if row.register and INTENTS_REF in row.register.refs
         ]
         return await self.held_among(found[:limit])
+
+    async def incomplete(self, after: str, limit: int) -> Sequence[RepoId]:
+        self._read_history()
+        folders = [prefix.removesuffix("/") for prefix in INCOMPLETE_PREFIXES]
+        found = [
+            name
+            for name, row in sorted(self._rows.items())
+            if name > after and row.register
+            if any(folder in row.register.refs.folders for folder in folders)
+        ]
+        return found[:limit]
 
     async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[UnverifiedRow]:
         self._read_history()

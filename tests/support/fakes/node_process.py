@@ -45,6 +45,8 @@ def main(config: Path) -> None:
                         "next": None,
                     },
                 )
+            elif self.path == "/-/incomplete":
+                self.answer(200, {"repositories": [], "next": None})
             elif self.path.startswith(("/-/outposts", "/-/renames", "/-/departures")):
                 self.answer(200, {"outposts": [], "renames": [], "removed": [], "next": None})
             elif "/missing-files" in self.path:

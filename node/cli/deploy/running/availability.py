@@ -23,6 +23,9 @@ from node.records.access.records import ACCESS_REPOSITORY
 from node.service.checks.check import NodeStatus
 from node.service.quorum_loss.reports import Stored
 
+UNTROUBLED_PAGES_MAX = 2
+"""Replaces ``HEALTHY_PAGES_MAX`` if no node reports a problem, or a copy without a quorum."""
+
 
 class Availability:
     """Derives the cluster's availability from the node statuses.
@@ -107,14 +110,21 @@ class Availability:
         found: list[Stored] = []
         if self.working:
             with suppress(CommandError, NodeSilent):
-                all_work = (
-                    self.members and self.members.keys() <= {*self.working} and not self.restoring
-                )
-                limit = HEALTHY_PAGES_MAX if all_work and not self._every else None
-                pages = list(islice(stranded_pages(self.by_id[self.working[0]].url), limit))
+                all_pages = stranded_pages(self.by_id[self.working[0]].url)
+                pages = list(islice(all_pages, self._pages_max))
                 found = in_order(pages)
                 self.is_sampled = pages[-1].next is not None
         return [each for each in found if len(self.intact(each)) < majority(len(each.voters))]
+
+    @property
+    def _pages_max(self) -> int | None:
+        """How far the search for stranded repositories goes."""
+        all_work = self.members and self.members.keys() <= {*self.working} and not self.restoring
+        if self._every or not all_work:
+            return None
+        reports = (self._health[name] for name in self.working)
+        is_troubled = any(each.get("without_quorum") or each.get("problem") for each in reports)
+        return HEALTHY_PAGES_MAX if is_troubled else UNTROUBLED_PAGES_MAX
 
     def intact(self, repository: Stored) -> list[str]:
         """Returns the reachable voters that still store the repository.

@@ -1,72 +1,72 @@
-"""Finds repositories left incomplete by a restore or an import.
-Clients cannot fetch such repositories."""
+"""Finds repositories left incomplete by a restore or an import. Clients cannot fetch them.
 
-import time
+Each node names those among its own copies, from an index. A copy may be behind, so each name is
+then confirmed.
+"""
+
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from itertools import batched
-from math import inf
+from itertools import islice
 
 from node.cli.client.errors import CommandError
-from node.cli.client.repositories import LIST_MAX, each_listed, path_of, repository_name
-from node.cli.client.rest import TIMEOUT_S, NodeSilent, at_once, get
-from node.cli.diagnose.doctor.statuses import Statuses
-from node.common.answers.repositories import Repository
-from node.service.checks.check import Check
+from node.cli.client.repositories import path_of, repository_name
+from node.cli.client.rest import NodeSilent, at_once, get, get_pages
+from node.cli.deploy.local.home import ClusterNode
+from node.cli.diagnose.doctor.statuses import NODES_AT_ONCE, Statuses
+from node.common.answers.repositories import IncompletePage, Repository
+from node.service.checks.check import Check, listed
 
-SEARCH_S = 5.0
-"""The time limit for checking all repositories."""
-REQUEST_S = 2.0
-"""The time limit for a single request. ``--all`` instead waits for a node that is busy."""
+CHECK = "incomplete"
 REPOSITORIES_SHOWN = 50
 
 
 def repositories_complete(statuses: Statuses, *, every: bool = False) -> list[Check]:
     """Reports incomplete repositories as notes, since the restore or import may still be running.
-    Runs only if all nodes are ready. Unless ``every`` is set, the search stops after ``LIST_MAX``
-    repositories or ``SEARCH_S`` seconds."""
+    Runs only if all nodes are ready."""
     if not statuses or not all(state["ready"] for state in statuses.values()):
         return []
-    url = next(iter(statuses)).url
-    names = (each["repo_id"] for each in each_listed(url))
-    found = list[Check]()
-    missed = False
-    try:
-        for page in batched(names, LIST_MAX, strict=False):
-            commands = at_once(
-                partial(_unfinished_command, url, inf if every else time.monotonic() + SEARCH_S),
-                page,
-            )
-            found += (
-                _incomplete(name, command)
-                for name, command in zip(page, commands, strict=True)
-                if command
-            )
-            missed = missed or None in commands
-            if not every:
-                missed = missed or next(names, None) is not None
-                break
-    except NodeSilent, CommandError:
-        missed = missed or every
-    if missed or (len(found) > REPOSITORIES_SHOWN and not every):
-        detail = (
-            "other repositories may be half restored or half imported: "
-            "not all were checked or shown"
-        )
-        return [
-            *found[: None if every else REPOSITORIES_SHOWN],
-            Check("incomplete", "note", detail, "gitquorum doctor --all"),
-        ]
+    # Only cluster admins see a node's ID in its report.
+    nodes = [node for node, state in statuses.items() if "node_id" in (state["health"] or {})]
+    shown_max = None if every else REPOSITORIES_SHOWN
+    answers = at_once(partial(_named_by, shown_max), nodes, NODES_AT_ONCE)
+    names = sorted({name for answer in answers for name in answer or ()})
+    shown = names[:shown_max]
+
+    commands = at_once(partial(_unfinished_command, next(iter(statuses)).url), shown)
+    found = [
+        _incomplete(name, command) for name, command in zip(shown, commands, strict=True) if command
+    ]
+    if len(shown) < len(names):
+        detail = "more repositories are half restored or half imported"
+        found.append(Check(CHECK, "note", detail, "gitquorum doctor --all"))
+    silent = [node.id for node, answer in zip(nodes, answers, strict=True) if answer is None]
+    if None in commands:
+        silent = silent or [next(iter(statuses)).id]
+    if silent:
+        detail = f"{listed(silent)} could not tell what is half restored or half imported"
+        found.append(Check(CHECK, "note", detail, "run gitquorum doctor again"))
     return found
 
 
-def _unfinished_command(url: str, deadline_at: float, name: str) -> str | None:
+def _named_by(shown_max: int | None, node: ClusterNode) -> list[str] | None:
+    """Returns one name more than can be shown, or ``None`` if the node does not answer."""
+    with suppress(NodeSilent, CommandError):
+        return list(islice(_each_at(node.url), shown_max and shown_max + 1))
+    return None
+
+
+def _each_at(url: str) -> Iterator[str]:
+    for page in get_pages(url, "/-/incomplete", "", IncompletePage):
+        yield from page["repositories"]
+
+
+def _unfinished_command(url: str, name: str) -> str | None:
     """Returns the command that left the repository incomplete, if any.
-    Returns ``None`` on a timeout."""
-    timeout_s = TIMEOUT_S if deadline_at == inf else REQUEST_S
+    Returns ``None`` if the node does not answer."""
     with suppress(NodeSilent):
-        if time.monotonic() < deadline_at:
-            answer = get(url, path_of(repository_name(name)), timeout_s, local=True)
+        answer = get(url, path_of(repository_name(name)))
+        if answer.ok or answer.status == 404:
             return answer.body_as(Repository).get("unfinished", "")
     return None
 
@@ -77,6 +77,4 @@ def _incomplete(name: str, command: str) -> Check:
         f"gitquorum repo delete {name}; to keep what has arrived, "
         "see: gitquorum manual run/backup#large-repositories"
     )
-    return Check(
-        "incomplete", "note", f"{name} cannot be cloned until '{command}' has finished", fix
-    )
+    return Check(CHECK, "note", f"{name} cannot be cloned until '{command}' has finished", fix)

@@ -1,34 +1,39 @@
 """Checks of Git LFS: files that were never uploaded, and the upload limit of a proxy."""
 
 import time
+from collections.abc import Iterable
 from contextlib import closing, suppress
 from functools import partial
+from itertools import batched
+from math import inf
 
 from node.cli.client.errors import CommandError
 from node.cli.client.repositories import (
-    LIST_MAX,
     UPLOAD_ADVICE,
+    each_listed,
     list_repos,
     path_of,
     repository_name,
 )
-from node.cli.client.rest import Connection, NodeSilent, at_once, get
+from node.cli.client.rest import TIMEOUT_S, Connection, NodeSilent, at_once, get
 from node.cli.deploy.local.home import Cluster, Home
 from node.cli.deploy.public_url import public_url_of
 from node.cli.deploy.remote_home import RemoteHome
 from node.cli.diagnose.doctor.statuses import Statuses, ready_url
-from node.common.answers.repositories import MissingFilePage
+from node.common.answers.repositories import Listed, MissingFilePage
 from node.common.text.wording import counted
 from node.service.checks.check import Check
 
+SEARCHED_MAX = 200
 SEARCH_S = 3.0
-"""The time limit for the whole search for missing files. Nodes cache results for the next run."""
+"""Without ``--all``, the search for missing files ends at these limits.
+Nodes cache results for the next run."""
 REQUEST_S = 3.0
-"""The time limit for a single request."""
+"""The time limit for a single request. ``--all`` instead waits for a node that is busy."""
 REPOSITORIES_SHOWN = 50
 
 
-def never_uploaded(statuses: Statuses) -> list[Check]:
+def never_uploaded(statuses: Statuses, *, every: bool = False) -> list[Check]:
     """Reports repositories whose commits point to large files that were never uploaded (L4). If any
     node is not ready, the search is skipped, because it would delay the recovery advice and add
     load to the other nodes."""
@@ -36,18 +41,15 @@ def never_uploaded(statuses: Statuses) -> list[Check]:
     if not url or not all(state["ready"] or state.get("seen_by") for state in statuses.values()):
         return []
     try:
-        listed, more = list_repos(url, LIST_MAX)
+        lacking, is_complete = _search(url, every=every)
     except NodeSilent, CommandError:  # the other checks report a node that cannot answer
         return []
-    ask = partial(_missing_in, url, time.monotonic() + SEARCH_S)
-    answers = at_once(ask, [each["repo_id"] for each in listed])
-    lacking = [each for each in answers if not isinstance(each, bool) and each["count"]]
     lacking.sort(key=lambda each: not each["undeliverable"])
     checks = [_never_uploaded(each) for each in lacking[:REPOSITORIES_SHOWN]]
     if hidden := len(lacking[REPOSITORIES_SHOWN:]):
         detail = f"{counted(hidden, 'more repository lacks', 'more repositories lack')} large files"
         checks.append(Check("large files", "note", detail, "gitquorum lfs missing"))
-    if more or not all(each if isinstance(each, bool) else each["complete"] for each in answers):
+    if not is_complete:
         checks.append(
             Check(
                 "large files",
@@ -59,11 +61,27 @@ def never_uploaded(statuses: Statuses) -> list[Check]:
     return checks
 
 
+def _search(url: str, *, every: bool) -> tuple[list[MissingFilePage], bool]:
+    """Returns the repositories that lack files, and whether all were searched."""
+    listed: Iterable[Listed]
+    listed, more = (each_listed(url), False) if every else list_repos(url, SEARCHED_MAX)
+    ask = partial(_missing_in, url, inf if every else time.monotonic() + SEARCH_S)
+    lacking = []
+    is_complete = not more
+    for page in batched(listed, SEARCHED_MAX, strict=False):
+        for answer in at_once(ask, [each["repo_id"] for each in page]):
+            is_complete &= answer if isinstance(answer, bool) else answer["complete"]
+            if not isinstance(answer, bool) and answer["count"]:
+                lacking.append(answer)
+    return lacking, is_complete
+
+
 def _missing_in(url: str, deadline_at: float, name: str) -> MissingFilePage | bool:
     """Without a page, returns whether the repository was deleted."""
     with suppress(NodeSilent):
         if time.monotonic() < deadline_at:
-            answer = get(url, f"{path_of(repository_name(name))}/missing-files?limit=1", REQUEST_S)
+            path = f"{path_of(repository_name(name))}/missing-files?limit=1"
+            answer = get(url, path, TIMEOUT_S if deadline_at == inf else REQUEST_S)
             return answer.body_as(MissingFilePage) if answer.ok else answer.status == 404
     return False
 

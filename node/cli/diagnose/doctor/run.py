@@ -224,7 +224,7 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
     # These must not block recovery advice.
     found += certificates.same_authority(statuses)
     found += restoration.taken_over(statuses)
-    found += lfs.never_uploaded(statuses)
+    found += lfs.never_uploaded(statuses, every=every)
     found += webhooks.hooks_run(statuses)
     found += mirrors.mirrors_run(statuses)
     found += backups.scheduled_backups(statuses, _timers(home, cluster))

@@ -88,9 +88,8 @@ def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, t
         "incomplete"
         in request(node.url, "POST", "/repos", body={"repo_id": "acme/fork", "from": BIG}).reason
     )
-    statuses = {
-        ClusterNode("node-1", node.server.port, tmp_path, address=node.url): {"ready": True}
-    }
+    status = {"ready": True, "health": {"node_id": "node-1"}}
+    statuses = {ClusterNode("node-1", node.server.port, tmp_path, address=node.url): status}
     (found,) = repositories_complete(statuses)
     assert all(words in found.detail for words in (BIG, "gitquorum restore"))
     assert backup(node.url, tmp_path / "second", None, Recorder())["unfinished"] == [BIG]

@@ -30,7 +30,7 @@ LIMITS = {
     "node.service.read.directory.NAMES": 2,
     "node.service.repositories.snapshots.COPIES_PAGE": 3,
     "node.service.quorum_loss.survey.EXAMINED_MAX": 2,
-    "node.cli.deploy.running.availability.HEALTHY_PAGES_MAX": 1,
+    "node.cli.deploy.running.availability.UNTROUBLED_PAGES_MAX": 1,
     "node.cli.client.repositories.LONG_PAGE": 2,
     "node.cli.command.repo.repositories.LIST_MAX": 2,
     "node.cli.diagnose.verify.LONG_PAGE": 2,
@@ -117,8 +117,10 @@ async def test_every_interface_paginates_a_repository_list_stored_on_disk(
         }
         await shell.run("verify")
         assert "only the first repositories were checked" in (await shell.run("doctor --json")).out
-        monkeypatch.setattr("node.cli.diagnose.doctor.incomplete.REQUEST_S", 1e-6)
-        assert "were checked" not in (await shell.run("doctor --all --json")).out
+        monkeypatch.setattr("node.cli.diagnose.doctor.lfs.REQUEST_S", 1e-6)
+        said = (await shell.run("doctor --all --json")).out
+        assert "were checked" not in said
+        assert "was searched" not in said
 
 
 async def check_dataloss(node, token, access):

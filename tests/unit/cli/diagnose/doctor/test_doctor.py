@@ -20,6 +20,7 @@ def node():
     with answering(Server(otherwise=lambda _: (200, {}, {}))) as server:
         server.answer("GET /health", 200, HEALTH)
         server.answer("GET /repos?limit=1000", 200, {"repositories": [], "next": None})
+        server.answer("GET /-/incomplete", 200, {"repositories": [], "next": None})
         server.answer("GET /-/outposts", 200, {"outposts": [], "next": None})
         server.answer("GET /-/renames?limit=1000", 200, {"renames": [], "next": None})
         server.answer("GET /-/departures", 200, {"removed": [], "next": None})
