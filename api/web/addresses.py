@@ -26,7 +26,7 @@ from api.authorization import (
 from api.web import cluster, manual, new, repositories, trash
 from api.web.account import account, mail, sign_in
 from api.web.admin import hooks, log, owners
-from api.web.browse import comparisons, contents, downloads, releases
+from api.web.browse import comparisons, contents, diffs, downloads, releases
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import (
     commits,
@@ -134,6 +134,7 @@ ADDRESSES = (
     _of("/(?:log|commits)(?:/(?P<location>.+))?", FETCH, contents.log),
     _of(r"/commit/(?P<rev>.+)\.patch", FETCH, downloads.patch, for_programs=True),
     _of("/commit/(?P<rev>.+)", FETCH, contents.commit),
+    _of("/lines/(?P<location>.+)", FETCH, diffs.lines),
     _of("/compare/?", FETCH, comparisons.choose),
     _of(r"/compare/(?:(?P<base>.+)\.\.\.)?(?P<rev>.+)", FETCH, contents.compare),
     _of("/(?:refs|branches|tags)", FETCH, contents.refs),
@@ -148,7 +149,7 @@ ADDRESSES = (
     _of("/pull/names", READ, names.complete, for_programs=True),
     _of("/pull/quote", READ, quotes.for_script, for_programs=True),
     _of(f"{_PULL}/?", FETCH, conversation.show),
-    _of(f"{_PULL}/files", FETCH, files.show),
+    _of(f"{_PULL}/files", FETCH, files.visit),
     _of(f"{_PULL}/files", READ, with_preview(review.change), "POST"),
     _of(f"{_PULL}/threads", READ, with_preview(threads.change), "POST"),
     _of(f"{_PULL}/mute", READ, muting.change, "POST"),

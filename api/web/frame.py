@@ -56,7 +56,15 @@ _HEADER = gzip.compress(b"", mtime=0)[:10]
 
 
 async def framed(req: PageRequest, page: Page) -> Response:
-    before, after = await frame_of(req, page)
+    return await _between(req, page, *await frame_of(req, page))
+
+
+async def unframed(req: PageRequest, page: Page) -> Response:
+    """For a part of a page, which a script inserts."""
+    return await _between(req, page, b"", b"")
+
+
+async def _between(req: PageRequest, page: Page, before: bytes, after: bytes) -> Response:
     parts = before, page.html, after
     if len(page.html) > THREAD_ABOVE_BYTES:
         return await asyncio.to_thread(_answer, req, page, parts)

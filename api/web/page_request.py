@@ -60,6 +60,8 @@ class Page:
     secret: bool = False
     """Whether the page shows a secret, and so must be neither cached nor compressed."""
     headers: dict[str, str] = field(default_factory=dict)
+    has_diff: bool = False
+    """Whether the page needs ``diff.css`` and ``diff.js``. It then has the window's width."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ class Feature(Enum):
     SIGN_OUTS = 10, "signing out on every node"
     MERGE_SETTINGS = 10, "merge methods, deleting merged branches, and addresses for commits"
     READINGS = 10, "remembering which diff a reviewer was shown"
+    VIEWED_FILES = 10, "marking the files of a pull request as viewed"
     CANDIDATE_NAMES = 10, "naming a candidate of the merge queue after its parent"
     LAST_WISH = 10, "keeping the method and the message of an automatic merge that has ended"
     INCREMENTAL_BACKUPS = 10, "backups that read and write only what has changed"

@@ -17,6 +17,7 @@ from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.locks import LockService
 from node.service.offboarding.offboarding import Offboarding
 from node.service.outposts.service import OutpostService
+from node.service.pulls.viewed_files import ViewedFiles
 from node.service.quorum_loss.recoverer import RecoveryService
 from node.service.read.bundles import BundleCache
 from node.service.read.inspector import Inspector
@@ -115,6 +116,7 @@ def client_service(node: Components) -> Service:
         expiries=placement.expiries,
         last_uses=placement.last_uses,
         edits=admin.edits,
+        viewed_files=ViewedFiles(access, admin.writer),
         sign_ins=SignIns(config, access, admin.edits, git.directory, admin.writer),
         mail_choices=MailChoices(config, access, admin.edits, hooks.mailer),
         offboarding=Offboarding(

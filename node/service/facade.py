@@ -25,6 +25,7 @@ from node.service.metadata.store import MetadataStore
 from node.service.offboarding.offboarding import Offboarding
 from node.service.outposts.service import OutpostService
 from node.service.pulls.service import PullService
+from node.service.pulls.viewed_files import ViewedFiles
 from node.service.quorum_loss.recoverer import RecoveryService
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
@@ -92,6 +93,7 @@ class Service:
     mirrors: MirrorService
     backups: BackupSchedules
     backup_trials: BackupTrials
+    viewed_files: ViewedFiles
     sign_ins: SignIns
     mail_choices: MailChoices
     overview: NodeOverview

@@ -13,7 +13,7 @@ from playwright.sync_api import Browser, Page
 
 from api.web import addresses
 from api.web.account import sign_in
-from api.web.browse import contents, downloads, releases
+from api.web.browse import contents, diffs, downloads, releases
 from api.web.pulls import inbox
 from api.web.pulls.writing import names, quotes
 from api.web.settings import report
@@ -134,7 +134,7 @@ def visit(page: Page, scene: Scene, wanted: Visit) -> None:
 
 def test_the_tests_visit_every_page_route() -> None:
     files = {downloads.raw, downloads.patch, downloads.archive, releases.asset, report.download}
-    files |= {inbox.count, names.complete, quotes.for_script}
+    files |= {inbox.count, diffs.lines, names.complete, quotes.for_script}
     showing = {
         each for each in addresses.ADDRESSES if each.method == "GET" and each.answer not in files
     }

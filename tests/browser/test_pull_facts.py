@@ -113,12 +113,10 @@ def test_a_file_that_is_too_large_has_its_name_its_limit_and_a_way_on(team):
     _, pull = team.propose("large", {"a.bin": b"\0", "lock": "x\n" * 20_000, "z": "last\n"})
     with team.tab(team.rob) as page:
         page.goto(f"{pull}/files")
-        expect(page.locator("tr", has_text="a.bin")).to_contain_text("binary")
-        page.get_by_role("link", name="lock", exact=True).click()
-        expect(page.locator(".change .path")).to_have_text("lock")
-        expect(page.locator(".change")).to_contain_text("at most 12,000 lines")
+        expect(page.locator("#file-1")).to_contain_text("binary")
+        expect(page.locator("#file-2 .path")).to_have_text("lock")
+        expect(page.locator("#file-2")).to_contain_text("at most 12,000 lines")
         expect(page.locator("#omitted")).to_contain_text("too large: lock")
-        page.get_by_role("link", name="Next file").click()
         expect(page.locator(".diff ins")).to_have_text("last")
 
 

@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from html.parser import HTMLParser
-from urllib.parse import urljoin
+from urllib.parse import urlencode, urljoin
 
 from tests.support.in_process.site import words
 
@@ -36,6 +36,8 @@ class FormPage(HTMLParser):
         if tag == "form":
             self._form = self._forms_by_id[given["id"]] if "id" in given else {"fields": {}}
             self._form["action"] = given.get("action", "")
+        elif tag == "input" and "form" in given and given.get("type") == "search":
+            self._forms_by_id[given["form"]]["fields"][given["name"]] = given["value"]
         elif tag == "input":
             is_sent = given.get("type") != "checkbox" or "checked" in given
             self._print(given["name"], given.get("value", "") if is_sent else "")
@@ -86,6 +88,9 @@ class FormPage(HTMLParser):
             name: text for name, text in self.fields.items() if text != self._printed.get(name)
         }
         pressed = {control["name"]: control.get("value", "")} if "name" in control else {}
+        if form is self._forms_by_id["diff-view"]:
+            query = urlencode(form["fields"] | pressed)
+            return await self.open(self.visitor, urljoin(self.address, f"?{query}"))
         answer = await self.visitor.post(address, form["fields"] | typed | pressed)
         if answer.status == 303:
             return await self.open(self.visitor, answer.headers["location"])

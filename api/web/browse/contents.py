@@ -22,6 +22,7 @@ from api.shared.revisions import (
 )
 from api.web import autolinks
 from api.web.browse import code_owners
+from api.web.browse.diffs import choices_of, layout_redirect
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.pulls import links as pull_links
 from node.common.search import parser
@@ -112,13 +113,15 @@ async def blame(req: PageRequest) -> Page | Response:
     return await _with_bar(req, "blame", rev, path, plain_blame=req.query("plain") == "1")
 
 
-async def commit(req: PageRequest) -> Page:
+async def commit(req: PageRequest) -> Page | Response:
     """Shows a commit and the branches that contain it.
     The page therefore depends on the repository's version."""
+    if redirect := layout_redirect(req):
+        return redirect
     rev = await resolved(req, req.parts["rev"])
     tag_oid = tag_object(req.refs, rev)
     version = req.register.position.version
-    options = diff_options(req)
+    options: dict[str, Any] = {"choices": choices_of(req)}
     options["autolinks"] = autolinks.for_reader(req)
     if req.service.pulls.advice.has_closed(req.register):
         options["base_oid"] = rev_of(req.refs, "HEAD").oid or rev.oid
@@ -126,15 +129,17 @@ async def commit(req: PageRequest) -> Page:
     return await pull_links.of_commit(req, page)
 
 
-async def compare(req: PageRequest) -> Page:
+async def compare(req: PageRequest) -> Page | Response:
     """As in ``git diff``, ``A...B`` begins at the merge base, and ``A..B`` at ``A`` itself."""
+    if redirect := layout_redirect(req):
+        return redirect
     left, right = req.parts["base"], req.parts["rev"]
     is_direct = not left and ".." in right
     if is_direct:
         left, _, right = right.partition("..")
     base = await resolved(req, left or "HEAD")
     rev = await resolved(req, right or "HEAD")
-    options = diff_options(req)
+    options: dict[str, Any] = {"choices": choices_of(req)}
     options["is_direct"] = is_direct
     options["commits_page"] = req.number("commits", 1, PAGES_MAX)
     page = await _streamed(
@@ -167,14 +172,6 @@ def _search_text(req: PageRequest) -> str:
     return query if fits(query.replace("\\", "")) else ""
 
 
-def diff_options(req: PageRequest) -> dict[str, Any]:
-    return {
-        "ignore_spaces": req.query("w") == "1",
-        "file": req.number("file", 0, PAGES_MAX),
-        "page": req.number("page", 1, PAGES_MAX),
-    }
-
-
 async def _streamed(
     req: PageRequest,
     tab: str,
@@ -188,6 +185,7 @@ async def _streamed(
 
     def page_of(result: PageResult, note: bytes = b"") -> Page:
         page = Page(result.title, note + result.html, result.status, tab)
+        page.has_diff = kind in ("commit", "compare")
         add_bar(page, result)
         return page
 

@@ -20,7 +20,11 @@ async def show(req: PageRequest) -> Page:
 
     async def listed(tip: str) -> PageResult:
         base = pull.base_oid
-        return await run_page(req, "proposed", Rev(tip, tip), base=base, base_oid=base, page=page)
+        # What has landed instead of the head is not in the Files tab's list of commits.
+        number = pull.number if tip == pull.head_oid else 0
+        return await run_page(
+            req, "proposed", Rev(tip, tip), base=base, base_oid=base, page=page, pull=number
+        )
 
     result = await listed(pull.head_oid)
     is_gone = result.status == HTTPStatus.NOT_FOUND

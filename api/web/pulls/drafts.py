@@ -16,8 +16,8 @@ from node.records.pulls.commits import Diff, Place
 from node.records.pulls.records import Side
 from node.records.pulls.suggestions import Lines
 from node.service.pulls.reviews import LineComment
+from node.service.workers.html.diffs.changes import Changes
 from node.service.workers.links import PATH_LENGTH_MAX
-from node.service.workers.pulls.jobs import Changes
 
 _NAME = re.compile(
     rf"body:(\w+):(\w+):(LEFT|RIGHT):([1-9][0-9]{{0,8}}):(.{{1,{3 * PATH_LENGTH_MAX}}})"

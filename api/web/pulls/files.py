@@ -1,95 +1,40 @@
 """The Files tab: a pull request's diff, with threads and drafts below their lines."""
 
 import asyncio
-from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 
-from markupsafe import Markup
+from starlette.responses import Response
 
 from api.shared.pulls import commits_of, note_reading
 from api.web import static
-from api.web.forms import UNSENT, SubmittedForm
+from api.web.browse.diffs import layout_cookie, layout_redirect
+from api.web.forms import UNSENT, Fields, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import diff_view
 from api.web.pulls.diff_view import DiffView, diff_in
-from api.web.pulls.drafts import Draft, begun_at, drafts_in
+from api.web.pulls.drafts import begun_at, drafts_in
 from api.web.pulls.owners_file import flaws_of
+from api.web.pulls.reading import marks
+from api.web.pulls.reading.placing import NO_CHANGES, PullDiff, Remarks
 from api.web.pulls.threads import Thread, threads_of
 from api.web.pulls.viewed import Viewed, pull_page, viewed
 from node.common.ports.errors import Busy, EditRefused, HistorySkipped
 from node.records.pulls.commits import Diff
-from node.records.pulls.records import Review, Side
-from node.service.workers.pulls.jobs import Changes, PullResult, ShownFile
+from node.records.pulls.records import Review
+from node.service.workers.html.diffs.changes import Changes
+from node.service.workers.html.diffs.choices import joined
+from node.service.workers.pulls.jobs import PullResult
 
 _GONE = "garbage collection has removed the commits of this pull request"
 _UNRELATED = "the branches have no history in common"
 _OTHER_FORKS = "what the other merge bases change in the result, until the branch is updated"
+_NO_STEP = "that commit is not among the newest 1,000 of this pull request"
 _UNCHECKED_FORKS = "the check for other merge bases, which has failed: reload the page to repeat it"
 
 
-@dataclass(slots=True)
-class Part:
-    """Consecutive rows of a file, and what stands below the last of them."""
-
-    rows: Markup = field(default_factory=Markup)
-    threads: list[Thread] = field(default_factory=list)
-    drafts: list[Draft] = field(default_factory=list)
-
-
-class Layout:
-    """Puts threads and drafts below their lines, and keeps the others for the end of the page."""
-
-    def __init__(
-        self, shown: DiffView, changes: Changes | None, threads: list[Thread], drafts: list[Draft]
-    ) -> None:
-        self._shown = shown
-        self._files = {file.path: file for file in changes.shown} if changes else {}
-        self._parts = defaultdict[str, dict[int, Part]](dict)
-        self._on_files = defaultdict[str, list[Thread]](list)
-        self.other_threads: list[Thread] = []
-        self.other_drafts: list[Draft] = []
-        has_rows = changes is not None and changes.rows
-        for thread in threads:
-            anchor = thread.anchor
-            moved = thread.moved
-            if anchor.is_whole_file and moved and anchor.path in self._files and has_rows:
-                self._on_files[anchor.path].append(thread)
-                continue
-            part = self._part(anchor.path, anchor.side, moved.line) if moved else None
-            if part:
-                part.threads.append(thread)
-            else:
-                self.other_threads.append(thread)
-        for draft in drafts:
-            is_here = draft.diff == shown.diff
-            part = self._part(draft.path, draft.side, draft.line) if is_here else None
-            if part:
-                part.drafts.append(draft)
-            else:
-                self.other_drafts.append(draft)
-
-    def _part(self, path: str, side: Side, line: int) -> Part | None:
-        file = self._files.get(path)
-        numbers = [] if file is None else file.left if side == "LEFT" else file.right
-        if line not in numbers:
-            return None
-        return self._parts[path].setdefault(numbers.index(line) + 1, Part())
-
-    def threads_on(self, file: ShownFile) -> list[Thread]:
-        """Returns the threads about the whole file."""
-        return self._on_files.get(file.path, [])
-
-    def is_open(self, file: ShownFile) -> bool:
-        return bool(self._shown.file or not file.folded or self._parts.get(file.path))
-
-    def parts(self, file: ShownFile) -> list[Part]:
-        by_end = {len(file.rows): Part()} | self._parts.get(file.path, {})
-        ends = sorted(by_end)
-        return [
-            replace(by_end[end], rows=Markup("".join(file.rows[start:end])))
-            for start, end in zip([0, *ends], ends, strict=False)
-        ]
+async def visit(req: PageRequest) -> Page | Response:
+    return layout_redirect(req) or await show(req)
 
 
 async def show(
@@ -103,24 +48,31 @@ async def show(
     present = await diff_view.present_diff(req, pull)
     source = req.request.query_params if "view" in fields or not fields else fields
     diff = diff_in(source.get("fork", ""), source.get("head", "")) or present
-    shown = diff_view.chosen(req, view, diff or Diff("", pull.head_oid))
+    shown = diff_view.chosen(req, view, diff or Diff("", pull.head_oid), fields.get("expand", ""))
+    steps = await diff_view.steps_of(req, view, shown)
+    lines = steps.current.diff if steps.current else shown.diff
 
     result = PullResult(refusal=_UNRELATED if diff else _GONE)
-    if shown.diff.fork:
-        result = await diff_view.rendered(req, shown, with_buttons=view.viewer.may_comment)
+    if shown.commit and not steps.current:
+        result = PullResult(refusal=_NO_STEP)
+    elif shown.diff.fork:
+        result = await diff_view.rendered(req, shown, lines)
     changes = result.changes
-    # A single file, or a later page, does not show what a push has changed elsewhere.
-    if changes and not shown.file and shown.page == 1:
+    # A part of the diff does not show what a push has changed elsewhere.
+    if changes and not (shown.file or shown.start or shown.commit) and shown.page == 1:
         await note_reading(req, req.name, pull, shown.diff)
-    threads = await _threads(req, view, shown)
-    if shown.file and changes:
-        path = changes.shown[0].path
-        threads = [each for each in threads if each.anchor.path == path or fields.get(each.field)]
+
+    threads = await _threads(req, view, shown, lines, changes, fields)
     drafts = drafts_in(fields)
-    begun = begun_at(fields.get("at", ""), shown.diff, changes) if changes else None
+    begun = begun_at(fields.get("at", ""), lines, changes) if changes else None
     if begun:
         drafts.setdefault(begun.name, begun)
+    remarks = Remarks(lines, threads, list(drafts.values()))
+    if changes and (hidden := list(remarks.hidden_in(changes))):
+        wider = replace(shown, expanded=joined([*shown.expanded, *hidden]))
+        changes = (await diff_view.rendered(req, wider, lines)).changes or changes
 
+    marked = await marks.of_viewer(req, view, shown.diff) if changes and not shown.commit else None
     of_forks = await _omitted_forks(req, view) if shown.diff == present else ""
     why_not_counted = await _why_not_counted(req, view)
     flaws = await flaws_of(req, pull)
@@ -134,7 +86,20 @@ async def show(
     }
 
     def render() -> Page:
-        layout = Layout(shown, changes, threads, list(drafts.values()))
+        command = f"git fetch origin pull/{pull.number}/head\ngit diff {lines.fork} {lines.head}"
+        page = PullDiff(
+            changes or NO_CHANGES,
+            shown,
+            f"{lines.fork}:{lines.head}",
+            req.links.at(lines.head),
+            command,
+            has_texts=bool(fields),
+            has_marks=marked is not None,
+            may_comment=view.viewer.may_comment,
+            marked=marked or frozenset(),
+            typed=fields,
+            remarks=remarks,
+        )
         return pull_page(
             req,
             view,
@@ -146,27 +111,47 @@ async def show(
             why_not_counted=why_not_counted,
             flaws=flaws,
             shown=shown,
+            steps=steps,
             present=present,
             # A refusal has named the present base.
             base=pull.base if typed.why else fields.get("base", pull.base),
             changes=changes,
             refusal=result.refusal,
-            layout=layout,
+            diff=page,
             drafts=drafts,
             begun=begun.name if begun else "",
             orphans=orphans,
             unreviewed=_earlier_review(view, shown.diff),
-            omissions=_omissions(view, shown, changes, layout, of_forks),
+            omissions=_omissions(view, shown, page if changes else None, of_forks),
             script=req.root + static.address("review.js"),
         )
 
-    return await asyncio.to_thread(render)
+    page = await asyncio.to_thread(render)
+    page.has_diff = True
+    page.headers |= layout_cookie(req)
+    return page
 
 
-async def _threads(req: PageRequest, view: Viewed, shown: DiffView) -> list[Thread]:
+async def _threads(
+    req: PageRequest,
+    view: Viewed,
+    shown: DiffView,
+    lines: Diff,
+    changes: Changes | None,
+    fields: Fields,
+) -> list[Thread]:
+    """The page of one file or one commit has only its own threads, and those with a typed reply."""
     ids = {each.id for each in view.pull.comments if each.kind == "line"}
     comments = await req.service.pulls.reader.store.comments(req.register, view.stored, ids)
-    return await threads_of(req, view, comments, shown.diff)
+    threads = await threads_of(req, view, comments, lines)
+    if changes is None or not (shown.file or shown.commit):
+        return threads
+    paths = {file.path for file in changes.shown}
+
+    def belongs(thread: Thread) -> bool:
+        return thread.anchor.path in paths and not (shown.commit and thread.is_outdated)
+
+    return [each for each in threads if belongs(each) or fields.get(each.field)]
 
 
 async def _why_not_counted(req: PageRequest, view: Viewed) -> str:
@@ -204,11 +189,12 @@ def _earlier_review(view: Viewed, diff: Diff) -> Review | None:
 
 
 def _omissions(
-    view: Viewed, shown: DiffView, changes: Changes | None, layout: Layout, of_forks: str
+    view: Viewed, shown: DiffView, page: PullDiff | None, of_forks: str
 ) -> list[tuple[str, Sequence[str]]]:
     """Lists what a verdict covers although this page does not show it, with the files' paths."""
-    if changes is None:
+    if page is None:
         return [("the whole diff", ())]
+    changes = page.changes
     omissions: list[tuple[str, Sequence[str]]] = []
     if of_forks:
         omissions.append((of_forks, ()))
@@ -219,21 +205,26 @@ def _omissions(
         omissions.append((f"what was already there at {review}", ()))
     if shown.ignore_spaces:
         omissions.append(("changes of whitespace", ()))
-    if not changes.rows:
-        return [*omissions, ("the lines of all files, which are on pages of their own", ())]
+    if shown.commit:
+        omissions.append(("all other commits", ()))
     if len(changes.shown) < changes.file_count:
         omissions.append(("all other files", ()))
 
     files = [file for file in changes.shown if file.oid != file.old_oid]
     kinds = {
         "the lines of files that are too large": [file.path for file in files if file.excess],
-        "the content of binary files": [file.path for file in files if file.binary],
+        "the content of binary files": [
+            file.path for file in files if file.binary and not file.pictures
+        ],
+        "the bytes of images": [file.path for file in files if file.binary and file.pictures],
         "the content of submodules and of files in LFS": [
             file.path for file in files if file.is_pointer
         ],
         "the bytes of files that are not in UTF-8": [file.path for file in files if file.encoding],
         "long files, until you expand them": [
-            file.path for file in files if not layout.is_open(file)
+            file.path
+            for file in files
+            if file.folded and not (page.is_open(file) or page.is_viewed(file))
         ],
     }
     return omissions + [(what, paths) for what, paths in kinds.items() if paths]

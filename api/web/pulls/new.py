@@ -10,7 +10,7 @@ from starlette.responses import RedirectResponse, Response
 from api.shared.jobs import run_page
 from api.shared.pulls import templates_of
 from api.shared.revisions import Rev, default_branch
-from api.web.browse.contents import diff_options
+from api.web.browse.diffs import choices_of, layout_redirect
 from api.web.forms import UNSENT, SubmittedForm, redirect
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import forms as pull_forms
@@ -36,7 +36,7 @@ async def ask(req: PageRequest) -> Page | Response:
     opened = [each for each in summaries if each.head == head and base in ("", each.base)]
     if opened:
         return RedirectResponse(req.links.pull(max(each.number for each in opened)), 302)
-    return await _page(req, UNSENT)
+    return layout_redirect(req) or await _page(req, UNSENT)
 
 
 async def create(req: PageRequest) -> Page | Response:
@@ -68,9 +68,10 @@ async def _page(req: PageRequest, typed: SubmittedForm) -> Page:
     base_oid = tip_of(register, base)
     preview = PageResult()
     if head_oid and base_oid:
-        options = diff_options(req)
         rev = Rev(head, head_oid)
-        preview = await run_page(req, "proposal", rev, base=base, base_oid=base_oid, **options)
+        preview = await run_page(
+            req, "proposal", rev, base=base, base_oid=base_oid, choices=choices_of(req)
+        )
 
     summaries = await req.service.pulls.reader.open_summaries(register)
     templates = await templates_of(req)
@@ -78,7 +79,7 @@ async def _page(req: PageRequest, typed: SubmittedForm) -> Page:
     title, body = _suggested(head, preview.message, template.body if template else "")
     # The diff's own links must keep a base that only the form has named.
     html = preview.html.decode().replace('href="?', f'href="{req.links.new_pull(head, base)}?')
-    return req.page(
+    page = req.page(
         "pull_new.html",
         "New pull request",
         status=typed.status,
@@ -95,6 +96,8 @@ async def _page(req: PageRequest, typed: SubmittedForm) -> Page:
         can_open=bool(preview.commit) or preview.status != 200,
         preview=Markup(html),
     )
+    page.has_diff = True
+    return page
 
 
 def _chosen(templates: Sequence[Template], name: str) -> Template | None:

@@ -16,6 +16,7 @@ from api.web.pulls import diff_view, files, repeats, threads
 from api.web.pulls import forms as pull_forms
 from api.web.pulls.drafts import drafts_in
 from api.web.pulls.forms import PullForm
+from api.web.pulls.reading import marks
 from api.web.pulls.viewed import Viewer, number_of, viewed
 from api.web.pulls.writing import quotes, suggestions
 from node.common.ports.errors import EditRefused
@@ -26,7 +27,9 @@ from node.service.read.reads import Consistency
 
 
 async def change(req: PageRequest) -> Page | Response:
-    return await pull_forms.submit(req, {"review": _pressed}, files.show)
+    return await pull_forms.submit(
+        req, {"review": _pressed, "marks": marks.from_script}, files.show
+    )
 
 
 async def _pressed(req: PageRequest, form: PullForm) -> Page | Response:
@@ -42,6 +45,9 @@ async def _pressed(req: PageRequest, form: PullForm) -> Page | Response:
     if any(name in form.fields for name in threads.BUTTONS):
         thread = await threads.answer(req, form)
         return await _after_write(req, form, f"{threads.REPLY_FIELD}{thread}", f"#thread-{thread}")
+    if any(name in form.fields for name in marks.BUTTONS):
+        await marks.change(req, form)
+        return await _after_write(req, form, "", "")
     return await files.show(req, _without(form, form.get("discard")))
 
 

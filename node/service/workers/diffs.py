@@ -33,9 +33,12 @@ class ChangedFile:
         """The key of this file's patch in ``patches_of``."""
         old = _side(self.old_oid, self.old_mode == SUBMODULE)
         new = _side(self.oid, self.mode == SUBMODULE)
+        return _retyped(old, new) if self.is_retyped else (old, new)
+
+    @property
+    def is_retyped(self) -> bool:
         has_both = NO_MODE not in (self.old_mode, self.mode)
-        is_retyped = has_both and self.old_mode[:2] != self.mode[:2]
-        return _retyped(old, new) if is_retyped else (old, new)
+        return has_both and self.old_mode[:2] != self.mode[:2]
 
     def patch_command(self, old: str, new: str, *options: str) -> tuple[str, ...]:
         """Returns the arguments with which git prints only this file's patch between two trees.

@@ -41,7 +41,16 @@ async def _run_for_pull(
     withheld: Callable[[set[str]], Awaitable[set[str]]], job: PullJob, run: Run
 ) -> Any:
     """The other operations take their commits from the record, and must judge alike for all."""
-    if job.operation in ("show", "anchor", "fork", "outline", "quote"):
+    if job.operation in (
+        "show",
+        "unchanged",
+        "steps",
+        "message",
+        "anchor",
+        "fork",
+        "outline",
+        "quote",
+    ):
         # The base of ``fork`` is the target branch, of which the result reveals nothing.
         named = {job.oid} if job.operation == "fork" else {job.oid, job.base}
         absent = await withheld(named - {""})

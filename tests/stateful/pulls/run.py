@@ -11,6 +11,7 @@ from tests.stateful.pulls.merge_queue import MergeQueue, stopped_runner
 from tests.stateful.pulls.model import GROUP
 from tests.stateful.pulls.scenario import Scenario
 from tests.stateful.pulls.suggestions import Suggestions
+from tests.stateful.pulls.viewed_files import ViewedFiles
 from tests.stateful.pulls.waiting import Waiting
 from tests.support.pulls import team
 
@@ -52,6 +53,7 @@ SITUATIONS = (
     *(f"mark: {what}" for what in ("written", "refused", "ended by a mention")),
     "suggestion: applied",
     "suggestion: refused",
+    *(f"viewed: {what}" for what in ("written", "kept after a push", "ended by a push")),
     "waiting: checked",
     "thread: resolved",
     "thread: reopened",
@@ -87,6 +89,7 @@ async def run(folder, seed, count, favored=""):
             scenario.queue = MergeQueue(scenario, *queue_steps)
         forms = Forms(scenario, seed)
         marks = Marks(scenario, seed, favored)
+        viewed_files = ViewedFiles(scenario, seed)
         waiting = Waiting(scenario, marks, seed)
         suggestions = Suggestions(scenario, forms, seed, favored)
         for number in range(1, count + 1):
@@ -95,6 +98,7 @@ async def run(folder, seed, count, favored=""):
                 await suggestions.take_a_step()
                 await forms.take_a_step()
                 await marks.take_a_step()
+                await viewed_files.take_a_step()
                 await scenario.check()
                 await check_events(scenario)
                 await waiting.check()

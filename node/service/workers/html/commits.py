@@ -7,14 +7,16 @@ from node.service.workers.charsets import decode_field, visible
 from node.service.workers.comparison import Comparison
 from node.service.workers.git import Absent, Git, TooMuch, is_plain
 from node.service.workers.git_output import SUBMODULE
-from node.service.workers.html import diffs, files
+from node.service.workers.html import files
 from node.service.workers.html.containing import (
     first_commands,
     nearest_descendants,
     refs_containing,
 )
+from node.service.workers.html.diffs import rendering
+from node.service.workers.html.diffs.page import DiffPage
 from node.service.workers.html.file_history import History, history_of
-from node.service.workers.html.formatting import render
+from node.service.workers.html.formatting import links_of, render
 from node.service.workers.html.job import PageJob, PageResult
 from node.service.workers.identities import identity_in
 from node.service.workers.processes import Words
@@ -93,7 +95,7 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
     body, whole = git.limited_output(*_message(oid, part), bytes_max=MESSAGE_BYTES_MAX)
     empty_tree = git.object_format.empty_tree
     parent = commit.parents[0] if commit.parents else empty_tree
-    diff = diffs.between(git, job, parent, commit.oid)
+    diff = diff_page(git, job, parent, commit.oid)
 
     title = visible(commit.subject[:100])
     rendered = partial(
@@ -104,7 +106,6 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
         body=decode_field(body).strip(),
         whole=whole,
         diff=diff,
-        new=commit.oid,
         command=git.advice,
     )
     git.budget.preview = lambda: PageResult(
@@ -115,7 +116,7 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
     except TooMuch:
         having = None
     line = [commit.oid] if job.base_oid else []
-    hurried = diff.hurried or having is None
+    hurried = diff.changes.hurried or having is None
     try:
         if job.base_oid:
             for_s = git.budget.for_walk(CONTAINS_S)
@@ -123,6 +124,11 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
     except TooMuch:
         hurried = True
     return PageResult(title, rendered(having=having, line=line), commit=commit.oid, hurried=hurried)
+
+
+def diff_page(git: Git, job: PageJob, old: str, new: str) -> DiffPage:
+    changes = rendering.between(git, job.choices, old, new)
+    return DiffPage(changes, job.choices, f"{old}:{new}", links_of(job).at(new), git.advice)
 
 
 def _message(oid: str, part: str) -> Words:
@@ -145,9 +151,9 @@ def compare(git: Git, job: PageJob) -> PageResult:
     has_diff = base != topic if job.is_direct else bool(compared.fork and compared.ahead)
     start = base if job.is_direct else compared.fork
     try:
-        diff = diffs.between(git, job, start, topic) if has_diff else None
+        diff = diff_page(git, job, start, topic) if has_diff else None
     except TooMuch:  # the commits are still worth showing
-        if job.file:
+        if job.choices.file:
             raise
         diff = None
 
@@ -164,13 +170,12 @@ def compare(git: Git, job: PageJob) -> PageResult:
         more=max(compared.ahead, compared.behind if shows_lost else 0) > skipped + SHOWN,
         has_diff=has_diff,
         diff=diff,
-        new=topic,
     )
     return PageResult(
         title,
         html,
         commit=topic,
-        hurried=diff.hurried if diff else has_diff,
+        hurried=diff.changes.hurried if diff else has_diff,
     )
 
 

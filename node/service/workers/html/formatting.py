@@ -98,15 +98,15 @@ def numbered(lines: Iterable[Markup], first: int = 1) -> Markup:
 
 def name(text: object) -> Markup:
     """Renders an untrusted name on one line."""
-    return Markup(f"<bdi>{escape(_on_one_line(str(text)))}</bdi>")
+    return Markup(f"<bdi>{escape(on_one_line(str(text)))}</bdi>")
 
 
 def subject(text: str, autolinks: Autolinks) -> Markup:
     """Like ``name``, but marks references."""
-    return Markup("<bdi>{}</bdi>").format(marked_message(_on_one_line(text), autolinks))
+    return Markup("<bdi>{}</bdi>").format(marked_message(on_one_line(text), autolinks))
 
 
-def _on_one_line(text: str) -> str:
+def on_one_line(text: str) -> str:
     return visible(revealed(text)).replace("\n", "\\n").replace("\t", "\\t")
 
 

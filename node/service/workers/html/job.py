@@ -2,6 +2,8 @@
 
 from typing import ClassVar
 
+from node.service.workers.html.diffs.choices import Choices
+from node.service.workers.html.diffs.layout import Commented
 from node.service.workers.html.references import Autolinks
 from node.service.workers.jobs import LIMITS, PARTIAL_CACHE_S, Job, Result
 
@@ -67,12 +69,15 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
     is_direct: bool = False
     """Show the diff from the base itself, and not from the merge base."""
     commits_page: int = 1
-    """The page of a comparison's commits. ``page`` is that of its files."""
+    """The page of a comparison's commits. ``choices`` has that of its files."""
     steps: str = ""
     """The way from a commit to one of its ancestors, such as ``~3``."""
-    ignore_spaces: bool = False
-    file: int = 0
-    """Show only the file with this number in the diff, counting from 1."""
+    choices: Choices = Choices()
+    gaps: tuple[tuple[int, int, int], ...] = ()
+    """The first old line, the first new line and the length of each gap that is to be expanded."""
+    commented: Commented = ""
+    pull: int = 0
+    """The pull request whose commits are listed."""
 
     @property
     def walk(self) -> str:

@@ -9,6 +9,7 @@ from node.protocol.model.lfs import file_named_by
 from node.service.workers.charsets import SAMPLE_BYTES, charset_of, is_binary
 from node.service.workers.git import Absent, Git, TooMuch
 from node.service.workers.html import blame, commits, files, manual, notes, proposals, refs, search
+from node.service.workers.html.diffs import expansion
 from node.service.workers.html.formatting import render
 from node.service.workers.html.job import PageJob, PageResult
 from node.service.workers.jobs import LIMITS, PARTIAL_CACHE_S, RESULT_BYTES_MAX
@@ -83,6 +84,7 @@ PAGES: Mapping[str, Callable[[Git, PageJob], PageResult]] = {
     "blame": blame.show,
     "notes": notes.show,
     "manual": manual.show,
+    "lines": expansion.show,
     "blob": blob,
     "patch": patch,
     "archive": archive,

@@ -3,8 +3,7 @@
 from node.service.workers.charsets import decode_field
 from node.service.workers.comparison import Comparison
 from node.service.workers.git import Git, TooMuch
-from node.service.workers.html import diffs
-from node.service.workers.html.commits import MESSAGE_BYTES_MAX
+from node.service.workers.html.commits import MESSAGE_BYTES_MAX, diff_page
 from node.service.workers.html.formatting import render
 from node.service.workers.html.job import PageJob, PageResult
 
@@ -35,7 +34,7 @@ def preview(git: Git, job: PageJob) -> PageResult:
         words = ("log", "-n1", "--format=%s%n%b", compared.head)
         message, _ = git.limited_output(*words, bytes_max=MESSAGE_BYTES_MAX)
     try:
-        diff = diffs.between(git, job, compared.fork, compared.head)
+        diff = diff_page(git, job, compared.fork, compared.head)
     except TooMuch:  # the commits are still worth showing
         diff = None
     html = render(
@@ -44,14 +43,13 @@ def preview(git: Git, job: PageJob) -> PageResult:
         compared=compared,
         commits=found[::-1],
         diff=diff,
-        new=compared.head,
         command=git.advice,
     )
     return PageResult(
         html=html,
         commit=compared.head,
         message=decode_field(message).encode(errors="replace").decode(),
-        hurried=diff is None or diff.hurried,
+        hurried=diff is None or diff.changes.hurried,
     )
 
 

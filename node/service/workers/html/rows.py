@@ -11,16 +11,21 @@ _HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
 CR_MARKER = Markup('<span class="cr" title="carriage return">CR</span>')
 
 
+Sign = Literal[" ", "+", "-", "@"]
+
+
 class Row(NamedTuple):
     """``sign`` is git's prefix: space, +, -, or @ for a note.
     ``old`` and ``new`` are line numbers, or 0 if absent."""
 
-    sign: Literal[" ", "+", "-", "@"]
+    sign: Sign
     old: int
     new: int
     text: str
     has_cr: bool = False
     """Whether the line ends with a carriage return, which ``text`` leaves out."""
+    hidden: int = 0
+    """If the note is a gap, how many lines it stands for. ``old`` and ``new`` are the first."""
 
 
 def rows_of(lines: list[str]) -> Iterator[Row]:
@@ -48,12 +53,11 @@ def rows_of(lines: list[str]) -> Iterator[Row]:
             new += 1
 
 
-def row_html(row: Row, text: str, button: str = "") -> str:
-    """The stylesheet prints the line's number, so that it is not copied with the code.
-    ``button`` is HTML."""
+def row_html(row: Row, text: str) -> str:
+    """For the excerpts in comments. The stylesheet prints the line's numbers."""
     if row.sign == "@":
         return f'<span class="hunk">{escape(text)}\n</span>'
     tag = _TAGS[row.sign]
     numbers = f'data-o="{row.old or ""}" data-n="{row.new or ""}"'
     ending = CR_MARKER if row.has_cr else ""
-    return f"<{tag} {numbers}>{button}{escape(text)}{ending}\n</{tag}>"
+    return f"<{tag} {numbers}>{escape(text)}{ending}\n</{tag}>"

@@ -6,55 +6,108 @@ with the present head. So nothing appears that only a rebase or a merge of the b
 A file in which the reviewed diff conflicts with the base shows all of its changes again.
 """
 
-from collections.abc import Container, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from math import inf
 
+from msgspec.structs import replace
+
+from node.protocol.model.ids import Oid
 from node.records.pulls.commits import Diff
-from node.service.workers.charsets import visible
+from node.records.pulls.viewed_files import key_of
+from node.service.workers.charsets import decode_field
 from node.service.workers.diffs import ChangedFile
-from node.service.workers.git import Git, Unreadable, is_plain
-from node.service.workers.git_output import SUBMODULE
-from node.service.workers.html import diffs
-from node.service.workers.html.rows import Row, row_html
+from node.service.workers.git import Git, Unreadable
+from node.service.workers.html.diffs import rendering
+from node.service.workers.html.diffs.changes import Changes, ShownFile
 from node.service.workers.jobs import PARTIAL_CACHE_S
 from node.service.workers.objects.calls import Refused
 from node.service.workers.objects.lookup import types_of, valid
 from node.service.workers.objects.scratch import Scratch, scratch
-from node.service.workers.pulls.jobs import Changes, PullJob, PullResult, ShownFile
+from node.service.workers.pulls.jobs import PullJob, PullResult, Step
 
 CONFLICTS_MAX = 100
 """If more files conflict, the whole diff is shown."""
+STEPS_MAX = 1000
+"""A reviewer can step through this many of the newest commits."""
+BODY_BYTES_MAX = 4096
+"""How much of a commit's message stands above its diff."""
 
 _GONE = "The commit that was reviewed is gone"
-_POINTER = "version https://git-lfs.github.com/spec/"
 
 
 def show(git: Git, job: PullJob) -> PullResult:
     """Raises ``Absent``, ``TooMuch``."""
     if job.since is None:
-        return _whole(git, job)
+        return _result(rendering.between(git, job.choices, job.base, job.oid))
     with scratch(git, job.folder) as objects:
         try:
             reviewed, conflicts = _replayed(objects, job.since, job.base)
         except Refused as refused:
-            result = _whole(git, job, valid(str(refused)).removesuffix("."))
-            result.cache_s = PARTIAL_CACHE_S  # a missing commit may be pushed again
-            return result
-        diff = diffs.between(objects.git, job, reviewed, job.oid)
+            whole = rendering.between(git, job.choices, job.base, job.oid)
+            changes = replace(whole, obstacle=valid(str(refused)).removesuffix("."))
+            # A missing commit may be pushed again.
+            return PullResult(changes=changes, cache_s=PARTIAL_CACHE_S)
+        old_commits = job.since.head, job.base
+        changes = rendering.between(objects.git, job.choices, reviewed, job.oid, old_commits)
 
-    paths = {file.path for file in _changed(git, job.base, job.oid)}
+    keys = {
+        file.path: key_of(file.old_path, file.path) for file in _changed(git, job.base, job.oid)
+    }
+    shown = [_within(keys, file) for file in changes.shown]
     # The old side is no commit of the pull request, so no comment can belong to its lines.
-    return _result(diff, paths if job.with_buttons else (), has_left=False, conflicts=conflicts)
+    return _result(replace(changes, shown=shown, has_left=False, conflicts=tuple(conflicts)))
+
+
+def _within(keys: Mapping[str, str], file: ShownFile) -> ShownFile:
+    """Comments and marks belong to the files of the whole diff."""
+    key = keys.get(file.path, "")
+    return replace(file, key=key, takes_comments=file.takes_comments and bool(key))
+
+
+def _result(changes: Changes) -> PullResult:
+    return PullResult(changes=changes, cache_s=PARTIAL_CACHE_S if changes.hurried else inf)
+
+
+def unchanged(git: Git, job: PullJob) -> PullResult:
+    """Finds the files that would be absent from the changes since the diff ``job.since``."""
+    assert job.since is not None
+    with scratch(git, job.folder) as objects:
+        try:
+            earlier, conflicts = _replayed(objects, job.since, job.base)
+        except Refused:
+            return PullResult(cache_s=PARTIAL_CACHE_S)
+        words = ("diff-tree", "-r", "--no-renames", "-z", "--raw", earlier, job.oid)
+        changed = {
+            *conflicts,
+            *(file.path for file in ChangedFile.parse(objects.git.output(*words))),
+        }
+    files = _changed(git, job.base, job.oid)
+    same = (file for file in files if changed.isdisjoint((file.old_path, file.path)))
+    return PullResult(unchanged=tuple(key_of(file.old_path, file.path) for file in same))
+
+
+def steps(git: Git, job: PullJob) -> PullResult:
+    """Lists the commits oldest first. A merge is compared with its first parent."""
+    found = git.commits("--topo-order", f"-n{STEPS_MAX}", job.oid, "--not", job.base)
+    listed = [
+        Step(Diff(each.parents[0], Oid(each.oid)), valid(each.author), valid(each.subject))
+        for each in reversed(found)
+        if each.parents
+    ]
+    return PullResult(steps=tuple(listed))
+
+
+def message(git: Git, job: PullJob) -> PullResult:
+    """Returns a commit's message without its subject."""
+    body, is_whole = git.limited_output(
+        "log", "-n1", "--format=%b", job.oid, bytes_max=BODY_BYTES_MAX
+    )
+    return PullResult(body=valid(decode_field(body)).strip() + ("" if is_whole else "…"))
 
 
 def _changed(git: Git, old: str, new: str) -> list[ChangedFile]:
     return ChangedFile.parse(git.output("diff-tree", "-r", "-M", "-z", "--raw", old, new))
-
-
-def _whole(git: Git, job: PullJob, obstacle: str = "") -> PullResult:
-    diff = diffs.between(git, job, job.base, job.oid)
-    paths = {file.path for file in diff.shown}
-    return _result(diff, paths if job.with_buttons else (), has_left=True, obstacle=obstacle)
 
 
 def _replayed(objects: Scratch, reviewed: Diff, fork: str) -> tuple[str, Sequence[str]]:
@@ -83,68 +136,3 @@ def _replayed(objects: Scratch, reviewed: Diff, fork: str) -> tuple[str, Sequenc
         with suppress(Unreadable):  # an index cannot hold every path that a tree can
             return objects.restore(merged.marked_tree, fork, paths), paths
     raise Refused(f"The reviewed changes no longer apply to the base. {merged.conflict}")
-
-
-def _result(
-    diff: diffs.Diff,
-    commentable: Container[str],
-    *,
-    has_left: bool,
-    obstacle: str = "",
-    conflicts: Sequence[str] = (),
-) -> PullResult:
-    changes = Changes(
-        file_count=len(diff.files),
-        added=diff.added,
-        removed=diff.removed,
-        shown=[_file(file, file.path in commentable, has_left) for file in diff.shown],
-        rows=diff.rows,
-        page=diff.page,
-        has_next_page=diff.has_next_page,
-        obstacle=obstacle,
-        conflicts=tuple(conflicts),
-    )
-    result = PullResult(changes=changes)
-    if diff.hurried:
-        result.cache_s = PARTIAL_CACHE_S
-    return result
-
-
-def _file(file: diffs.File, with_buttons: bool, has_left: bool) -> ShownFile:
-    # Comments are attached with git's own diff, which has no lines of a UTF-16 file.
-    is_wide = any(charset.startswith(("UTF-16", "UTF-32")) for charset in file.charsets)
-    has_name = _sendable(file.path) == file.path and is_plain(file.path)
-    with_buttons = with_buttons and has_name and not is_wide
-
-    def button(row: Row) -> str:
-        if not with_buttons or not (row.new or has_left):
-            return ""
-        place = f"{file.number}R{row.new}" if row.new else f"{file.number}L{row.old}"
-        line = f"line {row.new}" if row.new else f"removed line {row.old}"
-        return f'<button name="at" value="{place}" aria-label="Comment on {line}"></button>'
-
-    is_in_lfs = any(row.text.startswith(_POINTER) and 1 in (row.old, row.new) for row in file.rows)
-    return ShownFile(
-        number=file.number,
-        old_path=_sendable(file.old_path),
-        path=_sendable(file.path),
-        mode=file.mode,
-        old_oid=file.old_oid,
-        oid=file.oid,
-        added=file.added,
-        removed=file.removed,
-        binary=file.binary,
-        remark=file.remark,
-        encoding=file.encoding,
-        folded=file.folded,
-        excess=file.excess,
-        is_pointer=is_in_lfs or SUBMODULE in (file.old_mode, file.mode),
-        rows=[row_html(row, text, button(row)) for row, text in file.lines],
-        left=[row.old if has_left else 0 for row in file.rows],
-        right=[row.new for row in file.rows],
-    )
-
-
-def _sendable(path: str) -> str:
-    """Escapes a path that is not UTF-8."""
-    return path if valid(path) == path else visible(path)

@@ -9,48 +9,18 @@ from node.records.pulls.commits import CommitOptions, Comparison, Diff, Landing,
 from node.records.pulls.owners.ownership import Outline, Ownership
 from node.records.pulls.records import Anchor
 from node.records.pulls.suggestions import Applied, Chosen, Lines, Suggestion
+from node.service.workers.html.diffs.changes import Changes
+from node.service.workers.html.diffs.choices import Choices
 from node.service.workers.jobs import LIMITS, Job, Result
 
 
-class ShownFile(Struct, frozen=True):
-    """A file of the diff that a reviewer reads. Most fields are those of ``html.diffs.File``."""
+class Step(Struct, frozen=True):
+    """One commit of a pull request."""
 
-    number: int
-    old_path: str
-    path: str
-    mode: str
-    old_oid: str
-    oid: str
-    added: int
-    removed: int
-    binary: bool
-    remark: str
-    encoding: str
-    folded: bool
-    excess: str
-    is_pointer: bool
-    """Whether the rows only name the content, as for a submodule or a large file in LFS."""
-    rows: list[str]
-    """Each row as HTML."""
-    left: list[int]
-    right: list[int]
-    """Each row's line in the merge base and in the head, or 0."""
-
-
-class Changes(Struct, frozen=True):
-    """The diff that a reviewer reads. Most fields are those of ``html.diffs.Diff``."""
-
-    file_count: int
-    added: int
-    removed: int
-    shown: list[ShownFile]
-    rows: bool
-    page: int
-    has_next_page: bool
-    obstacle: str = ""
-    """Why this is the whole diff, although only the changes since a review were asked for."""
-    conflicts: tuple[str, ...] = ()
-    """The files that show all of their changes, because the reviewed ones no longer apply."""
+    diff: Diff
+    """From its first parent to itself."""
+    author: str
+    subject: str
 
 
 class ShownSuggestion(Struct, frozen=True):
@@ -77,6 +47,11 @@ class PullResult(Result):
     anchors: tuple[Anchor, ...] = ()
     moved: tuple[Moved | None, ...] = ()
     changes: Changes | None = None
+    steps: tuple[Step, ...] = ()
+    body: str = ""
+    """A commit's message without its subject."""
+    unchanged: tuple[str, ...] = ()
+    """The keys of the files whose change is the same as in the job's ``since``."""
     forced: tuple[bool | None, ...] = ()
     """Whether each of the job's ``pushes`` has dropped commits, or ``None`` if that is unknown."""
     descendants: tuple[Oid, ...] = ()
@@ -100,6 +75,9 @@ class PullJob(Job[PullResult], frozen=True, kw_only=True):
         "anchor",
         "follow",
         "show",
+        "unchanged",
+        "steps",
+        "message",
         "forced",
         "descendants",
         "owners",
@@ -127,11 +105,7 @@ class PullJob(Job[PullResult], frozen=True, kw_only=True):
     """``apply`` commits these, as ``options`` say."""
     since: Diff | None = None
     """``show`` leaves out what this reviewed diff already had."""
-    with_buttons: bool = False
-    """Whether each line that can take a comment gets a button."""
-    ignore_spaces: bool = False
-    file: int = 0
-    page: int = 1
+    choices: Choices = Choices()
 
     def too_large(self) -> PullResult:
         refusal = f"the change is too large for the server, whose limits are {LIMITS}"

@@ -41,6 +41,12 @@ def _answer(git: Git, job: PullJob) -> PullResult:
         return PullResult(anchors=lines.anchors(git, job.base, job.oid, job.places))
     if job.operation == "show":
         return changes.show(git, job)
+    if job.operation == "unchanged":
+        return changes.unchanged(git, job)
+    if job.operation == "steps":
+        return changes.steps(git, job)
+    if job.operation == "message":
+        return changes.message(git, job)
     if job.operation == "forced":
         return pushes.forced(git, job)
     if job.operation == "descendants":

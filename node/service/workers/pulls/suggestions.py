@@ -12,8 +12,8 @@ from node.records.pulls.commits import CommitOptions
 from node.records.pulls.suggestions import Applied, Chosen, Lines, Suggestion, digest_of, lines_of
 from node.service.workers.git import Git, Unreadable, is_plain
 from node.service.workers.git_output import LINK, Entry
+from node.service.workers.html.diffs.words import marked
 from node.service.workers.html.rows import Row, row_html
-from node.service.workers.html.word_diff import marked
 from node.service.workers.objects.builder import Builder, TreeEditor
 from node.service.workers.objects.calls import Authored, Refused
 from node.service.workers.objects.checkout import check_content

@@ -28,6 +28,7 @@ OPEN = {
     "/log": 200,
     "/commit/main": 200,
     "/commit/main.patch": 200,
+    "/lines/main:README.md?file=1&gaps=1.1.1&expand=1.1-1": 200,
     "/compare/main...topic": 200,
     "/compare?base=main": 200,
     "/refs": 200,

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from node.service.workers.html import diffs
+from node.service.workers.html.diffs import reading
 from node.service.workers.html.rows import CR_MARKER
 from tests.support.asgi import ask
 from tests.support.in_process.git_node import git
@@ -243,7 +243,7 @@ async def test_the_file_page_handles_every_kind_of_file(here: WebSite, you: Visi
         said | {"sub": "git submodule update", "link": "symbolic link to a.py"}
     ).items():
         assert wanted in await you.reads(f"/{WEB}/files/main:{name}")
-    assert "Each file has a page of its own" in await you.reads(f"/{WEB}/commit/main")
+    assert "Show the changes" in await you.reads(f"/{WEB}/commit/main")
     too_large = await you.reads(f"/{WEB}/commit/main?file=5")
     assert "a page shows at most 1 MiB. In a clone, run: git show main" in too_large
     assert "Next file" in too_large
@@ -291,7 +291,7 @@ async def test_a_file_is_shown_as_plain_text_if_pygments_hangs(here: WebSite, yo
 
 async def test_a_commit_shows_message_parents_refs_and_a_diff(here: WebSite, you: Visitor) -> None:
     first = await here.create(WEB, {"a": "1\n2\n3\n", "old": "same\n" * 9, "spaces": "a b\n"})
-    many = "".join(f"{number}\n" for number in range(diffs.FOLDED_ABOVE + 1))
+    many = "".join(f"{number}\n" for number in range(reading.FOLDED_ABOVE + 1))
     await here.commit(
         WEB,
         {"a": "1\nzwei\n3\n", "old": None, "new": "same\n" * 9, "many": many, "spaces": "a  b\n"},

@@ -159,10 +159,10 @@ async def test_every_file_of_a_large_diff_can_be_reached(here):
     first = await here.create(WEB, {"a": "1"})
     await here.commit(WEB, {f"deps/{n}": "1" for n in range(1000)} | {"login": "the last line"})
     for path in ("/commit/main", f"/compare/{first}...main"):
-        assert 'rel="next" href="?w=1&amp;page=2"' in await html(here, f"{path}?w=1")
+        assert 'href="?w=1&amp;page=2">Next files' in await html(here, f"{path}?w=1")
         last_page = await html(here, f"{path}?page=2")
-        assert re.findall(r'href="\?file=(\d+)"', last_page) == ["1001"]
-        assert 'rel="next"' not in last_page
+        assert re.findall(r'id="file-(\d+)"', last_page) == ["1001"]
+        assert "Next files" not in last_page
     file = await html(here, "/commit/main?file=1001")
     assert "the last line" in file
     assert 'href="?page=2">All files' in file

@@ -6,7 +6,7 @@ import pytest
 
 from node.common.ports.errors import Busy
 from node.protocol.model.names import RepositoryName
-from node.service.workers.html import diffs
+from node.service.workers.html.diffs import reading
 from node.service.workers.pulls.commits import WorkerCommits
 from tests.support.github import WEB
 from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
@@ -170,7 +170,7 @@ async def test_after_a_rebase_only_the_changes_since_the_review_are_shown(t):
 
 async def test_what_a_page_leaves_out_is_named_before_the_verdict(t):
     pointer = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'0' * 64}\nsize 1\n"
-    files = {"blob": b"\0\1", "long": "x\n" * (diffs.FOLDED_ABOVE + 1), b"\xff": "x\n"}
+    files = {"blob": b"\0\1", "long": "x\n" * (reading.FOLDED_ABOVE + 1), b"\xff": "x\n"}
     await propose(t, files | {"large": pointer})
 
     def omitted(page):
@@ -180,15 +180,16 @@ async def test_what_a_page_leaves_out_is_named_before_the_verdict(t):
     assert "in LFS: large" in omitted(await files_of(t))
     assert "until you expand them: long" in omitted(await files_of(t))
     assert "whitespace" in omitted(await files_of(t, query="?w=1"))
+    assert "all other files" in omitted(await files_of(t, query="?file=1"))
     assert "the whole diff" in omitted(await files_of(t, query="?file=99"))
     assert "the whole diff" in omitted(await files_of(t, query=f"?fork={t.main}&head={'1' * 40}"))
 
-    head = await t.site.commit(WEB, {"long": "x\n" * (diffs.LINES_MAX + 1)}, branch="topic")
+    head = await t.site.commit(WEB, {"long": "x\n" * (reading.BATCH_LINES + 1)}, branch="topic")
     page = await files_of(t)
-    assert "the lines of all files" in omitted(page)
+    assert '<p class="warn" id="unshown">' in page.html
     await t.site.commit(WEB, {"added meanwhile": "x\n"}, branch="topic")
-    page = await page.press("large")
-    assert "all other files" in omitted(page)
+    page = await page.press("Show the changes")
+    assert "added meanwhile" not in page.words
     assert page.fields["head"] == head
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from node.protocol.model.object_format import ObjectFormat
 from node.service.workers.charsets import revealed
-from node.service.workers.html import diffs
+from node.service.workers.html.diffs import reading
 from tests.support.github import WEB
 from tests.support.page_forms import visit
 from tests.support.pulls import team, text
@@ -36,10 +36,10 @@ async def test_each_file_is_shown_as_what_it_is(t):
     await t.open("topic")
 
     shown = (await visit(t, "carol", FILES)).words
-    assert "code new +1 −0 @@ -0,0 +1 @@ steal()" in shown
+    assert "code new +1 −0 steal()" in shown
     assert "link new symbolic link" in shown
     assert "run new executable" in shown
-    assert r"te\u200bxt new +1 −0 @@ -0,0 +1 @@ let {a,\u3164} = b" in shown
+    assert r"te\u200bxt new +1 −0 let {a,\u3164} = b" in shown
     assert "files that are not in UTF-8: wide.php" in shown
     patches = {each["filename"]: each.get("patch") for each in await t.bob.get("pulls/1/files")}
     assert patches["code"].endswith("+steal()")
@@ -50,7 +50,7 @@ async def test_each_file_is_shown_as_what_it_is(t):
     shown = (await visit(t, "carol", f"{FILES}?fork={head}&head={head}")).words
     assert f"but that of {head[:7]} against {head[:7]}." in shown
 
-    await t.site.commit(WEB, {"long": "x\n" * (diffs.LINES_MAX + 1)}, branch="topic")
+    await t.site.commit(WEB, {"long": "x\n" * (reading.BATCH_LINES + 1)}, branch="topic")
     assert "text → moved" in (await visit(t, "carol", FILES)).words
 
 

@@ -17,7 +17,8 @@ from pathlib import Path
 
 from node.service.workers.charsets import text_of, visible
 from node.service.workers.git import Git, TooMuch
-from node.service.workers.html import diffs
+from node.service.workers.html.commits import diff_page
+from node.service.workers.html.diffs.choices import Choices
 from node.service.workers.html.formatting import render
 from node.service.workers.html.job import PageJob
 from tests.support.in_process.git_node import git
@@ -25,32 +26,29 @@ from tests.support.values.history import long_history
 
 Line = tuple[str, int, int, str]
 
-_ROW = re.compile(r'<(ins|del|span) data-o="(\d*)" data-n="(\d*)">([^\n]*)\n</\1>')
+_ROW = re.compile(r'<(ins|del|span) data-o="(\d*)" data-n="(\d*)"[^>]*>([^\n]*)\n</\1>')
 _TAG = re.compile("<[^>]*>")
 _SIGNS = {"ins": "+", "del": "-", "span": " "}
 
 
-def of_the_page(folder: Path, old: str, new: str, spaces: bool, file: int = 0) -> list[Line]:
-    """Returns the diff lines shown on the page.
-    If the page lists only file names, reads each file's own diff page."""
-    job = PageJob(
-        str(folder),
-        (0, 0),
-        new,
-        new,
-        kind="commit",
-        repository="a/b",
-        ignore_spaces=spaces,
-        file=file,
-    )
-    diff = diffs.between(Git(str(folder)), job, old, new)
-    if not diff.rows:
-        return [
-            line
-            for each in diff.files
-            for line in of_the_page(folder, old, new, spaces, each.number)
-        ]
-    rows = _ROW.findall(render("diff.html", job, diff=diff, new=new).decode())
+def of_the_page(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:
+    """Returns the diff lines shown on the page, and on those of its further batches."""
+    sections: dict[int, str] = {}
+    start = 0
+    while start is not None:
+        choices = Choices(ignore_spaces=spaces, start=start)
+        job = PageJob(
+            str(folder), (0, 0), new, new, kind="commit", repository="a/b", choices=choices
+        )
+        diff = diff_page(Git(str(folder)), job, old, new)
+        if diff.changes.has_next_page or any(file.excess for file in diff.changes.shown):
+            raise TooMuch
+        _, *parts = render("diff.html", job, diff=diff).decode().split("<section ")
+        files = diff.changes.shown
+        pairs = zip(files, parts, strict=True)
+        sections |= {file.number: html for file, html in pairs if not file.is_deferred}
+        start = next((file.number for file in files if file.number not in sections), None)
+    rows = _ROW.findall("".join(sections[number] for number in sorted(sections)))
     return [
         (_SIGNS[tag], int(was or 0), int(now or 0), unescape(_TAG.sub("", text)))
         for tag, was, now, text in rows

@@ -5,12 +5,15 @@ from pathlib import Path
 import pytest
 
 from node.service.workers.git import Git
-from node.service.workers.html import diff_syntax, diffs, highlighting
-from node.service.workers.html.job import PageJob
+from node.service.workers.html import highlighting
+from node.service.workers.html.diffs import rendering, syntax
+from node.service.workers.html.diffs.changes import Changes, ShownFile
+from node.service.workers.html.diffs.choices import Choices
+from node.service.workers.html.rows import CR_MARKER
 from tests.support.in_process.git_node import git
 
 
-def diff_of(folder: Path, *versions: dict[str, str], spaces: bool = False) -> diffs.Diff:
+def diff_of(folder: Path, *versions: dict[str, str], spaces: bool = False) -> Changes:
     script = ""
     for files in versions:
         script += "commit refs/heads/main\ncommitter A <a@b> 1 +0000\ndata 0\ndeleteall\n"
@@ -20,14 +23,11 @@ def diff_of(folder: Path, *versions: dict[str, str], spaces: bool = False) -> di
         )
     git("init", "--quiet", "--bare", str(folder))
     git("fast-import", "--quiet", cwd=folder, stdin=script.encode())
-    job = PageJob(
-        str(folder), (0, 0), "main", "main", kind="commit", repository="a/b", ignore_spaces=spaces
-    )
-    return diffs.between(Git(str(folder)), job, "main~", "main")
+    return rendering.between(Git(str(folder)), Choices(ignore_spaces=spaces), "main~", "main")
 
 
-def lines_of(file: diffs.File) -> list[str]:
-    return [f"{row.sign}{html}" for row, html in file.lines if row.sign != "@"]
+def lines_of(file: ShownFile) -> list[str]:
+    return [f"{line.sign}{line.html}" for line in file.lines if line.sign != "@"]
 
 
 def test_a_changed_word_inside_a_string_has_both_highlights(tmp_path: Path) -> None:
@@ -39,7 +39,7 @@ def test_a_changed_word_inside_a_string_has_both_highlights(tmp_path: Path) -> N
     ).shown
     start = '<span class="k">return</span> <span class="s">&#39;&lt;a&gt; </span>'
     assert lines_of(file) == [
-        ' <span class="k">pass</span>',
+        f' <span class="k">pass</span>{CR_MARKER}',
         f'-{start}<mark><span class="s">old</span></mark><span class="s">&#39;</span>',
         f'+{start}<mark><span class="s">new</span></mark><span class="s">&#39;</span>',
     ]
@@ -71,7 +71,7 @@ def test_the_hunks_of_a_large_diff_get_the_same_colours(
         return {name: f"{opening}\n{prose}{word}\n{prose}{closing}\n{word}\n{code}{word}\n"}
 
     (exact,) = diff_of(tmp_path / "exact", version("if"), version("else")).shown
-    monkeypatch.setattr(diff_syntax, "EXACT_LINES_MAX", 0)
+    monkeypatch.setattr(syntax, "EXACT_LINES_MAX", 0)
     (by_hunk,) = diff_of(tmp_path / "by-hunk", version("if"), version("else")).shown
     assert lines_of(by_hunk) == lines_of(exact)
     assert '+<span class="k">else</span>' in lines_of(by_hunk)
@@ -86,7 +86,7 @@ def test_each_side_of_a_renamed_file_has_its_own_language(tmp_path: Path) -> Non
 def test_a_file_above_the_size_limit_stays_plain(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(diff_syntax, "COLOURED_LENGTH_MAX", 5)
+    monkeypatch.setattr(syntax, "COLOURED_LENGTH_MAX", 5)
     diff = diff_of(tmp_path, {}, {"a.py": "return\n", "b.py": "pass\n"})
     assert [*map(lines_of, diff.shown)] == [["+return"], ['+<span class="k">pass</span>']]
     assert diff.hurried is False
@@ -100,7 +100,7 @@ def test_files_stay_plain_once_the_time_has_run_out(
             pass
         return [[("k", text.strip())]]
 
-    monkeypatch.setattr(diff_syntax, "line_tokens", line_tokens)
+    monkeypatch.setattr(syntax, "line_tokens", line_tokens)
     monkeypatch.setattr(highlighting, "_ALARMS", [(*highlighting._ALARMS[0][:2], 0.2)])
     diff = diff_of(tmp_path, {}, {"a.py": "pass\n", "b.py": "break\n", "c.py": "return\n"})
     assert [*map(lines_of, diff.shown)] == [

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.service.workers.html import diffs
+from node.service.workers.html.diffs import reading
 from tests.integration.service.workers.pairs import compare
 from tests.support.in_process.git_node import git
 
@@ -62,8 +62,8 @@ def test_each_line_has_the_same_sign_and_line_numbers_as_in_git(folder: Path) ->
     assert seen["lines"] > 800
 
 
-def test_the_diff_pages_of_individual_files_match_git(
+def test_the_files_that_are_loaded_singly_match_git(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(diffs, "LINES_MAX", 0)
+    monkeypatch.setattr(reading, "BATCH_LINES", 0)
     assert compare(folder, 8, seed=2)["equal"] == 8

@@ -1,12 +1,11 @@
 """The diff of a single file has that file's lines, and hides no difference between two lines."""
 
-from types import SimpleNamespace
-
 import pytest
 
 from node.records.pulls.commits import Place
 from node.service.workers.git import Git
-from node.service.workers.html import diffs
+from node.service.workers.html.diffs import reading, rendering
+from node.service.workers.html.diffs.choices import Choices
 from node.service.workers.pulls import lines
 from node.service.workers.pulls.jobs import PullJob
 from node.service.workers.pulls.pushes import forced
@@ -27,8 +26,7 @@ def commits_of(folder, *trees):
 
 
 def shown(folder, commits, file=0):
-    options = SimpleNamespace(ignore_spaces=False, file=file, page=1)
-    return diffs.between(Git(str(folder)), options, *commits).shown
+    return reading.between(Git(str(folder)), Choices(file=file), *commits).shown
 
 
 @pytest.mark.parametrize(
@@ -47,15 +45,15 @@ def test_a_file_that_swaps_names_with_a_folder_has_its_own_lines(tmp_path, trees
     assert alone.rows == file.rows
 
     last = file.rows[-1]
-    place = Place(file.path, position=len(file.rows) - 1)
+    place = Place(file.path, position=sum(row.sign != "@" for row in file.rows))
     (anchor,) = lines.anchors(Git(str(tmp_path)), *commits, [place])
     assert anchor.hunk.endswith(f"\n{last.sign}{last.text}")
 
 
 def test_a_new_byte_order_mark_is_visible(tmp_path):
     commits = commits_of(tmp_path, {"run": "#!/bin/sh\n"}, {"run": "\ufeff#!/bin/sh\n"})
-    (file,) = shown(tmp_path, commits)
-    assert "\\ufeff" in file.html
+    (file,) = rendering.between(Git(str(tmp_path)), Choices(), *commits).shown
+    assert "\\ufeff" in file.lines[-1].html
 
 
 def test_a_push_whose_old_commit_was_collected_was_forced(tmp_path):

@@ -10,6 +10,7 @@ from node.service.workers import git as git_module
 from node.service.workers import worker
 from node.service.workers.budget import Budget
 from node.service.workers.git import Git, TooMuch
+from node.service.workers.html.diffs.choices import Choices
 from node.service.workers.html.job import PageJob
 from node.service.workers.jobs import Limits
 from node.service.workers.objects.calls import Call
@@ -85,5 +86,5 @@ def test_a_commit_has_a_page_and_so_has_each_of_its_files(folder, tag):
     listed = page(folder, tag, "commit").html
     assert b"data" in listed
     assert b"note" in listed
-    assert b"data" in page(folder, tag, "commit", file=1).html
-    assert b"The file was" in page(folder, tag, "commit", file=2).html
+    assert b"data" in page(folder, tag, "commit", choices=Choices(file=1)).html
+    assert b"The file was" in page(folder, tag, "commit", choices=Choices(file=2)).html

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.service.workers.charsets import visible
-from node.service.workers.html.word_diff import marked
+from node.service.workers.html.diffs.words import marked
 
 
 def test_changed_words_are_highlighted_whole_and_html_is_escaped() -> None:

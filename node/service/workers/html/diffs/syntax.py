@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from node.service.workers.charsets import decode, diff_charset
 from node.service.workers.git import Git
+from node.service.workers.html.diffs.context import blobs_of
 from node.service.workers.html.highlighting import (
     COLOURED_LENGTH_MAX,
     OutOfTime,
@@ -24,11 +25,10 @@ from node.service.workers.html.highlighting import (
     line_tokens,
 )
 
-BLOBS_MAX = 200
-"""At most this many versions of files are read. Their IDs must fit in a pipe's buffer."""
-BYTES_MAX = 2 * 1024**2
 EXACT_LINES_MAX = 4000
 """If a diff would need more lines tokenized, each hunk is tokenized by itself."""
+URGENT_LINES_MAX = 100
+"""The same limit for an expansion, which should seem instant."""
 RESERVE_S = 1.0
 """The time that is left for the rest of the page."""
 
@@ -45,14 +45,25 @@ class Side(NamedTuple):
     """The numbers of the lines that the diff shows, in ascending order."""
 
 
-def tokenize(git: Git, sides: Sequence[Side]) -> tuple[Mapping[Side, Mapping[int, Tokens]], bool]:
-    """Returns the tokens of each side by line, and a flag that is true if the time ran out."""
+def tokenize(
+    git: Git,
+    sides: Sequence[Side],
+    known: Mapping[str, bytes],
+    *,
+    is_urgent: bool = False,
+) -> tuple[Mapping[Side, Mapping[int, Tokens]], bool]:
+    """Returns the tokens of each side by line, and a flag that is true if the time ran out.
+    ``known`` has the blobs that were read already."""
     found: dict[Side, Mapping[int, Tokens]] = {}
     if git.budget.work_left_s < RESERVE_S:
         return found, bool(sides)
-    blobs = _blobs(git, [side.oid for side in sides[:BLOBS_MAX]]) if sides else {}
-    sides = [side for side in sides if side.oid in blobs]
-    is_small = sum(side.lines[-1] for side in sides) <= EXACT_LINES_MAX
+    blobs = {**known, **blobs_of(git, (side.oid for side in sides if side.oid not in known))}
+    sides = [
+        each for each in sides if each.oid in blobs and len(blobs[each.oid]) <= COLOURED_LENGTH_MAX
+    ]
+    is_small = sum(side.lines[-1] for side in sides) <= (
+        URGENT_LINES_MAX if is_urgent else EXACT_LINES_MAX
+    )
     tokens_of = _from_the_top if is_small else _by_hunk
     with suppress(OutOfTime), in_time(git.budget.work_left_s - RESERVE_S):
         for side in sides:
@@ -97,19 +108,3 @@ def _enclosing(text: str) -> dict[int, range]:
             lines = range(line, line + breaks + 1)
             enclosing.update(dict.fromkeys(lines, lines))
     return enclosing
-
-
-def _blobs(git: Git, oids: Sequence[str]) -> dict[str, bytes]:
-    """Reads the blobs that are small enough to highlight, up to ``BYTES_MAX`` in all."""
-    wanted = []
-    left = BYTES_MAX
-    for blob in filter(None, git.headers(list(dict.fromkeys(oids)))):
-        if blob.size <= min(COLOURED_LENGTH_MAX, left):
-            wanted.append(blob.oid)
-            left -= blob.size
-    with git.reader() as reader:
-        return {
-            oid: blob
-            for oid, blob in zip(wanted, reader.contents(*wanted), strict=True)
-            if blob is not None
-        }

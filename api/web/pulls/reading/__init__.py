@@ -1,0 +1,1 @@
+"""What the Files tab adds to a diff: the places of comments, and the marks of viewed files."""

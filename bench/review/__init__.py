@@ -1,0 +1,1 @@
+"""Times a review in the browser."""

@@ -1,0 +1,97 @@
+"""Reads and writes which files a reviewer has viewed (``records/pulls/viewed_files.py``)."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Sequence
+
+from node.common.pacing import Pacing
+from node.common.ports.errors import Busy
+from node.protocol.features import Feature
+from node.protocol.model.register import Register
+from node.records.access.records import SYSTEM, RecordRefused
+from node.records.access.rules import SELF, Credential, Right, Who
+from node.records.access.state import AccessState
+from node.records.catalog.repositories import cluster_tag
+from node.records.catalog.repository_edits import Tags
+from node.records.pulls import muting, people, viewed_files
+from node.records.pulls.commits import Diff
+from node.records.pulls.records import Pull
+from node.records.pulls.viewed_files import Marks
+from node.service.access.authorizer import Access
+from node.service.records.writer import RecordWriter
+
+BURST = 300
+INTERVAL_S = 2.0
+"""After so many writes at once, an account gets one in each interval on a node."""
+WAIT_S_MAX = 10.0
+
+Unchanged = Callable[[Diff, Diff], Awaitable[Collection[str]]]
+"""Returns the keys of the files whose change is the same in an earlier and in a later diff."""
+
+
+class ViewedFiles:
+    def __init__(self, access: Access, writer: RecordWriter) -> None:
+        self._access = access
+        self._writer = writer
+        self._pacing = Pacing(share=1.0, credit_s=BURST * INTERVAL_S)
+
+    def has_marks(self, who: Who) -> bool:
+        state = self._access.state
+        return people.is_account(state, who) and Feature.VIEWED_FILES.allowed_at(state.level)
+
+    async def of(self, who: Who, pull: Pull, diff: Diff, unchanged: Unchanged) -> frozenset[str]:
+        """Returns the keys of the files in ``diff`` that this client's account has viewed."""
+        marks = viewed_files.marks_of(self._access.state, who.holder, muting.key_of(pull))
+        if marks is None:
+            return frozenset()
+        files = frozenset(marks.files)
+        return (
+            files if marks.diff == diff else files.intersection(await unchanged(marks.diff, diff))
+        )
+
+    async def mark(
+        self,
+        by: Credential,
+        register: Register,
+        pull: Pull,
+        diff: Diff,
+        unchanged: Unchanged,
+        *,
+        viewed: Sequence[str],
+        unviewed: Collection[str],
+    ) -> None:
+        """The marks that were made in another diff move to this one, if they still hold.
+        Raises ``NodeError``, ``AccessRefused``, ``RecordRefused``."""
+        access = self._access
+        await access.require(by, Right.READ, register.repository)
+        who = await access.require(by, Right.WRITE, SELF)
+        if not self.has_marks(who):
+            refusal = Feature.VIEWED_FILES.refusal("marking a file as viewed", access.state.level)
+            raise RecordRefused(refusal or "only an account can mark a file as viewed")
+        account = who.holder
+        key = muting.key_of(pull)
+        await self._wait_for_turn(account)
+        await access.refresh()
+        earlier = viewed_files.marks_of(access.state, account, key)
+        kept = dict[Diff, Collection[str]]()
+        if earlier and earlier.diff != diff:
+            kept[earlier.diff] = frozenset(await unchanged(earlier.diff, diff))
+
+        def edit(state: AccessState) -> Tags:
+            if state.user(account) is None:
+                raise RecordRefused(f"{account} has just been renamed or removed: try again")
+            marks = viewed_files.marks_of(state, account, key) or Marks(key, diff, ())
+            if marks.diff != diff and marks.diff not in kept:
+                raise Busy("another tab has just marked files of another diff: try again")
+            files = [each for each in marks.files if marks.diff == diff or each in kept[marks.diff]]
+            new = Marks(key, diff, viewed_files.changed(files, viewed, unviewed))
+            records = viewed_files.storing(state, account, new)
+            return {cluster_tag(name): blob for name, blob in records.items()}
+
+        await self._writer.change(SYSTEM, edit, refreshed=True)
+
+    async def _wait_for_turn(self, account: str) -> None:
+        wait_s = self._pacing.wait_s(account)
+        if wait_s > WAIT_S_MAX:
+            raise Busy("this account has marked too many files: try again in a minute")
+        self._pacing.charge(account, INTERVAL_S)
+        await asyncio.sleep(wait_s)
