@@ -62,6 +62,8 @@ class Page:
     headers: dict[str, str] = field(default_factory=dict)
     has_diff: bool = False
     """Whether the page needs ``diff.css`` and ``diff.js``. It then has the window's width."""
+    is_search: bool = False
+    """Whether the page needs ``search.css``."""
 
 
 @dataclass(frozen=True, slots=True)

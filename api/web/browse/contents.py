@@ -186,6 +186,7 @@ async def _streamed(
     def page_of(result: PageResult, note: bytes = b"") -> Page:
         page = Page(result.title, note + result.html, result.status, tab)
         page.has_diff = kind in ("commit", "compare")
+        page.is_search = kind == "find"
         add_bar(page, result)
         return page
 
