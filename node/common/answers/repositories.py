@@ -275,7 +275,14 @@ class SearchMatch(TypedDict):
     text: Annotated[str, "The line, or its first 500 characters."]
 
 
-@example({"commit": "9f3c" * 10, "matches": [_MATCH], "complete": True})
+@example(
+    {
+        "commit": "9f3c" * 10,
+        "matches": [_MATCH],
+        "complete": True,
+        "skipped": EXAMPLES["SkippedFiles"],
+    }
+)
 class SearchResult(TypedDict):
     """Matching lines of text files, by path."""
 
