@@ -220,7 +220,7 @@ function nameRanges() {
 }
 
 document.addEventListener("input", ({ target }) => target.closest(".start") && nameRanges());
-document.addEventListener("drafts", nameRanges, { capture: true });
+for (const kind of ["drafts", "rows"]) document.addEventListener(kind, nameRanges, { capture: kind === "drafts" });
 
 for (const kind of ["focusin", "input"]) document.addEventListener(kind, ({ target }) => drag || highlightDraft(target));
 
