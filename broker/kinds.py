@@ -11,7 +11,8 @@ from functools import cached_property
 from types import get_original_bases
 from typing import get_args
 
-import node.protocol.queries  # noqa: F401 (declares its messages)
+import node.protocol.queries
+import node.protocol.search_queries  # noqa: F401 (both declare their messages)
 from node.protocol.messages import Commit, Message, TransportReply, TransportRequest
 from node.protocol.wire import DECLARED, KIB, OBJECTS_BYTES_MAX, PAGE_BYTES_MAX, DirectRequest
 

@@ -33,6 +33,10 @@ class MaintenanceSettings(Section, title="Maintenance"):
         le=36_500,
         description="Age at which the journal compresses history. Nothing is deleted.",
     )
+    search_index: bool = Field(
+        default=True,
+        description="Keeps an index for searching all repositories. Set it alike on all nodes.",
+    )
     join_packs: int = Field(
         default=128,
         ge=0,

@@ -23,6 +23,7 @@ class Feature(Enum):
     INCREMENTAL_BACKUPS = 10, "backups that read and write only what has changed"
     WAITING_REASONS = 10, "listing declined reviews, group mentions and idle pull requests"
     OWNER_PULLS = 10, "searching the pull requests of an owner"
+    CODE_SEARCH = 10, "the index and the queries for searching all repositories"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

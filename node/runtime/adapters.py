@@ -21,6 +21,7 @@ from node.common.ports.transport import Direct, Transport
 from node.common.ports.uses import UseFile
 from node.service.backups.runner import BackupRunner
 from node.service.pulls.service import CommitsAdapter, without_workers
+from node.service.search.index import CodeIndex
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,4 +55,5 @@ class Adapters:
     show_voucher: ShowVoucher | None = None
     sockets: Sockets | None = None
     backups: BackupRunner | None = None
+    search_index: CodeIndex | None = None
     commits: CommitsAdapter = without_workers

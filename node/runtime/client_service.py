@@ -29,6 +29,9 @@ from node.service.repositories.fork import Forks
 from node.service.repositories.owner_renames import OwnerRenames
 from node.service.repositories.snapshots import NodeSnapshots
 from node.service.routing import NodeRouting
+from node.service.search.follower import IndexFollower
+from node.service.search.local import LocalSearch
+from node.service.search.service import CodeSearch
 from node.service.sign_in.sign_ins import SignIns
 from node.service.sweeps import Sweeps
 from node.service.write.client_pushes import ClientPushes
@@ -62,6 +65,7 @@ def client_service(node: Components) -> Service:
         fetches=FetchService(storage.store, replicas, read_repair, git.fetches),
         bundles=BundleCache(env, storage.store, cluster.nodes, replicas, git.contents, read_repair),
         inspector=Inspector(config, storage, cluster, replicas, git.reads, read_repair),
+        search=_code_search(node),
         # Writes
         writes=git.writes,
         quotas=git.quotas,
@@ -198,3 +202,12 @@ def client_service(node: Components) -> Service:
         ),
         upgrade=replication.membership.upgrade,
     )
+
+
+def _code_search(node: Components) -> CodeSearch:
+    env, storage, cluster, _ = node.base.parts
+    replicas = node.replication.replicas
+    index = node.adapters.search_index
+    follower = IndexFollower(env, storage, cluster, replicas, index, lambda: node.base.disk.short)
+    local = LocalSearch(storage.fence, replicas, follower)
+    return CodeSearch(cluster, node.placement.access, node.git.directory, local)

@@ -82,6 +82,7 @@ def _of_copies(node: Components, service: Service) -> Iterator[Job]:
     yield from service.pulls.queue.jobs
     yield service.pulls.owners.job
     yield service.pulls.abandoned.job
+    yield service.search.local.follower.job
 
 
 def _of_delivery(node: Components) -> Iterator[Job]:

@@ -51,6 +51,7 @@ class Runtime(Components):
         replicas = self.replication.replicas
         restorer = self.membership.restorer
         rebalancer = placement.rebalancer
+        search_index = self.service.search.local.follower
 
         fenced = (
             replicas,
@@ -61,6 +62,7 @@ class Runtime(Components):
             repairs.backfill,
             rebalancer,
             self.list_builder,
+            search_index,
         )
         self.storage.fence.subscribe(self.membership, restorer, self.readiness.arrival, *fenced)
 
@@ -100,6 +102,7 @@ class Runtime(Components):
         changes.subscribe(packing.on_change)
         changes.subscribe(pulls.queue.on_change, pulls.queue.on_reset)
         changes.subscribe(pulls.owners.on_change)
+        changes.subscribe(search_index.on_change, search_index.on_reset)
         changes.subscribe(admin.outposts.on_change, admin.outposts.on_reset)
         self.storage.inspections.subscribe(packing.on_inspection)
         packing.collector.subscribe(keeper.before_collection)
@@ -170,6 +173,7 @@ class Runtime(Components):
             service.missing_files.close,
             service.files.losses.close,
             service.bundles.close,
+            service.search.local.close,
             self.repairs.read_repair.close,
             self.membership.close,
             self.replication.replicas.close,

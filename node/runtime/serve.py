@@ -89,6 +89,7 @@ from node.service.delivery.mail.mailer import mail_server
 from node.service.delivery.mirrors.targets import HttpTargets
 from node.service.delivery.receivers import HttpReceivers
 from node.service.workers.backups import BackupProcesses
+from node.service.workers.index.adapter import IndexProcesses
 from node.service.workers.pool import Workers
 from node.service.workers.pulls.commits import commits_for_writes
 from node.storage.access_stamp import AccessStampFile
@@ -235,6 +236,7 @@ async def _live(
         HttpTargets(config.mirror_targets), store.outgoing, DiskDataStamp(config.data_dir)
     )
     for_rest = rest_workers(store.git_environment, Capacity.of(config))
+    for_pages = Workers(store.git_environment, capacity=Capacity.of(config))
     adapters = Adapters(
         clock=clock,
         entropy=SystemEntropy(),
@@ -257,6 +259,7 @@ async def _live(
         identity=identity,
         sockets=SystemSockets(),
         backups=BackupProcesses(config.private_key.parent, config.data_dir),
+        search_index=IndexProcesses(config.data_dir, store.git_environment, for_pages),
         commits=partial(commits_for_writes, for_rest),
         show_voucher=network.http_peers.show_voucher,
         probe=partial(_probe, config, keys.signer, epochs),
@@ -265,7 +268,7 @@ async def _live(
     runtime = Runtime(config, adapters, grace_s=GRACE_HEARTBEATS * config.heartbeat_s)
     hosts = await asyncio.to_thread(_hosts)
     runtime.cluster.peers.pod_addresses.announce(own_addresses(config.urls[config.me], hosts))
-    front = _FrontEnd(config, runtime, network, store, for_rest)
+    front = _FrontEnd(config, runtime, network, store, for_pages, for_rest)
 
     async def follow() -> SqliteJournal:
         await runtime.journal_abandoned.wait()
@@ -360,6 +363,7 @@ class _FrontEnd:
         runtime: Runtime,
         network: _Network,
         store: DiskObjects,
+        for_pages: Workers,
         for_rest: Workers,
     ) -> None:
         self.cut = asyncio.Event()
@@ -372,7 +376,7 @@ class _FrontEnd:
         link = runtime.base.traces.link if config.otlp_url else None
         self._capacity = capacity = Capacity.of(config)
         allow_threads(capacity.transfer_threads)
-        self._workers = Workers(store.git_environment, capacity=capacity)
+        self._workers = for_pages
         self._for_rest = for_rest
         smart_http = SmartHttp(service, config)
         self._request_log = request_log = RequestLog(debug=config.log_level == "debug", link=link)

@@ -43,6 +43,7 @@ from node.service.repositories.names import NameService
 from node.service.repositories.owner_renames import OwnerRenames
 from node.service.repositories.snapshots import NodeSnapshots
 from node.service.routing import NodeRouting
+from node.service.search.service import CodeSearch
 from node.service.sign_in.sign_ins import SignIns
 from node.service.sweeps import Sweeps
 from node.service.write.client_pushes import ClientPushes
@@ -67,6 +68,7 @@ class Service:
     published: PublishedObjects
     directory: Directory
     inspector: Inspector
+    search: CodeSearch
     writes: Writes
     pushes: ClientPushes
     outcomes: Outcomes

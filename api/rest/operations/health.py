@@ -208,6 +208,7 @@ def health_of(service: Service, state: NodeState, sample: Sample) -> Health:
         lfs_store=state.lfs_store,
         ignored_settings=list(state.ignored_settings),
         unbuilt_candidates=_unbuilt_candidates(service),
+        search_index=service.search.local.follower.report(),
     )
 
 

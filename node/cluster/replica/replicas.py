@@ -3,7 +3,7 @@ dropped when idle."""
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Coroutine
+from collections.abc import Collection, Coroutine
 from contextlib import suppress
 from dataclasses import replace
 from itertools import batched, islice
@@ -145,6 +145,10 @@ class Replicas:
         replicas = list(self._loaded.values())
         self._loaded.clear()
         await asyncio.gather(*(replica.close(reason) for replica in replicas))
+
+    def in_memory(self) -> Collection[ReplicaHost]:
+        """These include every replica that has a change in doubt."""
+        return self._loaded.values()
 
     def peek(self, repository: RepoId) -> ReplicaHost | None:
         """The replica, if it is in memory."""

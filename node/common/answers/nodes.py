@@ -81,6 +81,25 @@ class UnbuiltCandidate(TypedDict):
     is_building: Annotated[bool, Default(False), "Whether another status is pending."]
 
 
+@example({"repo_id": "acme/web", "reason": "the copy is set aside"})
+class UnindexedRepository(TypedDict):
+    """A repository that a node has repeatedly failed to index."""
+
+    repo_id: str
+    reason: str
+
+
+@example({"size_bytes": 52_000_000, "waiting": 0, "waiting_s": 0, "problem": "", "failing": []})
+class SearchIndex(TypedDict):
+    """The state of a node's search index."""
+
+    size_bytes: int
+    waiting: Annotated[int, "Repositories with changes that are not indexed yet."]
+    waiting_s: Annotated[int, "How long some repositories have been waiting without a break."]
+    problem: Annotated[str, "Why the index is not updated at all; empty if it is."]
+    failing: Annotated[list[UnindexedRepository], "At most 10 are named."]
+
+
 class Pulse(TypedDict, total=False):
     """The part of a node's health that every caller sees."""
 
@@ -283,6 +302,7 @@ class Health(Pulse, total=False):
     unbuilt_candidates: Annotated[
         list[UnbuiltCandidate], Default([]), "At most 50 merge queues that wait for CI in vain."
     ]
+    search_index: Annotated[SearchIndex | None, Default(None), "Null if the node keeps none."]
 
 
 @example(

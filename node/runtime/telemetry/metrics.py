@@ -50,7 +50,18 @@ def optional(metric: Metric) -> Metric:
     return Metric(metric.name, metric.kind, metric.help, metric.labels, optional=True)
 
 
-GATES = ("writes", "reads", "fetches", "packs", "pages", "connections", "ssh", "lfs", "contents")
+GATES = (
+    "writes",
+    "reads",
+    "fetches",
+    "packs",
+    "pages",
+    "connections",
+    "ssh",
+    "lfs",
+    "contents",
+    "searches",
+)
 TIMED_ROUTES = ("clone", "push", "rest", "page")
 ROUTES = ("refs", *TIMED_ROUTES, "lfs", "peer", "probe", "unread")
 REFUSALS = (
@@ -344,6 +355,16 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
             "moved_bytes_total",
             "Large packs and files that this node has received for repositories that move to it.",
         ),
+    ),
+    "Search": (
+        counter(
+            "searches_total",
+            "Pages of results. An incomplete one names repositories that it has not covered.",
+            result=("complete", "incomplete"),
+        ),
+        gauge("search_index_bytes", "The size of this node's search index."),
+        gauge("search_index_waiting", "Repositories with changes that are not indexed yet."),
+        counter("search_index_rebuilds_total", "Damaged or deleted indexes that were built again."),
     ),
     "Outposts": (
         gauge(

@@ -8,6 +8,7 @@ from node.service.checks.clocks import clocks_agree
 from node.service.checks.mail import mail_flows
 from node.service.checks.merge_queues import candidates_built
 from node.service.checks.nodes import history
+from node.service.checks.search import indexes_current
 from node.service.checks.versions import cluster_level
 
 
@@ -26,6 +27,7 @@ def of_health(statuses: Reports) -> list[Check]:
         large_files,
         bucket_works,
         mail_flows,
+        indexes_current,
     )
     return [finding for check in checks for finding in check(statuses)]
 

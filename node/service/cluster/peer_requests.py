@@ -44,6 +44,7 @@ from node.protocol.queries import (
     PullQuery,
     UseQuery,
 )
+from node.protocol.search_queries import CandidateQuery, IndexedQuery, MatchQuery
 from node.protocol.wire import DirectReply, DirectRequest
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
@@ -55,6 +56,7 @@ from node.service.lfs.borrowed import BorrowedFiles
 from node.service.pulls.attention.open_pulls import OpenPulls
 from node.service.read.directory import Directory
 from node.service.repositories.feeds import NodeFeeds
+from node.service.search.local import LocalSearch
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +75,7 @@ class PeerService:
     directory: Directory
     feeds: NodeFeeds
     open_pulls: OpenPulls
+    search: LocalSearch
     rejoins: RejoinSource
     vouchers: Vouchers
     hooks: Sender
@@ -127,6 +130,12 @@ class PeerService:
                 return await self.feeds.report(message)
             case PullQuery():
                 return await self.open_pulls.report(message)
+            case CandidateQuery():
+                return await self.search.candidates(message)
+            case IndexedQuery():
+                return await self.search.copies(message)
+            case MatchQuery():
+                return await self.search.matches(message)
             case Transaction(txn):
                 return await self.history.transaction(txn)
             case PushQuery():

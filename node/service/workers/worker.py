@@ -19,6 +19,8 @@ from node.service.workers.html.comments_job import CommentsJob
 from node.service.workers.html.commit_ids import CommitIdsJob
 from node.service.workers.html.formatting import templates
 from node.service.workers.html.job import PageJob
+from node.service.workers.index import reading
+from node.service.workers.index.jobs import IndexJob
 from node.service.workers.jobs import HEAD_BYTES, MEMORY_BYTES, Limits, Result, framed
 from node.service.workers.objects import operations, search
 from node.service.workers.objects.calls import Call, Search
@@ -26,11 +28,11 @@ from node.service.workers.processes import KEPT_S, KeptProcesses
 from node.service.workers.pulls import operations as pull_operations
 from node.service.workers.pulls.jobs import PullJob
 
-AnyJob = PageJob | Call | Search | PullJob | CommentsJob | CommitIdsJob
+AnyJob = PageJob | Call | Search | PullJob | CommentsJob | CommitIdsJob | IndexJob
 
 
 def run(job: AnyJob, budget: Budget, kept: KeptProcesses | None = None) -> Result:
-    if kept is not None:
+    if kept is not None and not isinstance(job, IndexJob):
         kept.turn_to(job.folder, job.copy)
     git = Git(job.folder, budget, kept)
     try:
@@ -40,6 +42,8 @@ def run(job: AnyJob, budget: Budget, kept: KeptProcesses | None = None) -> Resul
             return comments.run(job, budget)
         if isinstance(job, CommitIdsJob):
             return commit_ids.run(git, job)
+        if isinstance(job, IndexJob):
+            return reading.run(job)
         if isinstance(job, PullJob):
             return pull_operations.run(git, job)
         return operations.run(git, job) if isinstance(job, Call) else search.run(git, job)

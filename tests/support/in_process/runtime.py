@@ -45,6 +45,8 @@ from node.service.cluster.nodes import NodeUpdate
 from node.service.delivery.mail.mailer import mail_server
 from node.service.delivery.mirrors.targets import HttpTargets
 from node.service.read.reads import Consistency
+from node.service.workers.index.adapter import IndexProcesses
+from node.service.workers.pool import Workers
 from node.service.workers.pulls.commits import commits_for_writes
 from node.service.write.command import Command, PushRequest
 from node.storage.git.process import GitLimits
@@ -305,6 +307,7 @@ class Box:
             uses=self.uses,
             backups=self.backups,
             commits=lambda *parts: commits_for_writes(self.workers, *parts),
+            search_index=cluster.search_index(self),
             index_folder=self.index_folder,
             certificate=server_certificate(config),
             bucket=S3Bucket(config) if config.lfs_store else None,
@@ -390,6 +393,7 @@ class InProcessCluster:
         self.own_settings: dict[NodeId, dict[str, Any]] = {}
         """The settings in which a node differs from the others, from its next start on."""
         self.added: dict[NodeId, Member] = {}
+        self._search_workers: Workers | None = None
         self.boxes = {node: Box(self, node) for node in nodes}
 
     def config(self, node: NodeId) -> Config:
@@ -403,6 +407,14 @@ class InProcessCluster:
         return build(
             node_id=node, members=members, data_dir=nowhere, private_key=nowhere, **settings
         )
+
+    def search_index(self, box: Box) -> IndexProcesses | None:
+        """Nodes have an index only with ``disks`` and an explicit ``search_index=True``."""
+        if not (self.disks and self._settings.get("search_index")):
+            return None
+        environment = box.store.git_environment
+        self._search_workers = self._search_workers or Workers(environment, nice=0)
+        return IndexProcesses(self.disks / box.node, environment, self._search_workers)
 
     def __getitem__(self, node: NodeId) -> Box:
         return self.boxes[node]
@@ -438,6 +450,8 @@ class InProcessCluster:
         for box in self.boxes.values():
             if box.up:
                 await box.runtime.stop()
+        if self._search_workers:
+            await self._search_workers.close()
 
     # ------------------------------------------------------------ what operators do
 

@@ -106,6 +106,19 @@ from node.protocol.queries import (
 from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState
 from node.protocol.recovery.hash_tree import Leaf, Subtree
 from node.protocol.reports import OutpostReport
+from node.protocol.search_queries import (
+    Behind,
+    CandidateQuery,
+    Candidates,
+    FileKey,
+    IndexedCopies,
+    IndexedCopy,
+    IndexedQuery,
+    MatchedFile,
+    Matches,
+    MatchQuery,
+    SkippedCounts,
+)
 
 REPO = RepoId("alice/project")
 
@@ -291,6 +304,17 @@ EVERY_KIND: tuple[Message, ...] = (
     LockPage(((REPO, Lock("tx-1", "b.psd", "ada", 5)),)),
     PullQuery("ada", "ada", "bob", 7, (REPO,)),
     PullReport((CopyPulls(REPO, 7, VOTERS, (OPEN_PULL,)),), (REPO,), True),
+    CandidateQuery("ada", "needle", REPO, (REPO,), True),
+    Candidates(
+        (IndexedCopy(REPO, REPO, 7, VOTERS, "a" * 40),),
+        REPO,
+        (SkippedCounts(REPO, 7, 2, 1, 0),),
+        (Behind(REPO, 8, False),),
+    ),
+    IndexedQuery("ada", (REPO,)),
+    IndexedCopies((IndexedCopy(REPO, REPO, 7, VOTERS, "a" * 40),)),
+    MatchQuery("ada", "needle", ((REPO, REPO),), FileKey(REPO, b"a.py", ""), 30, 10, 2, True),
+    Matches((MatchedFile(FileKey(REPO, b"b.py", "b" * 40), ((REPO, "a" * 40),), b"\x80"),)),
     FileQuery((LargeFile(PACK.sha256, 48_000_000),)),
     FileReport((PACK.sha256,), ()),
     UseQuery((PACK.sha256,)),

@@ -1,0 +1,237 @@
+"""Answers one query from one snapshot of the index, in a worker."""
+
+import heapq
+import json
+import sqlite3
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import closing
+from functools import cache, lru_cache
+from itertools import groupby
+from operator import attrgetter, itemgetter
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from node.common.search.matcher import Detail, Matcher
+from node.common.search.parser import parse
+from node.common.search.query import Query
+from node.protocol.model.ids import RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.search_queries import (
+    FOUND_BYTES_MAX,
+    CandidateQuery,
+    Candidates,
+    FileKey,
+    IndexedCopies,
+    IndexedCopy,
+    MatchedFile,
+    Matches,
+    MatchQuery,
+    SkippedCounts,
+)
+from node.service.workers.index.candidates import CandidateBlobs
+from node.service.workers.index.database import FILE, FORMAT, Damaged, connect, is_damage, text_of
+from node.service.workers.index.jobs import IndexJob, IndexResult
+
+WINDOW = 128
+"""How many repositories one reply names. It names more only to complete a family."""
+MATCH_S = 0.8
+"""The CPU time after which a reply says how far it has come."""
+HOLDER_BYTES = 200
+
+_AMONG = "IN (SELECT value FROM json_each(?))"
+_COPIES = "SELECT key, family, version, voters, tip FROM repository WHERE is_complete"
+_SKIPPED = f"""
+    SELECT key, version, binary, too_large, lfs FROM repository
+    WHERE key {_AMONG} AND binary + too_large + lfs > 0"""
+_HOLDERS = f"SELECT repository FROM file WHERE blob {_AMONG} LIMIT ?"
+_FILES_OF_BLOBS = f"SELECT path, blob, repository FROM file WHERE blob {_AMONG} LIMIT ?"
+_FILES_OF_REPOSITORY = """
+    SELECT path, blob, repository FROM file WHERE repository = ? AND path >= ? ORDER BY path"""
+
+type _File = tuple[bytes, int, int]
+"""The path, and the numbers of the blob and of the repository."""
+
+
+class _Repository(NamedTuple):
+    number: int
+    key: RepoId
+    family: RepoId
+    commit: str
+    name: str
+
+
+def run(job: IndexJob) -> IndexResult:
+    path = Path(job.folder, FILE)
+    try:
+        if not path.exists():
+            raise Damaged("the index has been deleted")
+        with closing(connect(path)) as db:
+            db.execute("BEGIN")
+            has_format = db.execute("PRAGMA user_version").fetchone() == (FORMAT,)
+            if not has_format or db.execute("SELECT identity FROM state").fetchone() != (job.rev,):
+                raise Damaged("the index has been replaced")
+            if job.candidates:
+                return IndexResult(candidates=_candidates(db, job.candidates))
+            if job.copies:
+                return IndexResult(copies=IndexedCopies(_copies(db, job.copies.repositories)))
+            return IndexResult(matches=_matches(db, job.matches) if job.matches else None)
+    except Exception as error:
+        if is_damage(error):
+            return IndexResult(damage=str(error))
+        if isinstance(error, sqlite3.Error):
+            return IndexResult(problem=f"the search index cannot be read: {error}")
+        raise
+
+
+def _candidates(db: sqlite3.Connection, query: CandidateQuery) -> Candidates:
+    blobs = CandidateBlobs(db, _compiled(query.text)[0])
+    conditions = {"family >= ?": query.family}
+    if query.is_confined:
+        conditions[f"key {_AMONG}"] = _json(query.repositories)
+    if blobs.few is not None:
+        holders = db.execute(_HOLDERS, (_json(blobs.few), blobs.few_max)).fetchall()
+        if len(holders) < blobs.few_max:
+            conditions.pop(f"key {_AMONG}", None)
+            conditions[f"id {_AMONG}"] = _json({number for (number,) in holders})
+    # With a list, SQLite must not walk all repositories in the order of their index.
+    order = "family" if len(conditions) == 1 else "+family"
+    where = " AND ".join(conditions).replace("family", order)
+    rows = db.execute(
+        f"{_COPIES} AND tip != '' AND {where} ORDER BY {order}", [*conditions.values()]
+    )
+
+    scope = set(query.repositories) if query.is_confined else None
+    copies = list[IndexedCopy]()
+    last_family = ""
+    for copy in map(_copy_of, rows):
+        if scope is not None and copy.repository not in scope:
+            continue
+        if len(copies) >= WINDOW and copy.family != copies[-1].family:
+            last_family = copies[-1].family
+            break
+        copies.append(copy)
+    skipped = [SkippedCounts(*row) for row in db.execute(_SKIPPED, (_json(query.repositories),))]
+    return Candidates(tuple(copies), last_family, tuple(skipped))
+
+
+def _copies(db: sqlite3.Connection, repositories: Iterable[RepoId]) -> tuple[IndexedCopy, ...]:
+    return tuple(map(_copy_of, db.execute(f"{_COPIES} AND key {_AMONG}", (_json(repositories),))))
+
+
+def _copy_of(row: tuple[RepoId, RepoId, int, str, str]) -> IndexedCopy:
+    repository, family, version, voters, commit = row
+    return IndexedCopy(repository, family, version, _voters_of(voters), commit)
+
+
+@lru_cache
+def _voters_of(text: str) -> VoterSet:
+    try:
+        return msgspec.json.decode(text, type=VoterSet)
+    except msgspec.MsgspecError as error:
+        raise Damaged(f"a list of voters is not valid: {error}") from error
+
+
+def _matches(db: sqlite3.Connection, query: MatchQuery) -> Matches:
+    ends_at = time.process_time() + MATCH_S
+    parsed, matcher = _compiled(query.text)
+    detail = Detail(query.lines_max, query.context, query.follows_match)
+    names = dict(query.repositories)
+    rows = db.execute(
+        f"SELECT id, key, family, tip FROM repository WHERE is_complete AND key {_AMONG}",
+        (_json(names),),
+    )
+    repositories = {
+        number: _Repository(number, key, family, tip, names[key])
+        for number, key, family, tip in rows
+    }
+    unsearched = tuple(names.keys() - {each.key for each in repositories.values()})
+
+    blobs = CandidateBlobs(db, parsed)
+    found = list[MatchedFile]()
+    size = 0
+    for family, path, files in _paths(db, blobs, repositories, query.after):
+        holders = dict[int, list[_Repository]]()
+        for _, blob, number in files:
+            if blob in blobs:
+                holders.setdefault(blob, []).append(repositories[number])
+        for oid, blob in sorted((_oid_of(db, blob), blob) for blob in holders):
+            key = FileKey(family, path, oid)
+            file = key > query.after and _matched(db, matcher, detail, key, blob, holders[blob])
+            if file:
+                found.append(file)
+                size += len(file.excerpt) + HOLDER_BYTES * len(file.holders)
+            is_over = len(found) >= query.limit or size >= FOUND_BYTES_MAX
+            if key > query.after and (is_over or time.process_time() > ends_at):
+                return Matches(tuple(found), key, unsearched)
+        if not holders and (family, path) > query.after[:2] and time.process_time() > ends_at:
+            return Matches(tuple(found), FileKey(family, path, ""), unsearched)
+    return Matches(tuple(found), None, unsearched)
+
+
+def _paths(
+    db: sqlite3.Connection,
+    blobs: CandidateBlobs,
+    repositories: Mapping[int, _Repository],
+    after: FileKey,
+) -> Iterator[tuple[RepoId, bytes, Iterator[_File]]]:
+    """Yields the files of each family and path, in order. Not all of them are candidates."""
+    listed: dict[int, list[_File]] | None = None
+    if blobs.few is not None:
+        rows = db.execute(_FILES_OF_BLOBS, (_json(blobs.few), blobs.few_max)).fetchall()
+        if len(rows) < blobs.few_max:
+            listed = {}
+            for file in sorted(rows):
+                listed.setdefault(file[2], []).append(file)
+
+    by_family = attrgetter("family")
+    for family, members in groupby(sorted(repositories.values(), key=by_family), by_family):
+        first = after.path if family == after.family else b""
+        sources = [
+            db.execute(_FILES_OF_REPOSITORY, (member.number, first))
+            if listed is None
+            else listed.get(member.number, ())
+            for member in members
+        ]
+        for path, files in groupby(heapq.merge(*sources), itemgetter(0)):
+            yield family, path, files
+
+
+def _matched(
+    db: sqlite3.Connection,
+    matcher: Matcher,
+    detail: Detail,
+    key: FileKey,
+    blob: int,
+    holders: list[_Repository],
+) -> MatchedFile | None:
+    path = key.path.decode(errors="replace")
+    holders = [each for each in holders if matcher.decide(each.name, path) is not False]
+    text = text_of(db, blob) if holders else None
+    if text is None:
+        return None
+    has = cache(lambda term: matcher.has(term, text))
+    found = [(each.key, each.commit) for each in holders if matcher.decide(each.name, path, has)]
+    if not found:
+        return None
+    return MatchedFile(key, tuple(found), msgspec.msgpack.encode(matcher.excerpt(text, detail)))
+
+
+def _oid_of(db: sqlite3.Connection, blob: int) -> str:
+    row = db.execute("SELECT oid FROM blob WHERE id = ?", (blob,)).fetchone()
+    if row is None:
+        raise Damaged("a file has no blob")
+    oid: bytes = row[0]
+    return oid.hex()
+
+
+@lru_cache(maxsize=1)
+def _compiled(text: str) -> tuple[Query, Matcher]:
+    query = parse(text)
+    return query, Matcher(query)
+
+
+def _json(values: Iterable[object]) -> str:
+    return json.dumps(list(values))

@@ -1,0 +1,173 @@
+"""One node's search index: what it finds, what it leaves out, and how it recovers."""
+
+import shutil
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from node.common.search.query import InvalidQuery
+from node.records.access.rules import AccessRefused, Credential
+from node.service.checks.search import indexes_current
+from node.service.search import backlog, scope
+from node.service.workers.index.database import FILE, FOLDER
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import OPERATOR, A
+from tests.support.in_process.searched import searched
+from tests.support.values.access import shows, tokens, user
+
+
+def paths(lines):
+    return [(repository, path) for repository, path, _ in lines[0]]
+
+
+async def test_a_search_finds_text_as_its_page_shows_it_and_counts_the_other_files(tmp_path):
+    async with searched(tmp_path) as here:
+        files = {
+            "long.txt": "first\n" + "filler line\n" * 9000 + "a Needle(x)\n",
+            "wide.txt": "needle(\r\n".encode("utf-16"),
+            "late-nul.txt": "x" * 9000 + "\0 needle(",
+            b"caf\xe9.txt": "needle(",
+            "image.png": b"\0needle(",
+            "huge.csv": "needle(\n" * 200_000,
+        }
+        await here.create("ada/app", files)
+        await here.commit("ada/app", {"link": "needle("}, mode=b"120000")
+        await here.commit("ada/app", {"other.txt": "needle("}, branch="topic")
+        await here.create("ada/new", {"a.py": "\u212aelvin needle("}, object_format="sha256")
+
+        page = await here.page("eedle(")
+        assert [(each["path"], each["lines"][0]["number"]) for each in page["files"]] == [
+            ("caf\ufffd.txt", 1),
+            ("late-nul.txt", 1),
+            ("long.txt", 9002),
+            ("wide.txt", 1),
+            ("a.py", 1),
+        ]
+        assert page["skipped"] == {"binary": 1, "too_large": 1, "lfs": 0}
+        assert (page["uncovered"], page["next"]) == ([], None)
+        assert paths(await here.search("first needle")) == [("ada/app", "long.txt")] * 2
+        assert paths(await here.search("kelvin")) == [("ada/new", "a.py")]
+        assert paths(await here.search("/N.e+dle/ case:yes")) == [("ada/app", "long.txt")]
+
+        await here.commit("ada/app", {"image.png": None, "huge.csv/a": "needle(", "long.txt": None})
+        page = await here.page("needle path:csv")
+        assert [each["path"] for each in page["files"]] == ["huge.csv/a"]
+        assert page["skipped"] == {"binary": 0, "too_large": 0, "lfs": 0}
+
+
+async def test_no_answer_depends_on_a_repository_that_the_client_cannot_read(tmp_path, monkeypatch):
+    async with searched(tmp_path, access="tokens") as here:
+        await here.edit({"ada": user("ada"), "eve": user("eve")})
+        await here.create("ada/hidden", {"a": "needle", "b": "needle b", "image": b"\0"})
+        await here.fork("ada/hidden", "eve/fork")
+        await here.create("ada/wiki", {"a": "needle"})
+        await here.edit({"ada/wiki": {"internal": True, "tokens": tokens("ada/wiki", "read")}})
+        await here.create("eve/zoo", {"a": "needle"})
+        eve = shows("eve-read")
+
+        (first, *_) = (await here.page("needle"))["files"]
+        assert first["repository"] == "ada/hidden"
+        assert [each["repository"] for each in first["copies"]] == ["eve/fork"]
+
+        seen = [("ada/wiki", "a"), ("eve/fork", "a"), ("eve/fork", "b"), ("eve/zoo", "a")]
+        assert paths(await here.search("needle", eve, limit=1)) == seen
+        assert (await here.page("needle", eve))["skipped"]["binary"] == 1
+        assert paths(await here.search("needle", shows("ada/wiki-read"))) == seen[:1]
+        for name in "ada/hidden", "ada/absent":
+            with pytest.raises(InvalidQuery, match=f"no repository {name}, or you may not"):
+                await here.page(f"needle repo:{name}", eve)
+        with pytest.raises(InvalidQuery, match="cursor"):
+            await here.page("needle", eve, after=(await here.page("needle", limit=1))["next"])
+        with pytest.raises(AccessRefused):
+            await here.page("needle", Credential())
+
+        # The scope is now too large to list, and the nodes name every repository.
+        monkeypatch.setattr(scope, "LISTED_MAX", 1)
+        await here.edit({"ada/wiki": {"internal": False}})
+        assert paths(await here.search("needle", eve, limit=1)) == seen[1:]
+        assert (await here.page("needle", eve))["has_partial_counts"]
+
+
+@pytest.mark.long
+async def test_many_repositories_and_a_common_word_are_paged_without_loss(tmp_path):
+    async with searched(tmp_path) as here:
+        await here.create("ada/large", {f"d{n % 9}/{n}": f"common {n}\n" for n in range(2500)})
+        for number in range(140):
+            await here.create(f"ada/r{number}", {"a": f"common rare {number}\n"})
+        await here.indexed()
+        for word in "common", "rare", "on 12", "7":
+            assert await here.search(f'"{word}"', limit=100) == (here.grep("-F", word), {})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("harm", ["deleted", "overwritten", "text changed", "other format"])
+async def test_a_damaged_index_is_built_again_and_never_hides_a_match(tmp_path, harm):
+    async with searched(tmp_path) as here:
+        await here.create("ada/app", {"a": "needle"})
+        await here.indexed()
+        await here.follower(A).index.close()
+        path = tmp_path / "nodes" / A / FOLDER / FILE
+        if harm == "deleted":
+            shutil.rmtree(path.parent)
+        elif harm == "overwritten":
+            path.write_bytes(b"x" * 20_000)
+        else:
+            with closing(sqlite3.connect(path, autocommit=True)) as db:
+                changed = "UPDATE text SET data = CAST(replace(data, 'needle', 'noodle') AS BLOB)"
+                db.execute(changed if harm == "text changed" else "PRAGMA user_version = 99")
+        await here.commit("ada/app", {"b": "other"})
+
+        found = [("ada/app", "a", 1)], {}
+        lines, uncovered = await here.search("needle")
+        assert (lines, uncovered) == found or "ada/app" in uncovered
+        await here.indexed()
+        assert await here.search("needle") == found
+        assert here.follower(A).rebuilds == 1
+
+
+async def test_a_sweep_leaves_neither_the_text_nor_the_trigrams_of_a_secret(tmp_path):
+    def stored():
+        return b"".join(each.read_bytes() for each in (tmp_path / "nodes" / A / FOLDER).iterdir())
+
+    async with searched(tmp_path) as here:
+        await here.create("ada/app", {"secret-name": "☃☄★\n", "a": "harmless"})
+        assert paths(await here.search("☃☄★")) == [("ada/app", "secret-name")]
+        await here.commit("ada/app", {"a": "harmless"}, is_root=True)
+        assert await here.search("☃☄★") == ([], {})
+        assert "☄★".encode() in stored()
+
+        name = await here.client.resolve("ada/app")
+        await here.client.service.writes.start_gc(name, by=OPERATOR, now=True)
+        await here.indexed()
+        assert "☄★".encode() not in stored()
+        assert b"secret-name" not in stored()
+        assert paths(await here.search("harmless")) == [("ada/app", "a")]
+
+
+@pytest.mark.long
+async def test_trees_that_describe_millions_of_files_hold_up_only_their_repository(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(backlog, "RETRY", backlog.Backoff(0.0, 0.0))
+    async with searched(tmp_path) as here:
+        await here.create("eve/nested")
+        clone = here.clones["eve/nested"]
+        entry = b"100644 blob " + git("hash-object", "-w", "--stdin", cwd=clone, stdin=b"x").strip()
+        for _ in range(8):
+            listing = b"".join(b"%b\t%0100d\n" % (entry, number) for number in range(10))
+            tree = git("mktree", cwd=clone, stdin=listing).strip()
+            entry = b"040000 tree " + tree
+        who = ("-c", "user.name=A", "-c", "user.email=a@example.org")
+        commit = git(*who, "commit-tree", "-m", "Nested", tree.decode(), cwd=clone).strip()
+        git("update-ref", "refs/heads/main", commit.decode(), cwd=clone)
+        await here.push("eve/nested", "refs/heads/main", "")
+        await here.create("ada/app", {"a": "needle"})
+        follower = here.follower(A)
+        while not follower.report()["failing"]:
+            await follower.job.run_until_idle()
+
+        assert await here.search("needle") == ([("ada/app", "a", 1)], {"eve/nested": "unavailable"})
+        node = type("Node", (), {"id": A})()
+        (check,) = indexes_current({node: {"health": {"search_index": follower.report()}}})
+        assert "eve/nested (the paths of its files take more than 4 MiB)" in check.detail
