@@ -55,6 +55,9 @@ SAVE_DELAY_S = 1.0
 CHANGES_MAX = 20_000
 """The index file may lag by this many changes or tags.
 Beyond that it is rebuilt, as catching up would need more memory."""
+TAGS_PER_CHANGE = 100
+"""The index of a long list may instead lag by one change for this many tags. Its build takes
+minutes, and would begin again for ever if more changes arrived meanwhile than it may lag by."""
 HISTORY_PAGE = 128
 BUILD_PAGE = 10_000
 INLINE_MAX = 1000
@@ -286,15 +289,17 @@ class ListFollower:
         if not known.position:
             return None
         try:
-            return await self._moves_in_history(known.position, register.position)
+            return await self._moves_in_history(known.position, register)
         except HistorySkipped, JournalDamaged:
             return None
 
-    async def _moves_in_history(self, at: Position, goal: Position) -> Moves | None:
+    async def _moves_in_history(self, at: Position, register: Register) -> Moves | None:
+        goal = register.position
+        lag_max = max(CHANGES_MAX, len(register.refs) // TAGS_PER_CHANGE)
         moves: Moves = {}
         while at != goal:
             left = goal.version - at.version
-            if not 0 < left <= CHANGES_MAX:
+            if not 0 < left <= lag_max:
                 return None
             entries = await self._storage.journal.history(
                 ACCESS_REPOSITORY.key, at.version, min(left, HISTORY_PAGE)
@@ -305,7 +310,7 @@ class ListFollower:
                 if (
                     change.base != at
                     or change.kind is ChangeKind.DELETE
-                    or len(moves) + change.update_count > CHANGES_MAX
+                    or len(moves) + change.update_count > lag_max
                 ):
                     return None
                 updates = (update for request in change.requests for update in request.updates)

@@ -410,6 +410,18 @@ async def test_startup_does_not_read_all_refs_or_all_entries(tmp_path, monkeypat
         await node.check_list()
 
 
+async def test_the_index_of_a_long_list_may_lag_by_more_changes(tmp_path, monkeypatch):
+    async with node_with_stored_list(tmp_path) as node:
+        await node.follow()
+        for tag in TAGS[:14]:
+            await node.write([tag])
+        await node.stop()
+        monkeypatch.setattr("node.service.access.list_follower.TAGS_PER_CHANGE", 1)
+        monkeypatch.delattr(SqliteIndexFolder, "create")
+        await node.start()
+        await node.check_list()
+
+
 async def test_a_kill_at_any_step_of_a_build_loses_no_name_and_no_right(tmp_path, monkeypatch):
     """Simulates a kill by copying the files between two writes."""
     images = []
