@@ -41,9 +41,12 @@ DRAINED = 4
 PER_CHANGE = 40
 """With this many entries in each change, a snapshot of a long list is shorter than its history, as
 it is in a real cluster."""
+NAMES_PER_S_MIN = 500
+"""A node gets more time for a list that it could not handle in ``PATIENCE_S`` at this rate."""
 
 
 def rejoin(options: argparse.Namespace) -> dict[str, object]:
+    patience_s = max(PATIENCE_S, options.names / NAMES_PER_S_MIN)
     with lab(nodes=4) as cluster, keeping_logs(cluster):
         _tell("adding names and repositories")
         everyone = [NodeId(node.id) for node in cluster.nodes]
@@ -57,7 +60,7 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
         write = partial(
             add_repositories, options.names, options.repositories, models, commit(ZERO, "idle\n")
         )
-        while_stopped(cluster, write)
+        while_stopped(cluster, write, patience_s)
         settle(cluster)
         names = [name_of(number) for number in range(min(20, options.repositories))]
         pushed = list[tuple[str, Pushed]]()
@@ -70,10 +73,11 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
             cluster.start(LOST)
             wait(
                 lambda: _logged(cluster, LOST, "all repositories restored"),
-                PATIENCE_S,
+                patience_s,
                 "the node has rejoined",
                 1.0,
             )
+            _wait_for_list(cluster.node(LOST).url, patience_s)
 
         def drain() -> None:
             nodes.update(cluster.node(STEADY).url, cluster.node(DRAINED).id, {"draining": True})
@@ -147,7 +151,9 @@ def add_repositories(
         )
 
 
-def while_stopped(cluster: Lab, write: Callable[[list[Path], Path], None]) -> None:
+def while_stopped(
+    cluster: Lab, write: Callable[[list[Path], Path], None], patience_s: float = PATIENCE_S
+) -> None:
     """Stops the nodes, calls ``write`` with all configuration files and each node's own, and starts
     the nodes. A last creation gives the new history a certificate and a digest of its value."""
     for node in cluster.nodes:
@@ -159,16 +165,16 @@ def while_stopped(cluster: Lab, write: Callable[[list[Path], Path], None]) -> No
     _tell("starting the nodes")
     for node in cluster.nodes:
         processes.start(node)
-    cluster.wait_well(PATIENCE_S)
+    cluster.wait_well(patience_s)
     for node in cluster.nodes:
-        _wait_for_list(node.url)
+        _wait_for_list(node.url, patience_s)
     cluster.create("bench/last")
 
 
-def _wait_for_list(url: str) -> None:
+def _wait_for_list(url: str, patience_s: float) -> None:
     wait(
         lambda: request(url, "GET", "/-/trash", timeout_s=PATIENCE_S).ok,
-        PATIENCE_S,
+        patience_s,
         "the node has the list",
         0.5,
     )
