@@ -1,0 +1,1 @@
+"""A cluster with many real repositories."""
