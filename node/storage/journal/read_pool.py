@@ -1,11 +1,18 @@
-"""Runs the queries of ``reads.py`` in reader threads, each query in its own transaction."""
+"""Runs the queries of ``reads.py`` in reader threads, each query in its own transaction.
+
+Waking a thread costs more than most queries. So a thread answers all queries that are waiting, and
+their callers are woken together.
+"""
 
 import asyncio
 import sqlite3
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
+from typing import Any
 
 from node.common.ports.errors import (
     DiskRefused,
@@ -31,6 +38,7 @@ class ReadPool:
             self._connections.put(held_reader(path))
         self._threads = ThreadPoolExecutor(READERS, thread_name_prefix="journal-reader")
         self._closed = False
+        self._queue: _Queue | None = None
 
     async def run[T](self, question: Callable[[sqlite3.Connection], T]) -> T:
         """Raises ``StorageError``, or ``DiskRefused`` if too many reads are queued."""
@@ -43,7 +51,10 @@ class ReadPool:
         self._reads += 1
         try:
             loop = asyncio.get_running_loop()
-            return await loop.run_in_executor(self._threads, self._query, question)
+            if self._queue is None or self._queue.loop is not loop:
+                self._queue = _Queue(loop, self._threads)
+            answer: T = await self._queue.add(partial(self._query, question))
+            return answer
         finally:
             self._reads -= 1
 
@@ -66,6 +77,71 @@ class ReadPool:
             raise storage_error(error) from error
         finally:
             self._connections.put(connection)
+
+
+class _Queue:
+    """The waiting queries of one event loop. Only ``_answer_all`` runs in the threads."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, threads: ThreadPoolExecutor) -> None:
+        self.loop = loop
+        self._threads = threads
+        self._waiting = deque[tuple[Callable[[], Any], asyncio.Future[Any]]]()
+        self._answered = deque[tuple[asyncio.Future[Any], Any, Exception | None]]()
+        self._working = 0
+        self._is_delivery_due = False
+
+    def add(self, query: Callable[[], Any]) -> asyncio.Future[Any]:
+        answer = self.loop.create_future()
+        self._waiting.append((query, answer))
+        if self._working < READERS:
+            self._start()
+        return answer
+
+    def _start(self) -> None:
+        try:
+            job = self.loop.run_in_executor(self._threads, self._answer_all)
+        except RuntimeError as error:  # the pool has been shut down, or cannot start a thread
+            refusal = StorageError(f"the journal cannot be read: {error}")
+            while self._waiting and not self._working:
+                _, answer = self._waiting.popleft()
+                self._answered.append((answer, None, refusal))
+            self._deliver()
+        else:
+            self._working += 1
+            job.add_done_callback(self._ended)
+
+    def _ended(self, _: asyncio.Future[None]) -> None:
+        self._working -= 1
+        self._deliver()
+        if self._waiting:
+            self._start()
+
+    def _answer_all(self) -> None:
+        while True:
+            try:
+                query, answer = self._waiting.popleft()
+            except IndexError:
+                return
+            # Earlier answers must not wait for this query, which may be slow.
+            if self._answered and not self._is_delivery_due:
+                self._is_delivery_due = True
+                self.loop.call_soon_threadsafe(self._deliver)
+            if not answer.cancelled():
+                try:
+                    self._answered.append((answer, query(), None))
+                except Exception as error:
+                    self._answered.append((answer, None, error))
+
+    def _deliver(self) -> None:
+        self._is_delivery_due = False
+        while self._answered:
+            answer, value, error = self._answered.popleft()
+            if answer.cancelled():
+                continue
+            if error is None:
+                answer.set_result(value)
+            else:
+                answer.set_exception(error)
 
 
 def held_reader(path: Path) -> sqlite3.Connection:
