@@ -38,7 +38,7 @@ class PackNews:
             self.replaced = True
             self.filled = None
         # A new voter must resume any unfinished garbage collection.
-        self.checked |= kind is ChangeKind.HANDOVER
+        self.checked |= kind is ChangeKind.HANDOVER and register.marked > 0
         if kind is ChangeKind.MARK:
             self.marked = mine
         self.collected |= kind is ChangeKind.SWEEP or (kind is None and register.marked > 0)

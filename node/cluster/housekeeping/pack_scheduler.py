@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from math import inf
-from typing import Protocol
+from typing import Protocol, override
 
 import structlog
 from cachetools import FIFOCache
@@ -76,6 +76,28 @@ class _Plan:
     pause_s: float = RETRY.first_s
 
 
+class _Plans(FIFOCache[RepoId, _Plan]):
+    """The plans of one kind. A stored plan may be postponed, but never brought forward."""
+
+    def __init__(self) -> None:
+        super().__init__(PLANS_MAX)
+        self._earliest_at = inf
+        """No plan is due before this time, so those that wait are not read at every tick."""
+
+    @override
+    def __setitem__(self, repository: RepoId, plan: _Plan) -> None:
+        super().__setitem__(repository, plan)
+        self._earliest_at = min(self._earliest_at, plan.at)
+
+    def first(self, due_at: float) -> tuple[RepoId, _Plan] | None:
+        """Returns the earliest plan if it is due."""
+        if due_at < self._earliest_at:
+            return None
+        first = min(self.items(), key=lambda each: each[1].at, default=None)
+        self._earliest_at = first[1].at if first else inf
+        return first if self._earliest_at <= due_at else None
+
+
 class Pushes(Protocol):
     """The queue in which pushes wait to be admitted."""
 
@@ -118,13 +140,13 @@ class PackScheduler:
         self._removal: ObsoletePackRemoval | None = None
         if obsolete_packs:
             self._removal = ObsoletePackRemoval(env, storage, report, replicas, obsolete_packs)
-        self._plans = FIFOCache[RepoId, _Plan](PLANS_MAX)
-        self._collections = FIFOCache[RepoId, _Plan](PLANS_MAX)
+        self._plans = _Plans()
+        self._collections = _Plans()
         """The planned garbage collections of marked repositories."""
-        self._suggested = FIFOCache[RepoId, _Plan](PLANS_MAX)
+        self._suggested = _Plans()
         """Candidates for garbage collection.
         These have the lowest priority, because a thorough scrub can suggest thousands."""
-        self._forks = FIFOCache[RepoId, _Plan](PLANS_MAX)
+        self._forks = _Plans()
         """The forks that are yet to be checked."""
         self._collected: set[RepoId] = set()
         """Collected repositories whose small packs may still be in the journal's files."""
@@ -335,7 +357,7 @@ class PackScheduler:
             await self._work(*due)
         return TICK_S
 
-    async def _work(self, plans: FIFOCache[RepoId, _Plan], repository: RepoId, plan: _Plan) -> None:
+    async def _work(self, plans: _Plans, repository: RepoId, plan: _Plan) -> None:
         done = False
         joins = plans is self._plans
         try:
@@ -398,15 +420,8 @@ class PackScheduler:
         return None if wait_s is None else max(wait_s, TICK_S)
 
 
-def _first(
-    due_at: float, *kinds: FIFOCache[RepoId, _Plan]
-) -> tuple[FIFOCache[RepoId, _Plan], RepoId, _Plan] | None:
-    due = (
-        (plans, repository, plan)
-        for plans in kinds
-        for repository, plan in plans.items()
-        if plan.at <= due_at
-    )
+def _first(due_at: float, *kinds: _Plans) -> tuple[_Plans, RepoId, _Plan] | None:
+    due = ((plans, *first) for plans in kinds if (first := plans.first(due_at)))
     return min(due, key=lambda each: each[2].at, default=None)
 
 
