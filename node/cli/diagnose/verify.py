@@ -2,21 +2,26 @@
 The nodes repair any damage themselves, and this module only reports it."""
 
 import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import batched
 from typing import TypedDict
 from urllib.parse import quote
 
+from node.cli.client.copies import all_copies
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Progress, Reporter
-from node.cli.client.repositories import LONG_PAGE, each_listed, repository_name
+from node.cli.client.repositories import LONG_PAGE, repository_name
 from node.cli.client.rest import NodeSilent, at_once, first_alive, get, request
 from node.cli.client.stored import stored
 from node.cli.deploy.local.home import ClusterNode, Home
 from node.common.answers.nodes import Health
 from node.common.answers.recovery import Repaired, ScrubBegun, ScrubProgress
-from node.common.answers.repositories import Replicas
+from node.common.answers.repositories import Replicas, ReplicaState
+from node.protocol.model.ids import ORIGIN, Position, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.service.repositories.snapshot_reports import Copy
 
 POLL_S = 0.2
 SHOWN_S = 5.0
@@ -83,7 +88,13 @@ def verify_cluster(
 
     url = alive[0]["url"]
     answering = {node["id"] for node in alive}
-    replicas = _compare(url, name, answering, by_id=by_id, keep=keep)
+    replicas: list[Compared] = []
+    if name is None:
+        doubtful = _doubtful(alive, replicas.append if keep else None)
+    else:
+        doubtful = iter([str(repository_name(name))])
+    replicas += _compare(url, doubtful, answering, by_id=by_id, keep=keep)
+    replicas.sort(key=lambda each: each["repo_id"])
     _add_references(url, [report for node in nodes for report in node["reports"]])
     return nodes, replicas
 
@@ -149,20 +160,65 @@ def _interruption(before: ScrubProgress, after: ScrubProgress) -> str:
     return after["interruption"] if after["interrupted"] != before["interrupted"] else ""
 
 
+def _doubtful(
+    nodes: Sequence[Scrubbed], on_agreement: Callable[[Compared], None] | None
+) -> Iterator[str]:
+    """Reads the nodes' lists of copies side by side. Yields the names of the live repositories,
+    except those of which every voter has a current copy at the same position."""
+    first, *others = nodes
+    lists = {node["id"]: _CopyList(node["url"]) for node in others}
+    for own in all_copies(first["url"]):
+        if own.state != "live":
+            continue
+        found = {node: copy for node, each in lists.items() if (copy := each.find(own.id))}
+        found[first["id"]] = own
+        voters = max((copy.voters for copy in found.values()), key=lambda each: each.number)
+        copies = [found[node] for node in voters.nodes if node in found]
+        positions = {copy.position for copy in copies}
+        are_equal = len(copies) == len(voters.nodes) and len(positions) == 1
+        if are_equal and all(copy.is_current for copy in copies):
+            if on_agreement:
+                on_agreement(_agreement(own.name.lower(), voters, positions.pop()))
+        elif not are_equal or positions != {ORIGIN} or any(copy.unrestored for copy in copies):
+            yield own.name.lower()
+
+
+def _agreement(name: str, voters: VoterSet, position: Position) -> Compared:
+    version = position.version
+    replicas: list[Replica] = [
+        ReplicaState(
+            node_id=node, state="current", version=version, digest=position.digest, applied=version
+        )
+        for node in voters.nodes
+    ]
+    return {"repo_id": name, "agree": True, "replicas": replicas}
+
+
+class _CopyList:
+    """One node's copies, in the order of their IDs. The list ends early if the node fails."""
+
+    def __init__(self, url: str) -> None:
+        self._copies = all_copies(url)
+        self._last: Copy | None = None
+
+    def find(self, repository: RepoId) -> Copy | None:
+        """The IDs must be asked for in order."""
+        with suppress(CommandError, NodeSilent, StopIteration):
+            while self._last is None or self._last.id < repository:
+                self._last = next(self._copies)
+        return self._last if self._last and self._last.id == repository else None
+
+
 def _compare(
-    url: str, name: str | None, answering: set[str], *, by_id: bool = False, keep: bool = True
+    url: str, listed: Iterable[str], answering: set[str], *, by_id: bool = False, keep: bool = True
 ) -> list[Compared]:
-    """Returns the position of every replica. Repositories whose replicas already agree are included
+    """Returns the position of each replica. Repositories whose replicas already agree are included
     only if ``keep`` is set.
 
     Under load, replicas may never be at the same version. A replica only has to reach the highest
     version seen at the start.
     """
     replicas_of = _stored_replicas if by_id else _replicas
-    if name is not None:
-        listed = iter([str(repository_name(name))])
-    else:
-        listed = (repo["repo_id"] for repo in each_listed(url))
     found = dict[str, list[Replica]]()
     targets = dict[str, int]()
 

@@ -5,6 +5,7 @@ Unfinished files of an earlier process are removed. A folder that belongs to no 
 aside and kept: a crash never leaves such a folder, so a person must have put it there.
 """
 
+from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, suppress
 
 import structlog
@@ -17,6 +18,8 @@ from node.common.ports.errors import JournalDamaged, PermissionDenied, Repositor
 from node.config import Config
 from node.protocol.model.names import RepositoryName
 
+PAGE = 256
+
 log = structlog.get_logger()
 
 
@@ -25,10 +28,33 @@ async def scan_folders(
 ) -> None:
     """Raises ``StorageError``, or ``NotAMember`` if the node begins to rejoin."""
     async with aclosing(storage.store.cleanup.folders()) as names:
-        async for name in names:
-            # The scrub reports these errors; the next pass retries.
-            with suppress(JournalDamaged, WrongKind, PermissionDenied):
-                await _scan_folder(config, storage, catalog, replicas, name)
+        async for page in _pages(names):
+            replicas.check()
+            for name in await _doubtful(storage, page):
+                # The scrub reports these errors; the next pass retries.
+                with suppress(JournalDamaged, WrongKind, PermissionDenied):
+                    await _scan_folder(config, storage, catalog, replicas, name)
+
+
+async def _pages(names: AsyncIterator[str]) -> AsyncIterator[list[str]]:
+    page: list[str] = []
+    async for name in names:
+        page.append(name)
+        if len(page) == PAGE:
+            yield page
+            page = []
+    yield page
+
+
+async def _doubtful(storage: Storage, names: Sequence[str]) -> Sequence[str]:
+    """Leaves out the folders that belong to a repository and have no leftovers."""
+    keys = [RepositoryName.parse(name).key for name in names]
+    try:
+        known = await storage.journal.integrity.folder_names(keys)
+    except JournalDamaged:
+        return names
+    untidy = set(await storage.store.cleanup.untidy(names))
+    return [name for name in names if name not in known or name in untidy]
 
 
 async def _scan_folder(

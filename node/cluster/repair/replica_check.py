@@ -6,7 +6,7 @@ a change that is committed while refs are being compared is applied a moment lat
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Container, Sequence
 from contextlib import asynccontextmanager
 
 from node.cluster.replica.inspections import Inspection
@@ -64,13 +64,47 @@ class Pace:
 
 
 class ReplicaChecker:
-    """Checks one repository at a time."""
+    """Checks one repository at a time, or many small ones."""
 
     def __init__(self, env: Environment, storage: Storage, replicas: Replicas) -> None:
         self._config = env.config
         self._storage = storage
         self._replicas = replicas
         self.pace = Pace(env.config.scrub_bytes_per_s, env.clock)
+
+    async def intact_among(
+        self, repositories: Sequence[RepoId], walked: Container[RepoId]
+    ) -> set[RepoId]:
+        """Returns small repositories in which neither ``damages`` nor ``findings`` would find
+        anything. It takes one query and one job for all. Only those in ``walked`` get ``fsck``.
+
+        No write is paused. A repository that changes meanwhile may be left out, like one that is
+        large or damaged. Raises ``StorageError``."""
+        stored = await self._storage.journal.integrity.intact_among(
+            repositories, self._config.voters
+        )
+        settled = [register for register, synced in stored if self._is_settled(register, synced)]
+        if not settled:
+            return set()
+        intact = await self._storage.store.checker.intact_among(settled, walked)
+        for register in intact:
+            if register.exists:
+                self._storage.inspections.report(register, Inspection.TIDY)
+            if register.exists and register.repository in walked:
+                self._storage.inspections.report(register, Inspection.WALKED)
+        packs = (listed.pack for register in intact for listed in register.packs.values())
+        await self.pace.spend(sum(map(size_of, packs)))
+        return {register.repository for register in intact}
+
+    def _is_settled(self, register: Register, synced: int) -> bool:
+        """Whether the folder should match ``register``, and no garbage collection is unfinished."""
+        if register.marked_packs:
+            return False
+        replica = self._replicas.peek(register.repository)
+        if replica is None:
+            return synced >= register.position.version
+        on_disk = replica.disk_register.position
+        return not (replica.aside or replica.lags) and on_disk == register.position
 
     async def damages(self, repository: RepoId) -> list[JournalDamaged]:
         """Returns the journal rows whose content has changed since they were written."""

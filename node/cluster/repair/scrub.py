@@ -6,6 +6,9 @@ A pass checks all repositories in key order (``replica_check.py``), then all fol
 on the journal's file. The first pass, one pass a week, and every pass that an operator requests are
 thorough. Other passes run git only on changed repositories, and rely on checksums for the rest.
 
+Small repositories are checked in batches, without git. Only those that a batch does not prove
+intact get a check of their own.
+
 A routine pass does not grow with history. It leaves old changes to ``history_rotation.py``, and in
 a large file SQLite checks only the live data. A request or a sign of damage lifts both limits.
 
@@ -21,6 +24,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from itertools import batched
 from weakref import WeakValueDictionary
 
 import structlog
@@ -46,6 +50,7 @@ from node.common.ports.journal import FeedCursor
 from node.common.ports.object_checker import Finding
 from node.protocol.consensus.set_aside import Cause
 from node.protocol.model.ids import RepoId
+from node.records.access.records import ACCESS_REPOSITORY
 
 POLL_S = 1.0
 """How often the scrub checks for reported damage."""
@@ -60,6 +65,9 @@ WHOLE_FILE_BYTES_MAX = 1024**3
 That check cannot be resumed, and the write-ahead log grows for as long as it runs."""
 
 KEYS_PAGE = 256
+BATCH = 64
+BATCH_REST_SHARE = 4
+"""In a routine pass, a batch is followed by a pause this many times as long."""
 REPORTS_MAX = 100
 SHOWN_CHARS_MAX = 200
 REST_S = 0.002
@@ -385,8 +393,8 @@ class Scrub:
             changed = None if thorough else await self._changed()
             thorough = changed is None
             while page := await journal.integrity.keys(after, KEYS_PAGE):
-                for repository in page:
-                    await self._counted(repository, fsck=changed is None or repository in changed)
+                for batch in batched(page, BATCH, strict=False):
+                    await self._batch(batch, set(batch) if changed is None else changed)
                 after = page[-1]
         except JournalDamaged as error:
             # The pass cannot continue until the journal's file has been checked.
@@ -426,6 +434,40 @@ class Scrub:
             if page.is_last:
                 return changed
             cursor = page.cursor
+
+    async def _batch(self, repositories: Sequence[RepoId], walked: set[RepoId]) -> None:
+        """Checks repositories as part of a pass. Those in ``walked`` get ``fsck``."""
+        self._replicas.check()
+        clock = self._env.clock
+        began_at = clock.now()
+        intact = await self._intact_among(repositories, walked)
+        if intact:
+            count = self._state.repositories + len(intact)
+            self._state = replace(self._state, repository=max(intact), repositories=count)
+            self.checked_at_ms = clock.wall_ms()
+            if not self._requested:
+                await asyncio.sleep(BATCH_REST_SHARE * (clock.now() - began_at))
+        for repository in repositories:
+            if repository not in intact:
+                await self._counted(repository, fsck=repository in walked)
+
+    async def _intact_among(
+        self, repositories: Sequence[RepoId], walked: set[RepoId]
+    ) -> set[RepoId]:
+        """Any sign of trouble leaves a repository to its own check, which also reports errors."""
+        if self._has_unlocated_damage:
+            return set()
+        damaged = {damage.repository for damage in self._storage.journal.damages}
+        troubled = {*damaged, *self._again, *self._denied, *self._locks, ACCESS_REPOSITORY.key}
+        unrestored = self._storage.fence.unrestored
+        calm = [each for each in repositories if each not in troubled and not unrestored(each)]
+        try:
+            return await self._checker.intact_among(calm, walked) if calm else set()
+        except StorageError:
+            return set()
+        except Exception:
+            log.exception("scrub failed", repository=calm[0])
+            return set()
 
     async def _counted(self, repository: RepoId, *, fsck: bool = True) -> None:
         """Checks one repository as part of a pass, and counts it."""

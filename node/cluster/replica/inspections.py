@@ -8,10 +8,12 @@ from node.protocol.model.register import Register
 
 
 class Inspection(Enum):
+    TIDY = auto()
+    """The folder has only the listed packs, but may lack an index."""
     CHECKED = auto()
     """The folder may have obsolete packs, or lack an index."""
     WALKED = auto()
-    """git has verified that every object is present."""
+    """Every object that the refs reach is present."""
     SUSPECT = auto()
     """The folder may have packs that a garbage collection has replaced (K3)."""
 

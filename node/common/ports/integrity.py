@@ -10,6 +10,7 @@ from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Position, RepoId
 from node.protocol.model.lfs import LargeFile
+from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 
 
@@ -75,6 +76,17 @@ class JournalIntegrity(Protocol):
 
     async def verify_live(self, repository: RepoId) -> Sequence[JournalDamaged]:
         """Returns the damaged rows, without reading the repository's old history."""
+        ...
+
+    async def intact_among(
+        self, repositories: Sequence[RepoId], members: VoterSet
+    ) -> Sequence[tuple[Register, int]]:
+        """Verifies all rows of many small repositories with one query. Returns the register and the
+        synced version of each that is small, intact, in service and without large files."""
+        ...
+
+    async def folder_names(self, repositories: Sequence[RepoId]) -> set[str]:
+        """Returns the unverified ``Register.name`` of those repositories that exist."""
         ...
 
     async def old_history(self) -> Mapping[RepoId, int]:

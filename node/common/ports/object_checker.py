@@ -1,10 +1,11 @@
 """Compares repositories on disk with the journal."""
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
 from node.protocol.model.change import PackRef
+from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 
 
@@ -66,6 +67,14 @@ class IntegrityChecker(Protocol):
 
     async def trust(self, name: str, suspicion: Suspicion) -> None:
         """Records that the files in ``suspicion`` were checked, and are correct or repaired."""
+        ...
+
+    async def intact_among(
+        self, registers: Sequence[Register], walked: Container[RepoId]
+    ) -> Sequence[Register]:
+        """Makes all checks below for many small repositories, without a process. Only those in
+        ``walked`` get that of ``verify_objects``. Returns the repositories that are certainly
+        intact, and have neither unlisted packs nor indexes. The others may be intact too."""
         ...
 
     async def verify_refs(self, register: Register) -> Sequence[Finding]:

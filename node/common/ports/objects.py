@@ -183,6 +183,10 @@ class Cleanup(Protocol):
         removed."""
         ...
 
+    async def untidy(self, names: Sequence[str]) -> Sequence[str]:
+        """Returns the repositories in which ``tidy`` may find something."""
+        ...
+
     def folders(self) -> AsyncGenerator[str]:
         """The names of all repositories on disk, in arbitrary order."""
         ...

@@ -47,6 +47,9 @@ class Copy:
     history_missing: bool = False
     """Whether this node has skipped part of the history, and its last attempt to download that part
     has failed (K10)."""
+    is_current: bool = False
+    """Whether the repository exists at ``position``, and this copy serves it with no change in
+    doubt."""
 
 
 @dataclass(frozen=True, slots=True)

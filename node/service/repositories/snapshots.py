@@ -96,6 +96,7 @@ class NodeSnapshots:
             else sorted(catalog.ids(after, COPIES_PAGE) + own)[:COPIES_PAGE]
         )
         rows = await self._rows(ids)
+        aside = set(await self._storage.journal.integrity.aside())
         found = []
         for key in ids:
             listing = catalog.get(key)
@@ -107,10 +108,17 @@ class NodeSnapshots:
                     (rows[key].position, rows[key].voters) if key in rows else (ORIGIN, None)
                 )
                 gaps = self._storage.fence.unrestored(key), key in self._transfers.unfilled
-                found.append(
-                    Copy(key, catalog.name_of(key), state, position, voters or first, *gaps)
-                )
+                is_current = key in rows and key not in aside and self._is_current(rows[key])
+                shown = catalog.name_of(key)
+                found.append(Copy(key, shown, state, position, voters or first, *gaps, is_current))
         return CopyPage(tuple(found), ids[-1] if len(ids) == COPIES_PAGE else None)
+
+    def _is_current(self, row: UnverifiedRow) -> bool:
+        """A replica that lags or has a change in doubt is always in memory."""
+        if not row.exists or self._storage.fence.unrestored(row.repository):
+            return False
+        replica = self._replicas.peek(row.repository)
+        return replica is None or not (replica.aside or replica.may_be_outdated)
 
     async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, UnverifiedRow]:
         """Returns the journal rows in the range that ``ids`` spans. ``ids`` must be sorted."""

@@ -748,6 +748,9 @@ class FakeObjects:
     async def tidy(self, name: str, *, at_start: bool) -> Mapping[str, int]:
         return {}
 
+    async def untidy(self, names):
+        return []
+
     async def folders(self) -> AsyncGenerator[str]:
         for name in list(self.repositories):
             yield name

@@ -94,6 +94,13 @@ class MemoryIntegrity:
         found, _ = await self.verify(repository, 0)
         return found
 
+    async def intact_among(self, repositories, members):
+        """Leaves every repository to the full check."""
+        return []
+
+    async def folder_names(self, repositories):
+        return set()
+
     async def old_history(self) -> Mapping[RepoId, int]:
         return {}
 

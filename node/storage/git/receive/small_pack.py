@@ -45,21 +45,22 @@ class SmallPack:
             delta before its source.
     """
 
-    def __init__(self, pack: bytes, object_format: ObjectFormat) -> None:
-        if len(pack) > BYTES_MAX:
+    def __init__(self, pack: bytes, object_format: ObjectFormat, *, scale: int = 1) -> None:
+        """A caller in a thread may multiply all limits by ``scale``."""
+        if len(pack) > scale * BYTES_MAX:
             raise MalformedPack("too large")
         self._format = object_format
         self.objects: dict[bytes, Object] = {}
         body = pack[: -object_format.oid_bytes]
         self._body = body
-        self._left = BYTES_MAX
+        self._left = scale * BYTES_MAX
         self._names: dict[int, bytes] = {}
         """Object names by offset."""
 
         count = int.from_bytes(body[8:12], "big")
         if (
             not body.startswith(_BEGINNING)
-            or not 0 < count <= OBJECTS_MAX
+            or not 0 < count <= scale * OBJECTS_MAX
             or object_format.hasher(body).digest() != pack[len(body) :]
         ):
             raise MalformedPack("not a valid small pack")
@@ -77,7 +78,7 @@ class SmallPack:
         if at != len(body):
             raise MalformedPack("pack has junk at the end")
 
-        steps = iter(range(INSTRUCTIONS_MAX))
+        steps = iter(range(scale * INSTRUCTIONS_MAX))
         for at, base, delta in deltas:
             source = self._source(at, base)
             _, result_size = delta_sizes(delta)

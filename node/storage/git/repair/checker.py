@@ -1,15 +1,17 @@
 """Compares repositories on disk with the journal. All work on files runs in threads."""
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from pathlib import Path
 
 from node.common.ports.errors import DiskFailed, WrongKind
 from node.common.ports.object_checker import Finding, Spend, Suspicion
 from node.protocol.model.change import PackRef
+from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.storage.git.packs.obsolete_packs import DiskObsoletePacks
 from node.storage.git.process import Git
 from node.storage.git.repair import verify
+from node.storage.git.repair.small_check import is_intact
 from node.storage.git.repositories import Repositories
 
 
@@ -30,6 +32,14 @@ class DiskChecker:
 
     async def trust(self, name: str, suspicion: Suspicion) -> None:
         await self._threads.run(self._writes.trust, name, suspicion)
+
+    async def intact_among(
+        self, registers: Sequence[Register], walked: Container[RepoId]
+    ) -> Sequence[Register]:
+        def passes(register: Register) -> bool:
+            return is_intact(self._locations, register, walk=register.repository in walked)
+
+        return await self._threads.run(list, filter(passes, registers))
 
     async def verify_refs(self, register: Register) -> Sequence[Finding]:
         return await self._threads.run(verify.verify_refs, self._locations, register)

@@ -10,7 +10,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.storage.git.packs.stage import DiskStage
 from node.storage.git.repair import rescue
-from node.storage.git.repair.leftovers import on_disk, remove_leftovers, staged, tidy
+from node.storage.git.repair.leftovers import may_be_untidy, on_disk, remove_leftovers, staged, tidy
 from node.storage.git.repositories import Repositories
 from node.storage.threads import Threads
 
@@ -40,6 +40,10 @@ class DiskCleanup:
         return await self._threads.finish(
             tidy, self._repositories, name, None if at_start else self._opened_at_ns
         )
+
+    async def untidy(self, names: Sequence[str]) -> Sequence[str]:
+        path = self._repositories.locations.path
+        return await self._threads.run(list, (name for name in names if may_be_untidy(path(name))))
 
     async def folders(self) -> AsyncGenerator[str]:
         with closing(on_disk(self._data_dir)) as names:

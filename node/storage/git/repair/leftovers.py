@@ -47,6 +47,21 @@ def tidy(repositories: Repositories, name: str, before_ns: int | None) -> Mappin
     return counts
 
 
+def may_be_untidy(folder: str | Path) -> bool:
+    """Whether any name below the folder looks unfinished. It is much faster than ``tidy``."""
+    try:
+        with os.scandir(folder) as entries:
+            return any(
+                entry.name.startswith("tmp_")
+                or entry.name.endswith(".lock")
+                or entry.is_symlink()
+                or (entry.is_dir() and may_be_untidy(entry.path))
+                for entry in entries
+            )
+    except OSError, RecursionError:
+        return True
+
+
 def staged(data_dir: Path) -> set[str]:
     """Returns the SHA-256 of every pack that has at least one staged file."""
     return {path.name.partition(".")[0] for path in _children(data_dir / STAGE)}

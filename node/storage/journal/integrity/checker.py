@@ -17,6 +17,7 @@ from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Position, RepoId
+from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.storage.files import write_private_text
 from node.storage.journal.integrity import repair, rotation_file, verify
@@ -87,6 +88,14 @@ class SqliteIntegrity:
 
     async def verify_live(self, repository: RepoId) -> Sequence[JournalDamaged]:
         return await self._check(lambda db: verify.verify_live(db, repository))
+
+    async def intact_among(
+        self, repositories: Sequence[RepoId], members: VoterSet
+    ) -> Sequence[tuple[Register, int]]:
+        return await self._check(lambda db: verify.intact_among(db, repositories, members))
+
+    async def folder_names(self, repositories: Sequence[RepoId]) -> set[str]:
+        return await self._fresh.query(lambda db: verify.folder_names(db, repositories))
 
     async def old_history(self) -> Mapping[RepoId, int]:
         return await self._check(verify.old_history)

@@ -10,20 +10,26 @@ import math
 import sqlite3
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
 from node.common.ports.errors import DamagedPart, JournalDamaged, JournalRefused
 from node.protocol.consensus.set_aside import Cause
 from node.protocol.model.change import Change
 from node.protocol.model.ids import ORIGIN, Digest, Position, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.storage.journal import reads
 from node.storage.journal.codec import read_accepted, read_certificate, read_change, read_voters
 from node.storage.journal.errors import DAMAGE, NO_TEXT, check_pages, primary_code, storage_error
 from node.storage.journal.integrity.live_pages import HISTORY_PREFIX, check_live_pages
 from node.storage.journal.schema import has_known_tables
 from node.storage.journal.tables import versions
 from node.storage.journal.tables.rows import (
+    AMONG,
     DATA_TABLES,
     HistoryRow,
     RegisterRow,
+    among,
     certificate_sum,
     pack_sum,
     read_record_row,
@@ -44,6 +50,17 @@ A repository's history is *old*, except for this many of its newest versions."""
 PROGRESS_OPS = 20_000
 """The number of SQLite VM instructions between pauses while the whole file is checked."""
 
+SMALL_ROWS_MAX = 256
+SMALL_BYTES_MAX = 256 * 1024
+"""A *small* repository has no old history, and at most this many refs, locks and bytes of packs."""
+
+_ROWS_OF = "WHERE repository = registers.repository"
+_SMALL = f"""
+    SELECT repository FROM registers WHERE repository {AMONG} AND version <= {HISTORY_STEP}
+    AND NOT EXISTS (SELECT 1 FROM files {_ROWS_OF})
+    AND NOT EXISTS (SELECT 1 FROM refs {_ROWS_OF} LIMIT 1 OFFSET {SMALL_ROWS_MAX})
+    AND NOT EXISTS (SELECT 1 FROM locks {_ROWS_OF} LIMIT 1 OFFSET {SMALL_ROWS_MAX})
+    AND (SELECT total(size_bytes + index_size_bytes) FROM packs {_ROWS_OF}) <= {SMALL_BYTES_MAX}"""
 
 Part = DamagedPart
 
@@ -110,6 +127,25 @@ def verify_live(db: sqlite3.Connection, repository: RepoId) -> list[JournalDamag
     row, value_sum = found
     since = max(row.version - HISTORY_STEP, 0)
     return [*_history(db, row, value_sum, since), *_state(db, row, value_sum, accepted)]
+
+
+def intact_among(
+    db: sqlite3.Connection, repositories: Sequence[RepoId], members: VoterSet
+) -> list[tuple[Register, int]]:
+    """Implements ``JournalIntegrity.intact_among``."""
+    intact = []
+    for (repository,) in db.execute(_SMALL, among(repositories)).fetchall():
+        with suppress(JournalDamaged, JournalRefused):
+            if not verify_live(db, repository):
+                loaded = reads.load(db, repository, members)
+                if not loaded.aside:
+                    intact.append((loaded.register, loaded.synced))
+    return intact
+
+
+def folder_names(db: sqlite3.Connection, repositories: Sequence[RepoId]) -> set[str]:
+    query = f"SELECT name FROM registers WHERE repository {AMONG} AND present = 1"
+    return {name for (name,) in db.execute(query, among(repositories))}
 
 
 def verify_old(db: sqlite3.Connection, repository: RepoId, since: int) -> list[JournalDamaged]:

@@ -32,6 +32,6 @@ def test_verify_requires_replicas_to_reach_the_highest_version_seen_in_the_first
     if not agree:
         monkeypatch.setattr(verify, "CATCH_UP_S", 0.1)
     with answering(Server(otherwise=answer)) as server:
-        assert [each["agree"] for each in verify._compare(server.url, "acme/web", {0, 1})] == [
+        assert [each["agree"] for each in verify._compare(server.url, ["acme/web"], {0, 1})] == [
             agree
         ]
