@@ -216,6 +216,10 @@ class Codec:
         if waiting:
             yield self._seal(to, waiting)
 
+    def size_of(self, tagged: TaggedMessage) -> int:
+        """Returns how much of an envelope the message takes. Raises like ``seal``."""
+        return len(self._item(tagged))
+
     def _item(self, tagged: TaggedMessage) -> bytes:
         kind = BY_MESSAGE[type(tagged.message)]
         if self._last_message is not tagged.message:

@@ -15,9 +15,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from contextlib import aclosing
 from functools import cache, partial
 from ssl import SSLContext
-from typing import cast
+from typing import Any, cast
 
-from broker.codec import Codec, EnvelopeRefused, Opened, Sealed
+from broker.codec import MESSAGES_BYTES_MAX, Codec, EnvelopeRefused, Opened, Sealed
 from broker.http_peer import SMALL_BYTES, Dropped, HttpPeer
 from broker.kinds import BY_MESSAGE, BY_WORD, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
 from node.cluster.peers.retry_budget import RetryBudget
@@ -41,7 +41,6 @@ from node.protocol.messages import (
     LinkReport,
     Message,
     Prepare,
-    Query,
 )
 from node.protocol.model.ids import NodeId
 from node.protocol.model.reasons import reworded
@@ -124,15 +123,15 @@ class HttpPeers:
         return replies[sealed.messages[0].id]
 
     async def query_batch(
-        self, to: NodeId, queries: Collection[Query], *, timeout_s: float
+        self, to: NodeId, queries: Collection[DirectRequest[Any]], *, timeout_s: float
     ) -> Answers:
         if to not in self._urls:
             raise PeerUnreachable(f"{to} is not a peer")
         asked = {self.codec.origins.next_id(): query for query in queries}
         messages = [TaggedMessage(number, query) for number, query in asked.items()]
-        (sealed,) = self.codec.seal_all(to, messages)
-        data = await self._send_request(sealed, timeout_s)
-        if not data:
+        sealed = next(self.codec.seal_all(to, messages), None)
+        data = await self._send_request(sealed, timeout_s) if sealed else b""
+        if not sealed or not data:
             return {}
         replies = self._open(sealed, data)
         return {asked[number]: reply for number, reply in replies.items()}
@@ -140,7 +139,9 @@ class HttpPeers:
     def _send_request(self, sealed: Sealed, timeout_s: float) -> Awaitable[bytes]:
         kind = sealed.kind
         (answer,) = kind.answers
-        answer_bytes_max = len(sealed.messages) * BY_WORD[answer].bytes_max
+        answer_bytes_max = BY_WORD[answer].bytes_max
+        if len(sealed.messages) > 1:
+            answer_bytes_max = MESSAGES_BYTES_MAX
         return self.exchange(sealed, kind.word, answer_bytes_max, timeout_s)
 
     async def _send_probe(self, sealed: Sealed, timeout_s: float) -> bytes:

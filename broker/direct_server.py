@@ -9,13 +9,15 @@ the request has no other effect.
 
 import asyncio
 import logging
+from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import replace
 from http import HTTPStatus
-from typing import cast
+from typing import NamedTuple, cast
 
 import msgspec
 
-from broker.codec import OUTDATED, Codec, EnvelopeRefused, Opened
+from broker.codec import MESSAGES_BYTES_MAX, MESSAGES_MAX, OUTDATED, Codec, EnvelopeRefused, Opened
 from broker.direct import DirectTransport
 from broker.kinds import BY_MESSAGE, DIRECT_REQUESTS, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
 from node.common.ports.errors import NodeError
@@ -26,16 +28,34 @@ from node.common.ports.transport import (
     Respondent,
     TaggedMessage,
 )
-from node.protocol.messages import AnyDownload, HistoryPage, Query, Status
+from node.protocol.messages import AnyDownload, CheckCopy, History, HistoryPage, MakeCopy, Query
 from node.protocol.model.reasons import Reason, code_of
 from node.protocol.wire import DirectReply, DirectRequest
 
 SERVED_MAX = 1024
 """The limit on concurrent requests from peers. Further requests get 503."""
 BATCH_WAIT_S = 0.05
-"""How long a batch of queries waits for its slowest answer."""
+"""How long a batch of a read's queries waits for its next answer."""
+BATCH_WAITS_MAX = 4
+"""A batch takes at most this many of its waits in all."""
+PAGES_AT_ONCE = 8
+"""How many pages of a batch are in memory before their size is known."""
 RETRY_AFTER_S = 1
 """The ``Retry-After`` delay that is sent with every 503."""
+
+
+class _Batching(NamedTuple):
+    wait_s: float
+    at_once: int = MESSAGES_MAX
+
+
+_BATCHING = {
+    BY_MESSAGE[Query].word: _Batching(BATCH_WAIT_S),
+    BY_MESSAGE[History].word: _Batching(0.5, PAGES_AT_ONCE),
+    BY_MESSAGE[CheckCopy].word: _Batching(0.5),
+    BY_MESSAGE[MakeCopy].word: _Batching(1.0),
+}
+"""The kinds of which a request may have several. Each is safe to cancel and to repeat."""
 
 _STATUS = {
     "oversize": HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
@@ -109,9 +129,8 @@ class DirectServer:
             return DirectAnswer(HTTPStatus.OK, envelope)
 
         word, *more = (BY_MESSAGE[type(tagged.message)].word for tagged in opened.messages)
-        only_queries = {kind, word, *more} == {"query"}
-        if more and only_queries:
-            envelope = await self._answer_all(opened)
+        if more and {word, *more} == {kind} and kind in _BATCHING:
+            envelope = await self._answer_all(opened, _BATCHING[kind])
             return DirectAnswer(HTTPStatus.OK, envelope)
         if more or word != kind:
             self._codec.refused["wrong path"] += 1
@@ -132,28 +151,35 @@ class DirectServer:
             raise EnvelopeRefused("bad signature", "the voucher was not signed by this node")
         return DirectAnswer(HTTPStatus.OK, answer, "application/octet-stream")
 
-    async def _answer_all(self, opened: Opened) -> bytes:
-        """Answers a batch of queries.
-        Failed or slow queries get no answer, so the peer resends each one separately (M3)."""
-        answers = {}
-        for tagged in opened.messages:
-            answer = self._respondent.on_question(opened.sender, cast(Query, tagged.message))
-            answers[tagged.id] = asyncio.create_task(answer)
+    async def _answer_all(self, opened: Opened, batching: _Batching) -> bytes:
+        """Answers a batch of queries in one envelope. An answer is left out if it fails, is slow or
+        does not fit, and the peer then resends that query separately (M3)."""
+        turns = asyncio.Semaphore(batching.at_once)
+        replies: list[TaggedMessage] = []
+        room_bytes = MESSAGES_BYTES_MAX
+
+        async def answer(tagged: TaggedMessage) -> None:
+            nonlocal room_bytes
+            query = cast(DirectRequest, tagged.message)
+            async with turns:
+                reply = await self._respondent.on_question(opened.sender, query)
+            message = TaggedMessage(tagged.id, reply)
+            size_bytes = self._codec.size_of(message)
+            if size_bytes <= room_bytes:
+                room_bytes -= size_bytes
+                replies.append(message)
+
+        tasks = [asyncio.create_task(answer(tagged)) for tagged in opened.messages]
         try:
-            await asyncio.wait(answers.values(), timeout=BATCH_WAIT_S)
+            await _while_answering(tasks, batching.wait_s)
         finally:
-            for task in answers.values():
+            for task in tasks:
                 task.cancel()
-            replies = await asyncio.gather(*answers.values(), return_exceptions=True)
-        if all(isinstance(reply, NodeError) for reply in replies):
+            ends = await asyncio.gather(*tasks, return_exceptions=True)
+        if all(isinstance(end, NodeError) and type(end) is not EnvelopeRefused for end in ends):
             # The peer's circuit breaker must not count this as a success.
-            raise cast(NodeError, replies[0])
-        messages = [
-            TaggedMessage(number, reply)
-            for number, reply in zip(answers, replies, strict=True)
-            if isinstance(reply, Status)
-        ]
-        first = next(self._codec.seal_all(opened.sender, messages), None)
+            raise cast(NodeError, ends[0])
+        first = next(self._codec.seal_all(opened.sender, replies), None)
         return first.data if first else b""
 
     async def _download(self, opened: Opened, download: AnyDownload) -> DirectAnswer:
@@ -180,6 +206,18 @@ class DirectServer:
                     HTTPStatus.INTERNAL_SERVER_ERROR, f"the answer cannot be sent: {refusal}"
                 )
             return DirectAnswer(HTTPStatus.OK, sealed.data)
+
+
+async def _while_answering(tasks: Collection[asyncio.Task[None]], wait_s: float) -> None:
+    """Waits until all tasks have ended, or none has for ``wait_s``."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(BATCH_WAITS_MAX * wait_s):
+            while tasks:
+                done, tasks = await asyncio.wait(
+                    tasks, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED
+                )
+                if not done:
+                    return
 
 
 def problem(status: HTTPStatus, detail: str) -> DirectAnswer:

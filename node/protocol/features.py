@@ -24,6 +24,7 @@ class Feature(Enum):
     WAITING_REASONS = 10, "listing declined reviews, group mentions and idle pull requests"
     OWNER_PULLS = 10, "searching the pull requests of an owner"
     CODE_SEARCH = 10, "the index and the queries for searching all repositories"
+    SHARED_REQUESTS = 10, "moving and copying many small repositories with one request"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

@@ -127,9 +127,11 @@ class Placement:
             env, storage, activity, replicas, self.hooks.copy_cursors, base.tasks
         )
         self.read_replicas = ReadReplicas(
-            env.config, cluster, activity.transfers, replicas, self.copies
+            env.config, cluster, activity.transfers, replicas, self.copies, base.tasks
         )
-        self.rebalancer = Rebalancer(env, storage, cluster, activity, replicas, self.read_replicas)
+        self.rebalancer = Rebalancer(
+            env, storage, cluster, activity, replicas, self.read_replicas, base.tasks
+        )
         self.lag_detector = LagDetector(
             cluster.peers, replicas, self.read_replicas, followed, env.clock, base.tasks
         )

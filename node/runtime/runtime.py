@@ -87,7 +87,7 @@ class Runtime(Components):
             lambda tags: admin.mirror_rollbacks.on_lists_changed(),
             lambda tags: admin.mail_switch.on_lists_changed(),
             admin.outposts.on_lists_changed,
-            lambda tags: rebalancer.enter(),
+            rebalancer.on_lists_changed,
             lambda tags: ignored_settings.log_new(),
         )
         pulls = self.service.pulls
@@ -100,6 +100,7 @@ class Runtime(Components):
         packing = self.housekeeping.packing
         changes = self.storage.changes
         changes.subscribe(packing.on_change)
+        changes.subscribe(rebalancer.on_change, rebalancer.enter)
         changes.subscribe(pulls.queue.on_change, pulls.queue.on_reset)
         changes.subscribe(pulls.owners.on_change)
         changes.subscribe(search_index.on_change, search_index.on_reset)

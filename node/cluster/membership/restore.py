@@ -155,6 +155,7 @@ class Restoring:
                 self._register,
                 holders,
                 {committed},
+                target=committed.version,
                 lossy=self._lossy,
             )
             try:

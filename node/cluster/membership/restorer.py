@@ -1,33 +1,41 @@
-"""Restores a rejoined node's repositories one at a time (P6, P14). Used only in clusters that have
-the repository list.
+"""Restores a rejoined node's repositories (P6, P14). Used only in clusters that have the repository
+list.
 
 The node is already a member during this work, but the fence blocks each repository until it is
 restored. Requested repositories come first, and the others follow in batches. The journal records
 which repositories remain, so a restart resumes the work. Usually most repositories in a batch
-belong on other nodes and need no work. A single write marks all of those as restored.
+belong on other nodes and need no work. A single write marks all of those as restored. Small
+repositories are restored many at a time, so that they share requests and fsyncs.
 """
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from itertools import batched
 
 import structlog
 
 from node.cluster.membership.pack_check import report_missing_packs
 from node.cluster.membership.record_survey import NAMED_MAX, survey
 from node.cluster.membership.restore import Restoring
+from node.cluster.peers.fan_out import ask_each
 from node.cluster.replica.parts import ClusterView, Environment, NodeActivity, Storage
+from node.cluster.replica.transfer.moves import is_small
 from node.common.backoff import Backoff
 from node.common.ports.errors import JournalDamaged, NodeError, StorageError
 from node.common.tasks import Tasks
 from node.protocol.messages import Moved
 from node.protocol.model.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
-from node.protocol.recovery.rejoin import RESTORES_MAX, Restore
+from node.protocol.queries import LOCATIONS_MAX, Locate
+from node.protocol.recovery.rejoin import ANSWER_S, RESTORES_MAX, Restore
 from node.protocol.recovery.rejoin_repository import Wait
 from node.records.catalog.references import reference_in
 
 URGENT_MAX = 8
 """The maximum number of concurrent on-demand restores, in addition to ``RESTORES_MAX``."""
+SMALL_AT_ONCE = 64
+"""How many small repositories are restored beside ``RESTORES_MAX`` others."""
 RETRY = Backoff(0.5, 10.0)
 """The pause between passes. It doubles while nothing can be restored."""
 
@@ -129,7 +137,6 @@ class Restorer:
             return ()  # the journal has failed, which /health reports
 
     async def _restore_batch(self, repositories: Sequence[RepoId]) -> None:
-        slots = asyncio.Semaphore(RESTORES_MAX)
         try:
             first = await self._first_voters(repositories)
             listed = {each: voters for each, voters in first.items() if voters is not None}
@@ -155,16 +162,45 @@ class Restorer:
                 if each in absent and self._needs_no_write(verdict)
             }
             await self._mark_all(done)
+            left = {each: verdict for each, verdict in verdicts.items() if each not in done}
+            small = await self._small(left, absent) if len(left) > RESTORES_MAX else set()
         except Exception as error:
             self._failed(repositories[0], error)
             return
 
+        large_slots = asyncio.Semaphore(RESTORES_MAX)
+        small_slots = asyncio.Semaphore(SMALL_AT_ONCE)
         async with asyncio.TaskGroup() as group:
-            for repository, verdict in verdicts.items():
-                if repository not in done:
-                    group.create_task(
-                        self._restore_once(repository, listed[repository], verdict, slots)
-                    )
+            for each, verdict in left.items():
+                slots = small_slots if each in small else large_slots
+                group.create_task(self._restore_once(each, listed[each], verdict, slots))
+
+    async def _small(
+        self, verdicts: Mapping[RepoId, Restore | Wait], absent: set[RepoId]
+    ) -> set[RepoId]:
+        """Returns the repositories that need little or no data, according to one holder of each."""
+        small: set[RepoId] = set()
+        by_holder = defaultdict[NodeId, list[RepoId]](list)
+        for repository, verdict in verdicts.items():
+            if isinstance(verdict, Wait):
+                continue
+            if repository in absent and self._env.config.me not in verdict.voters.nodes:
+                small.add(repository)
+            elif verdict.holders and is_small(verdict.committed.version):
+                by_holder[verdict.holders[0]].append(repository)
+
+        async def ask(holder: NodeId) -> None:
+            for page in batched(by_holder[holder], LOCATIONS_MAX, strict=False):
+                question = Locate(page, sizes=True)
+                reply = await self._cluster.peers.request(holder, question, timeout_s=ANSWER_S)
+                small.update(
+                    each.repository
+                    for each in reply.found
+                    if is_small(each.position.version, each.size_bytes)
+                )
+
+        await ask_each(by_holder, ask)
+        return small
 
     async def _first_voters(self, repositories: Sequence[RepoId]) -> dict[RepoId, VoterSet | None]:
         """Batch version of ``Catalog.first_voters``.

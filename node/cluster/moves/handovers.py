@@ -7,25 +7,29 @@ voter keeps its copy until then (P13). The archives of access records count as o
 """
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
 import structlog
 
-from node.cluster.moves.incoming_copies import ANSWER_S
+from node.cluster.moves.incoming_copies import ANSWER_S, is_small_copy
 from node.cluster.replica.host import ReplicaHost
 from node.cluster.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.cluster.replica.readiness import lost_here, shortfall
 from node.cluster.replica.reads import Reader
 from node.cluster.replica.replicas import Replicas
+from node.common.combiner import Combiner
 from node.common.ports.errors import NodeError, ReadUnavailable, TransportError
+from node.common.tasks import Tasks
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.events import Submitted
 from node.protocol.messages import CheckCopy, CopyState, Lost, MakeCopy, Moved, Query
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.handover import Handover
-from node.protocol.model.ids import ORIGIN, NodeId, RepoId
+from node.protocol.model.ids import ORIGIN, NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.queries import LOCATIONS_MAX, Locate
 from node.protocol.reads.barrier import moved
 from node.protocol.repack import size_of
 from node.records.access.records import ACCESS_REPOSITORY, SYSTEM
@@ -63,6 +67,7 @@ class Handovers:
         cluster: ClusterView,
         activity: NodeActivity,
         replicas: Replicas,
+        tasks: Tasks,
     ) -> None:
         self._env = env
         self._storage = storage
@@ -70,6 +75,7 @@ class Handovers:
         self._activity = activity
         self._replicas = replicas
         self._reader = Reader(env, cluster)
+        self._positions = Combiner(self._positions_on, LOCATIONS_MAX, tasks)
 
     async def current(self, repository: RepoId) -> ReplicaHost:
         """Returns the replica with an up-to-date voter set, which may share no node with the set
@@ -88,6 +94,31 @@ class Handovers:
                         replica.follow(later)
             raise
         return replica
+
+    async def seems_current(self, replica: ReplicaHost) -> bool:
+        """Whether a majority of the voters has committed just what this node has. It costs a batch
+        one query for each peer, unlike ``current``. Both only avoid a useless copy, because the
+        handover's claim finds any later change."""
+        peers = self._cluster.peers
+        live = sorted(peers.others.difference(peers.silent).intersection(replica.peers))
+        needed = replica.voters.majority - 1
+        if len(live) < needed or replica.may_be_outdated:
+            return False
+        for peer in live[:needed]:
+            position = await self._positions.submit(peer, replica.repository)
+            if position != replica.register.position:
+                return False
+        return True
+
+    async def _positions_on(
+        self, peer: NodeId, repositories: Sequence[RepoId]
+    ) -> list[Position | None]:
+        positions: dict[RepoId, Position] = {}
+        with suppress(TransportError):
+            question = Locate(tuple(repositories))
+            reply = await self._cluster.peers.request(peer, question, timeout_s=ANSWER_S)
+            positions = {each.repository: each.position for each in reply.found}
+        return [positions.get(repository) for repository in repositories]
 
     async def hand_over(
         self, repository: RepoId, old: VoterSet, new: VoterSet, *, urgent: bool = False
@@ -144,7 +175,9 @@ class Handovers:
             if deferred and repository == ACCESS_REPOSITORY.key:
                 lost = replace(lost, files=tuple(register.files))
             message = MakeCopy(repository, register.position, holders, size, urgent, lost)
-            state = await self._cluster.peers.request(node, message, timeout_s=REQUEST_TIMEOUT_S)
+            peers = self._cluster.peers
+            ask = peers.request_shared if is_small_copy(message) else peers.request
+            state = await ask(node, message, timeout_s=REQUEST_TIMEOUT_S)
             register = (await self._replicas.get(repository)).register
             if state.copying:
                 continue
@@ -175,21 +208,24 @@ class Handovers:
 
     def in_use(self, repository: RepoId) -> bool:
         """Whether a client or a handover may rely on this node's copy."""
-        transfers = self._activity.transfers
-        recent = self._env.clock.now() - transfers.needed_at.get(repository, -KEEP_S) < KEEP_S
         return (
-            recent or repository in transfers.incoming or self._cluster.locator.in_use(repository)
+            self._env.clock.now() < self.kept_until(repository)
+            or repository in self._activity.transfers.incoming
+            or self._cluster.locator.in_use(repository)
         )
 
-    async def release(self, repository: RepoId) -> bool:
+    def kept_until(self, repository: RepoId) -> float:
+        return self._activity.transfers.needed_at.get(repository, -KEEP_S) + KEEP_S
+
+    async def release(self, repository: RepoId, *, read_first: bool = True) -> bool:
         """Deletes a non-voting copy if every voter has a complete copy (P13). Returns false if the
-        copy is still needed.
+        copy is still needed. Without ``read_first``, it fails if the voters have changed again.
 
         For ``gitquorum/access``, nothing is deleted. The method only confirms that a majority no
         longer needs this copy (P8). If a voter may have deferred its history, a majority is not
         enough, because this node can be removed afterwards.
         """
-        replica = await self.current(repository)
+        replica = await (self.current(repository) if read_first else self._replicas.get(repository))
         register = replica.register
         voters = register.voters
         kept = repository == ACCESS_REPOSITORY.key
@@ -221,10 +257,11 @@ class Handovers:
 
     async def _state_of(self, node: NodeId, question: CheckCopy, voters: VoterSet) -> CopyState:
         """Asks a voter about its copy. A copy counts as incomplete if there is no answer."""
-        if node not in self._cluster.peers.others - self._cluster.peers.silent:
+        peers = self._cluster.peers
+        if node not in peers.others - peers.silent:
             return CopyState(voters, ORIGIN, f"{node} is unreachable")
         try:
-            state = await self._cluster.peers.request(node, question, timeout_s=REQUEST_TIMEOUT_S)
+            state = await peers.request_shared(node, question, timeout_s=REQUEST_TIMEOUT_S)
         except TransportError as error:
             return CopyState(voters, ORIGIN, str(error) or type(error).__name__)
         if state.missing:

@@ -4,6 +4,8 @@ whether a copy is complete.
 Copying starts with an ordinary catch-up (R2, K9). It then fetches skipped history (K10), large
 files (L1) and webhook cursors. The sender repeats its request until the copy is done, so neither
 node needs extra state to survive a restart.
+
+Small repositories have turns of their own, so they share fsyncs and never wait for a large one.
 """
 
 import asyncio
@@ -13,7 +15,7 @@ from node.cluster.replica.host import ReplicaHost
 from node.cluster.replica.parts import Environment, NodeActivity, Storage
 from node.cluster.replica.readiness import lacking_files, shortfall
 from node.cluster.replica.replicas import Replicas
-from node.cluster.replica.transfer.moves import Incoming
+from node.cluster.replica.transfer.moves import Incoming, is_small
 from node.common.backoff import Backoff
 from node.common.ports.errors import NodeError
 from node.common.tasks import Tasks
@@ -23,6 +25,8 @@ from node.records.access.records import ACCESS_REPOSITORY
 
 AT_ONCE = 2
 WAITING_MAX = 128
+SMALL_AT_ONCE = 128
+SMALL_WAITING_MAX = 512
 ANSWER_S = 2.0
 """The maximum time to delay the answer to a copy request.
 If the copy is unfinished, the sender repeats the request."""
@@ -50,7 +54,8 @@ class IncomingCopies:
         self._replicas = replicas
         self._copy_cursors = copy_cursors
         self._tasks = tasks
-        self._turns = asyncio.Semaphore(AT_ONCE)
+        self._large = _Lane(AT_ONCE, WAITING_MAX)
+        self._small = _Lane(SMALL_AT_ONCE, SMALL_WAITING_MAX)
         self._copying: dict[RepoId, asyncio.Task[str]] = {}
 
     async def make(self, message: MakeCopy) -> CopyState:
@@ -58,10 +63,11 @@ class IncomingCopies:
         self._activity.transfers.touch(repository)
         task = self._copying.get(repository)
         if task is None:
-            if len(self._copying) >= WAITING_MAX:
-                replica = await self._replicas.get(repository)
-                return _state(replica, f"{WAITING_MAX} copies are already queued")
-            task = self._tasks.spawn(self._copy(message))
+            lane = self._small if is_small_copy(message) else self._large
+            if lane.is_full:
+                return await self._turn_away(repository, lane)
+            task = self._tasks.spawn(self._copy(message, lane))
+            lane.add(task)
             self._copying[repository] = task
             task.add_done_callback(lambda _: self._copying.pop(repository))
         await asyncio.wait([task], timeout=ANSWER_S)
@@ -69,6 +75,15 @@ class IncomingCopies:
         if task.done():
             return _state(replica, task.result())
         return _state(replica, "it is being copied", copying=True)
+
+    async def _turn_away(self, repository: RepoId, lane: _Lane) -> CopyState:
+        """A few senders can fill the queue of small copies. It empties within seconds, so they are
+        only made to repeat their requests."""
+        is_brief = lane is self._small
+        if is_brief:
+            await asyncio.sleep(ANSWER_S)
+        replica = await self._replicas.get(repository)
+        return _state(replica, f"{lane.waiting_max} copies are already queued", copying=is_brief)
 
     async def check(self, sender: NodeId, message: CheckCopy) -> CopyState:
         """Reports whether this node's copy is complete.
@@ -113,17 +128,18 @@ class IncomingCopies:
         accepted = replica.voter.record.in_doubt
         return "another handover is in doubt" if accepted and accepted.handover else ""
 
-    async def _copy(self, message: MakeCopy) -> str:
+    async def _copy(self, message: MakeCopy, lane: _Lane) -> str:
         """Copies the repository. Returns why the copy is incomplete, or an empty string."""
         transfers = self._activity.transfers
         repository = message.repository
-        async with self._turns:
+        async with lane.turns:
             try:
                 replica = await self._replicas.get(repository)
                 refusal = "" if replica.has_copy else self._no_room(message)
                 if refusal:
                     return refusal
                 incoming = Incoming(lambda: replica.register, message.holders)
+                incoming.is_small = lane is self._small
                 transfers.incoming[repository] = incoming
                 replica.readers += 1
                 try:
@@ -149,6 +165,7 @@ class IncomingCopies:
 
     async def _download(self, replica: ReplicaHost, message: MakeCopy, incoming: Incoming) -> str:
         version = message.committed.version
+        bytes_before = replica.register.pack_bytes
         replica.catch_up(version, message.holders, message.committed)
         progress = None
         progress_at = 0.0
@@ -167,6 +184,10 @@ class IncomingCopies:
             await asyncio.sleep(pause_s)
             pause_s = POLL.after(pause_s)
 
+        # Tiny packs arrive with the history, and have not been counted yet.
+        uncounted = replica.register.pack_bytes - bytes_before - incoming.received_bytes
+        if uncounted > 0 and incoming.is_small:
+            await self._activity.transfers.count(incoming, uncounted)
         has_cursors = await self._copy_cursors(message.repository, message.holders)
         return "" if has_cursors else "it lacks the webhook delivery cursors"
 
@@ -178,6 +199,27 @@ class IncomingCopies:
                 if problem:
                     return f"large file {file.sha256[:10]} cannot be downloaded ({problem})"
         return ""
+
+
+class _Lane:
+    """The copies of one size that run or wait."""
+
+    def __init__(self, at_once: int, waiting_max: int) -> None:
+        self.turns = asyncio.Semaphore(at_once)
+        self.waiting_max = waiting_max
+        self._tasks: set[asyncio.Task[str]] = set()
+
+    @property
+    def is_full(self) -> bool:
+        return len(self._tasks) >= self.waiting_max
+
+    def add(self, task: asyncio.Task[str]) -> None:
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+
+def is_small_copy(message: MakeCopy) -> bool:
+    return is_small(message.committed.version, message.size_bytes)
 
 
 def _state(replica: ReplicaHost, missing: str, *, copying: bool = False) -> CopyState:

@@ -6,7 +6,7 @@ from collections.abc import Set as AbstractSet
 from enum import IntEnum
 from typing import NamedTuple
 
-from node.protocol.model.ids import NodeId
+from node.protocol.model.ids import NodeId, RepoId
 
 
 class Urgency(IntEnum):
@@ -15,6 +15,21 @@ class Urgency(IntEnum):
     REPAIR = 0
     DRAIN = 1
     BALANCE = 2
+
+
+class Job(NamedTuple):
+    """A repository to move, copy or drop.
+    A parent sorts before its forks, because the forks link to the parent's packs."""
+
+    urgency: Urgency
+    rank: int
+    family: RepoId
+    is_fork: bool
+    repository: RepoId
+    optional: bool = False
+    """Whether the move only improves the balance, and no copy is missing."""
+    is_small: bool = False
+    """Whether the job may be part of a batch."""
 
 
 class NextVoters(NamedTuple):

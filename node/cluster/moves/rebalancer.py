@@ -1,135 +1,59 @@
-"""Moves repositories to their target voters, adds and drops read replicas, and counts the remaining
-work.
+"""Moves repositories to their target voters, adds and drops read replicas, and reports the
+remaining work.
 
-A pass over the journal finds the work. It runs when the node or repository list, live nodes or
-voters change. The first live voter moves a repository, and the other voters take over after a
-timeout. Two nodes may safely try the same move, because a handover names the voter set that it
-replaces. No state is stored: after a restart, the next pass finds the remaining work.
+``census.py`` finds the work, in rounds that follow changes of the nodes, the list or the voters.
+The first live voter moves a repository, and the other voters take over after a timeout. Two nodes
+may safely try the same move, because a handover names the voter set that it replaces. No state is
+stored: after a restart, a pass finds the remaining work.
+
+Large repositories move one by one. Small ones start in batches and take the same steps at the same
+time, so that they share requests, envelopes and fsyncs. Each still succeeds or fails by itself.
 """
 
 import asyncio
-import heapq
 import math
-from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
-from typing import NamedTuple
+from itertools import islice
 
 import structlog
-from cachetools import FIFOCache
 
+from node.cluster.moves.census import REST_SHARE, RETRY, Census, Failure, View
 from node.cluster.moves.handovers import Backfilling, Handovers
-from node.cluster.moves.plan import NextVoters, Urgency, next_step
+from node.cluster.moves.plan import Job, Urgency
 from node.cluster.moves.read_replicas import ReadReplicas
 from node.cluster.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.cluster.replica.replicas import Replicas
-from node.common.backoff import Backoff
 from node.common.jobs import Periodic
 from node.common.logs import Throttle
 from node.common.ports.errors import NodeError
-from node.common.ports.journal import UnverifiedRow
-from node.config import Config
-from node.protocol.model.ids import ORIGIN, NodeId, RepoId
-from node.protocol.model.quorum import VoterSet
+from node.common.tasks import Tasks
+from node.protocol.effects import Apply
+from node.protocol.model.ids import RefName, RepoId
 from node.protocol.reports import Progress
 from node.records.access.records import ACCESS_REPOSITORY
-from node.records.catalog.references import reference_in
+from node.records.catalog.repositories import key_of
 
 AT_ONCE = 2
-PAGE = 128
-QUEUE_MAX = 4096
-"""The maximum number of jobs that one pass queues. The next pass finds the rest."""
+"""How many large repositories move at a time."""
+BATCH = 32
+BATCH_BESIDE_CLIENTS = 8
+"""Replaces ``BATCH`` while clients write, because their requests wait for each step of a batch."""
+BATCH_WAIT_S = 2.0
+"""After this long, the next batch starts beside the unfinished jobs of the last."""
+SMALL_AT_ONCE = 2 * BATCH
 PASS_S = 1.0
-IDLE_PASS_S = 3600.0
-REST_SHARE = 20
-"""After a pass, the rebalancer pauses for this multiple of the event loop time used by the pass."""
-UNPACED_S = 0.5
-"""A pass that has found no work after this long pauses after each page, so that scanning a long
-list does not slow clients."""
+"""The minimum pause between two rounds."""
+IDLE_PASS_S = 86_400.0
+"""The interval between passes while the nodes do not change."""
+COMPARE_S = 3600.0
+WORKING_REST_SHARE = 4
+"""Replaces ``REST_SHARE`` while there are jobs."""
 BALANCE_REST_SHARE = 10
 """While clients write, an optional move is followed by a pause this many times as long."""
 BALANCE_REST_S_MAX = 5.0
-STEP_IN_S = 60.0
-"""How long a voter waits before taking over a move from a higher-ranked voter, which may just be
-pausing between moves."""
-OPTIONAL_STEP_IN_S = 600.0
-"""Replaces ``STEP_IN_S`` for an optional move."""
-RETRY = Backoff(1.0, 60.0)
-COPIES_MIN = 3
-"""The minimum size of a voter set while a node is marked as gone.
-The ``replicas`` setting overrides this minimum."""
 
 log = structlog.get_logger()
-
-
-class _Job(NamedTuple):
-    """A repository to move.
-    A parent sorts before its forks, because the forks link to the parent's packs."""
-
-    urgency: Urgency
-    rank: int
-    family: RepoId
-    is_fork: bool
-    repository: RepoId
-    optional: bool = False
-    """Whether the move only improves the balance, and no copy is missing."""
-
-
-class _Failure(NamedTuple):
-    retry_at: float
-    pause_s: float
-    reason: str
-    """Empty if the job only waits for another node's progress."""
-
-
-class _View:
-    """The nodes' states at one moment."""
-
-    def __init__(self, config: Config, cluster: ClusterView) -> None:
-        nodes = cluster.nodes
-        peers = cluster.peers
-        self.version = nodes.version
-        self.live = (peers.others - peers.heartbeats.unanswering) | {config.me}
-        self.states = {node: record.state for node, record in nodes.current.nodes.items()}
-        self._voters = nodes.replicas
-        self._copies = nodes.copies
-        self._gone = Counter(map(nodes.region_of, nodes.current.having("gone")))
-        self._home_of = cluster.catalog.home_of
-
-    def least(self, repository: RepoId, wanted: int) -> int:
-        """Returns how many voters the repository needs.
-        A gone node lowers that number only if enough voters remain."""
-        floor = COPIES_MIN if repository == ACCESS_REPOSITORY.key else self._voters or COPIES_MIN
-        return max(1, wanted, min(floor, wanted + self._gone[self._home_of(repository)]))
-
-    def are_at_risk(self, voters: VoterSet) -> bool:
-        """Whether there are too few voters, or any voter is leaving or has left the cluster."""
-        active = sum(self.states.get(node) == "active" for node in voters.nodes)
-        return active < max(len(voters.nodes), self._copies)
-
-    def step(
-        self, repository: RepoId, voters: VoterSet, wanted: tuple[NodeId, ...]
-    ) -> NextVoters | None:
-        if voters.nodes_version > self.version:
-            return None
-        return next_step(
-            voters.nodes, wanted, self.live, self.states, self.least(repository, len(wanted))
-        )
-
-
-@dataclass(slots=True)
-class _Tally:
-    """The results of one pass."""
-
-    counts: Counter[str] = field(default_factory=Counter)
-    incoming: Counter[NodeId] = field(default_factory=Counter)
-    jobs: list[_Job] = field(default_factory=list)
-    read_replicas: list[UnverifiedRow] = field(default_factory=list)
-    """The read replicas on the current page."""
-    followed_regions: set[str] = field(default_factory=set)
-    again_at: float = math.inf
-    problem: str = ""
 
 
 class Rebalancer:
@@ -143,273 +67,235 @@ class Rebalancer:
         activity: NodeActivity,
         replicas: Replicas,
         read_replicas: ReadReplicas,
+        tasks: Tasks,
     ) -> None:
-        self.handovers = Handovers(env, storage, cluster, activity, replicas)
+        self.handovers = Handovers(env, storage, cluster, activity, replicas, tasks)
+        self._census = Census(env, storage, cluster, self.handovers, read_replicas)
         self._read_replicas = read_replicas
-        self._compare_at = 0.0
-        """When read replicas are next compared with their voters."""
         self._env = env
         self._storage = storage
         self._cluster = cluster
         self._transfers = activity.transfers
         self._replicas = replicas
-        self._queue: list[_Job] = []
+        self._passed: View | None = None
+        """The view of the last pass, or ``None`` if the counts are of no use without another."""
+        self._index = cluster.catalog.index
+        self._rested_at = 0.0
+        """When the pause after the last pass ends."""
+        self._idle_pass_at = 0.0
+        self._compare_at = 0.0
+        """When read replicas are next compared with their voters."""
+        self._queue: dict[RepoId, Job] = {}
         self._queued = asyncio.Event()
-        self._working: set[RepoId] = set()
-        """The families that are being moved.
-        A family is a repository and its forks; its members move one at a time."""
-        self._failures = FIFOCache[RepoId, _Failure](4 * QUEUE_MAX)
+        self._working: dict[RepoId, Job] = {}
         self._warnings = Throttle("repository not moved")
-        self._listed_at = env.clock.now()
-        self._access_released: VoterSet | None = None
         self._balance_at = 0.0
         self.job = Periodic(
             "rebalancer",
             self._find_work,
             first_s=0,
-            every_s=IDLE_PASS_S,
+            every_s=COMPARE_S,
             woken_by=self._transfers.changed,
             only_if=lambda: replicas.open and cluster.catalog.complete and cluster.nodes.from_list,
         )
 
     def enter(self) -> None:
+        self._transfers.reconsiders_all = True
         self._transfers.changed.set()
 
     async def leave(self, reason: str) -> None:
-        self._queue = []
+        self._queue = {}
+        self._passed = None
         self._transfers.progress = Progress()
 
     def on_nodes_changed(self) -> None:
-        self._listed_at = self._env.clock.now()
-        self._failures.clear()
+        self._census.listed_at = self._env.clock.now()
+        self._census.failures.clear()
         self._compare_at = 0.0
+        self._rested_at = 0.0
         self.enter()
+
+    def on_lists_changed(self, tags: Collection[RefName]) -> None:
+        index = self._cluster.catalog.index
+        if index is not self._index:  # it was rebuilt, so ``tags`` is incomplete
+            self._index = index
+            self.enter()
+        for repository in filter(None, map(key_of, tags)):
+            self._transfers.reconsider(repository)
+        self._transfers.changed.set()
+
+    def on_change(self, repository: RepoId, effect: Apply | None) -> None:
+        """Follows the copies that have left or were restored. ``commits.py`` reports the rest."""
+        if effect is None:
+            self._transfers.reconsider(repository)
 
     # ------------------------------------------------------------ finding work
 
     async def _find_work(self) -> float:
         try:
-            again_at = await self._pass()
-        except NodeError:  # /health and the scrub already report journal errors
-            return RETRY.longest_s
-        return min(IDLE_PASS_S, again_at - self._env.clock.now())
+            again_at = await self._round()
+        except Exception as error:
+            self._passed = None
+            if not isinstance(error, NodeError):
+                raise
+            return RETRY.longest_s  # /health and the scrub already report journal errors
+        return again_at - self._env.clock.now()
 
-    async def _pass(self) -> float:
-        """Scans for work, then pauses. Returns the deadline for the next pass."""
-        view = _View(self._env.config, self._cluster)
-        tally = _Tally()
-        busy_s = 0.0
+    async def _round(self) -> float:
+        """Updates the counts and the queue, then pauses. Returns the time of the next round."""
+        census = self._census
+        transfers = self._transfers
+        view = View(self._env.config, self._cluster)
         restoring = self._storage.fence.restoring
-        comparing = self._env.clock.now() >= self._compare_at
-        compared = True
-        if comparing:
-            self._compare_at = self._env.clock.now() + RETRY.longest_s
+        census.busy_s = 0.0
+        if restoring or (self._passed and not view.is_like(self._passed)):
+            transfers.reconsiders_all = True
 
-        async for page in self._pages(view):
-            began_at = self._env.clock.now()
-            for held in page:
-                if held.voters is None:
-                    tally.counts["copies"] += 1
-                elif not (
-                    self._storage.fence.unrestored(held.repository)
-                    or self._cluster.catalog.is_abandoned(held.repository)
-                ):
-                    self._inspect(held, held.voters, view, tally)
-            if len(tally.jobs) > 2 * QUEUE_MAX:
-                tally.jobs = heapq.nsmallest(QUEUE_MAX, tally.jobs)
-            busy_s += self._env.clock.now() - began_at
-            if busy_s > UNPACED_S and not tally.jobs:
-                await asyncio.sleep(REST_SHARE * (busy_s - UNPACED_S))
-                busy_s = UNPACED_S
-            if comparing and tally.read_replicas:
-                compared &= await self._read_replicas.compare(tally.read_replicas)
-            tally.read_replicas.clear()
+        passed = self._passed
+        if passed and self._env.clock.now() < self._next_pass_at():
+            await census.count_changes(view, transfers.reconsidered)
+            if transfers.reconsiders_all:
+                # Some changes may not be counted yet, and too low a count could let a node leave.
+                return await self._queue_jobs()
+        elif await self._pass(view):
+            passed = view
+        else:
+            return 0.0
 
         self._replicas.check()
-        if comparing and compared and self._compare_at:
-            self._compare_at = self._env.clock.now() + IDLE_PASS_S
-        self._transfers.followed_regions = frozenset(tally.followed_regions)
-        if tally.followed_regions:
-            tally.again_at = min(tally.again_at, self._compare_at)
-        tally.counts.update(copies=restoring, under_replicated=restoring)
-        self._transfers.progress = Progress(
-            view.version, incoming=dict(tally.incoming), problem=tally.problem, **tally.counts
-        )
-        self._queue = heapq.nsmallest(QUEUE_MAX, tally.jobs)
+        transfers.followed_regions = census.ranges.followed_regions
+        transfers.progress = census.ranges.progress(passed.version, restoring)
+        transfers.reconsiders_all |= bool(restoring)
+        return await self._queue_jobs()
+
+    def _next_pass_at(self) -> float:
+        due_at = 0.0 if self._transfers.reconsiders_all else self._idle_pass_at
+        if self._transfers.followed_regions:
+            due_at = min(due_at, self._compare_at)
+        return max(due_at, self._rested_at)
+
+    async def _pass(self, view: View) -> bool:
+        census = self._census
+        clock = self._env.clock
+        compare = clock.now() >= self._compare_at
+        if compare:
+            self._compare_at = clock.now() + RETRY.longest_s
+        self._transfers.reconsiders_all = False
+        self._transfers.reconsidered.clear()
+        self._passed = None
+        self._rested_at = math.inf
+        if not await census.count_all(view, compare=compare):
+            return False
+
+        now = clock.now()
+        if compare and census.is_compared and self._compare_at:
+            self._compare_at = now + COMPARE_S
+        self._passed = view
+        self._idle_pass_at = now + IDLE_PASS_S
+        # A change of the nodes has reset this time, because it must not wait.
+        self._rested_at = min(self._rested_at, now + REST_SHARE * census.busy_s)
+        census.busy_s = 0.0
+        return True
+
+    async def _queue_jobs(self) -> float:
+        """Replaces the queue, then pauses. Returns the time of the next round."""
+        self._replicas.check()
+        census = self._census
+        outdated = self._transfers.reconsidered
+        jobs = (job for job in census.ranges.jobs() if job.repository not in outdated)
+        self._queue = {job.repository: job for job in jobs}
         self._queued.set()
-        await asyncio.sleep(max(PASS_S, REST_SHARE * busy_s))
-        return 0.0 if restoring else tally.again_at
-
-    async def _pages(self, view: _View) -> AsyncIterator[list[UnverifiedRow]]:
-        """Yields this node's copies and its missing read replicas. Also yields repositories that
-        are listed with this node as an initial voter, but do not exist yet. They may still be
-        created, so they must also be moved off a leaving node.
-
-        The whole list is read only if the cluster has several regions: any repository may then need
-        a read replica here."""
-        journal = self._storage.journal
-        catalog = self._cluster.catalog
-        me = self._env.config.me
-        after = ""
-        one_region = len(self._cluster.nodes.regions) == 1
-        # List uncreated repositories first, so that one created during the scan is not missed.
-        if one_region:
-            at_risk = catalog.by_first_voters(
-                lambda each: me in each.nodes and view.are_at_risk(each)
-            )
-            async for first, ids in at_risk:
-                uncreated = await journal.without_history(ids)
-                yield [UnverifiedRow(repository, ORIGIN, first, False) for repository in uncreated]
-
-        while True:
-            rows = {each.repository: each for each in await journal.held(after, PAGE)}
-            listed = [] if one_region else catalog.ids(after, PAGE)
-            full_pages = [keys for keys in (rows, listed) if len(keys) == PAGE]
-            last = min((max(keys) for keys in full_pages), default=None)
-            page = [each for each in rows.values() if each.position.version]
-            for repository in listed:
-                row = rows.get(repository)
-                if row and row.position.version:
-                    continue
-                listing = catalog.get(repository)
-                if listing is None:
-                    continue
-                voters = row.voters if row else None
-                is_first_voter = not voters and me in listing.voters.nodes
-                if is_first_voter or me in catalog.read_replicas(repository):
-                    page.append(UnverifiedRow(repository, ORIGIN, voters or listing.voters, False))
-            yield [each for each in page if last is None or each.repository <= last]
-            if last is None:
-                return
-            after = last
-
-    def _inspect(self, held: UnverifiedRow, voters: VoterSet, view: _View, tally: _Tally) -> None:
-        repository = held.repository
-        counts = tally.counts
-        me = self._env.config.me
-        family = self._cluster.catalog.placement_id(repository)
-        wanted = self._cluster.catalog.wanted(repository)
-        job = _Job(Urgency.DRAIN, 0, family, family != repository, repository)
-        if repository == ACCESS_REPOSITORY.key and voters == self._access_released:
-            return
-        if me not in voters.nodes and self._cluster.catalog.keeps_read_replica(repository):
-            self._inspect_read_replica(held, job._replace(urgency=Urgency.BALANCE), tally)
-            return
-
-        counts["copies"] += 1
-        counts["outgoing"] += me not in wanted
-        if me not in voters.nodes:
-            if me not in wanted:
-                due_at = self._env.clock.now()
-                if self._in_use(repository):
-                    due_at += PASS_S
-                self._plan(job, due_at, tally)
-            return
-
-        live = self._cluster.locator.ranked(family, view.live.intersection(voters.nodes))
-        if held.exists:
-            counts["voting"] += repository != ACCESS_REPOSITORY.key
-            counts["without_quorum"] += len(live) < self._cluster.nodes.quorum(repository, voters)
-            too_few = live[0] == me and len(live) < view.least(repository, len(wanted))
-            counts["under_replicated"] += too_few
-        if live[0] == me:
-            tally.incoming.update(node for node in wanted if node not in voters.nodes)
-
-        rank = live.index(me)
-        step = view.step(repository, voters, wanted)
-        if step:
-            # Silent voters cannot count their own departure, and here no new voter stands for it.
-            leaving = set(voters.nodes).difference(wanted)
-            only_shrinks = set(wanted) < set(voters.nodes)
-            counts["outgoing"] += rank == 0 and only_shrinks and leaving.isdisjoint(view.live)
-            optional = step.urgency is Urgency.BALANCE and len(live) == len(voters.nodes)
-            due_at = self._listed_at + rank * (OPTIONAL_STEP_IN_S if optional else STEP_IN_S)
-            self._plan(
-                job._replace(urgency=step.urgency, rank=rank, optional=optional), due_at, tally
-            )
-        elif len(live) < voters.majority and set(wanted) != set(voters.nodes):
-            # This node may have missed handovers.
-            self._plan(job._replace(urgency=Urgency.BALANCE), 0.0, tally)
-
-    def _inspect_read_replica(self, held: UnverifiedRow, job: _Job, tally: _Tally) -> None:
-        if held.position.version:
-            tally.counts["copies"] += 1
-            tally.counts["read_replicas"] += held.exists
-            tally.read_replicas.append(held)
-            tally.followed_regions.add(self._cluster.catalog.home_of(held.repository))
-        elif held.repository not in self._read_replicas.uncreated:
-            tally.incoming[self._env.config.me] += 1
-            self._plan(job, 0.0, tally)
-
-    def _in_use(self, repository: RepoId) -> bool:
-        return repository != ACCESS_REPOSITORY.key and self.handovers.in_use(repository)
-
-    def _plan(self, job: _Job, due_at: float, tally: _Tally) -> None:
-        if failure := self._failures.get(job.repository):
-            due_at = max(due_at, failure.retry_at)
-            # A first failure is usually a lost race.
-            if failure.reason and failure.pause_s > RETRY.first_s:
-                tally.problem = (
-                    f"{reference_in(self._cluster.catalog.lists, job.repository)}: {failure.reason}"
-                )
-        if due_at <= self._env.clock.now():
-            tally.jobs.append(job)
-        else:
-            tally.again_at = min(tally.again_at, due_at)
+        share = WORKING_REST_SHARE if census.ranges.has_jobs else REST_SHARE
+        await asyncio.sleep(max(PASS_S, share * census.busy_s))
+        return min(census.ranges.again_at, self._next_pass_at())
 
     # ------------------------------------------------------------ working
 
     async def keep_moving(self) -> None:
-        """Does the jobs of the latest pass, the most urgent first, until it is cancelled."""
+        """Does the queued jobs, the most urgent first, until it is cancelled."""
         async with asyncio.TaskGroup() as group:
+            group.create_task(self._work(group, small=True))
             for _ in range(AT_ONCE):
-                group.create_task(self._work())
+                group.create_task(self._work(group, small=False))
 
-    async def _work(self) -> None:
+    async def _work(self, group: asyncio.TaskGroup, *, small: bool) -> None:
         clock = self._env.clock
         transfers = self._transfers
         while True:
             pause_s = self._balance_at - clock.now()
             paused = pause_s > 0 and transfers.clients_wait()
-            free = (
-                each
-                for each in self._queue
-                if each.family not in self._working and not (paused and each.optional)
-            )
-            job = next(free, None)
-            if job is None:
+            free = self._free_jobs(small=small, paused=paused)
+            jobs = list(islice(free, self._batch_size() if small else 1))
+            if not jobs:
                 self._queued.clear()
                 with suppress(TimeoutError):
                     async with asyncio.timeout(min(pause_s, PASS_S) if paused else None):
                         await self._queued.wait()
                 continue
 
-            self._queue.remove(job)
-            self._working.add(job.family)
+            for job in jobs:
+                self._working[job.repository] = self._queue.pop(job.repository)
             began_at = clock.now()
-            try:
-                await self._do(job)
-                self._failures.pop(job.repository, None)
-                if job.optional and transfers.clients_wait():
-                    now = clock.now()
-                    until = max(self._balance_at, now) + BALANCE_REST_SHARE * (now - began_at)
-                    self._balance_at = min(until, now + BALANCE_REST_S_MAX)
-            except Exception as error:
-                self._failed(job.repository, error)
-            finally:
-                self._working.discard(job.family)
-                transfers.changed.set()
-            if job.urgency is not Urgency.REPAIR and transfers.clients_wait():
-                await asyncio.sleep(min(clock.now() - began_at, PASS_S))
+            tasks = [group.create_task(self._try(job)) for job in jobs]
+            await asyncio.wait(tasks, timeout=BATCH_WAIT_S if small else None)
+            if transfers.clients_wait():
+                failed = {job for job, it in zip(jobs, tasks, strict=True) if _has_failed(it)}
+                await self._give_way(jobs, failed, clock.now() - began_at)
 
-    async def _do(self, job: _Job) -> None:
+    async def _give_way(
+        self, jobs: Collection[Job], failed: Collection[Job], took_s: float
+    ) -> None:
+        """Leaves time for the clients' writes."""
+        if any(job.optional and job not in failed for job in jobs):
+            now = self._env.clock.now()
+            until = max(self._balance_at, now) + BALANCE_REST_SHARE * took_s
+            self._balance_at = min(until, now + BALANCE_REST_S_MAX)
+        if all(job.urgency is not Urgency.REPAIR for job in jobs):
+            await asyncio.sleep(min(took_s, PASS_S))
+
+    def _batch_size(self) -> int:
+        running = sum(job.is_small for job in self._working.values())
+        size = BATCH_BESIDE_CLIENTS if self._transfers.clients_wait() else BATCH
+        return min(size, SMALL_AT_ONCE - running)
+
+    def _free_jobs(self, *, small: bool, paused: bool) -> Iterator[Job]:
+        """Yields the queued jobs of one size that can start. A repository and its large forks move
+        one at a time, and small forks wait for those."""
+        ahead = set(map(_lock_of, self._working.values()))
+        for job in self._queue.values():
+            if paused and job.optional:
+                continue
+            is_blocked = job.family in ahead or job.repository in self._working
+            if job.is_small == small and not is_blocked:
+                yield job
+            ahead.add(_lock_of(job))
+
+    async def _try(self, job: Job) -> bool:
+        try:
+            await self._do(job)
+        except Exception as error:
+            self._failed(job.repository, error)
+            return False
+        else:
+            self._census.failures.pop(job.repository, None)
+            return True
+        finally:
+            del self._working[job.repository]
+            self._queue.pop(job.repository, None)
+            self._queued.set()
+            self._transfers.reconsider(job.repository)
+
+    async def _do(self, job: Job) -> None:
         """Runs one job. First recomputes the action, because the situation may have changed since
         the job was queued."""
         repository = job.repository
         replica = await self._replicas.get(repository)
+        is_routine = job.is_small and repository not in self._census.failures and not replica.aside
         if replica.votes:
-            voters = (await self.handovers.current(repository)).voters
-            view = _View(self._env.config, self._cluster)
+            if not (is_routine and await self.handovers.seems_current(replica)):
+                replica = await self.handovers.current(repository)
+            voters = replica.voters
+            view = View(self._env.config, self._cluster)
             if self._env.config.me not in voters.nodes:
                 return
             step = view.step(repository, voters, self._cluster.catalog.wanted(repository))
@@ -420,23 +306,33 @@ class Rebalancer:
                 )
         elif self._cluster.catalog.keeps_read_replica(repository):
             if not replica.has_copy:
-                await self._read_replicas.copy(repository)
+                await self._read_replicas.copy(repository, only_small=job.is_small)
         elif replica.has_copy:
             if self._env.config.me in self._cluster.catalog.wanted(repository):
                 return
             voters = replica.voters
-            released = await self.handovers.release(repository)
+            released = await self.handovers.release(repository, read_first=not is_routine)
             if released and repository == ACCESS_REPOSITORY.key:
-                self._access_released = voters
+                self._census.access_released = voters
 
     def _failed(self, repository: RepoId, error: Exception) -> None:
-        earlier = self._failures.get(repository)
+        earlier = self._census.failures.get(repository)
         ours = not isinstance(error, NodeError)
         pause_s = RETRY.after(earlier.pause_s) if earlier else RETRY.first_s
         waits = isinstance(error, Backfilling)
         reason = "" if waits else str(error)[:500]
-        self._failures[repository] = _Failure(self._env.clock.now() + pause_s, pause_s, reason)
+        retry_at = self._env.clock.now() + pause_s
+        self._census.failures[repository] = Failure(retry_at, pause_s, reason)
         if not waits and (earlier or ours) and self._warnings.admits():
             log.warning(
                 "repository not moved", repository=repository, reason=str(error), exc_info=ours
             )
+
+
+def _lock_of(job: Job) -> RepoId:
+    """Returns the ID of the family that must wait for this job, or else the repository's own."""
+    return job.repository if job.is_small and job.is_fork else job.family
+
+
+def _has_failed(task: asyncio.Task[bool]) -> bool:
+    return task.done() and not task.result()

@@ -13,6 +13,7 @@ The broker and clients stay reachable: only the link between the nodes is cut.
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing
+from typing import Any
 
 import structlog
 
@@ -26,7 +27,7 @@ from node.common.ports.transport import (
     TaggedMessage,
     Transport,
 )
-from node.protocol.messages import AnyDownload, Query
+from node.protocol.messages import AnyDownload
 from node.protocol.model.ids import NodeId
 from node.protocol.wire import DirectReply, DirectRequest
 
@@ -144,7 +145,7 @@ class GatedPeers:
         )
 
     async def query_batch(
-        self, to: NodeId, queries: Collection[Query], *, timeout_s: float
+        self, to: NodeId, queries: Collection[DirectRequest[Any]], *, timeout_s: float
     ) -> Answers:
         return await self._gated(
             to, timeout_s, lambda: self._inner.query_batch(to, queries, timeout_s=timeout_s)

@@ -32,13 +32,16 @@ from node.cluster.peers.outbox import DOUBT_S, Outbox
 from node.cluster.peers.pod_addresses import PodAddresses
 from node.cluster.peers.retry_budget import RetryBudget
 from node.cluster.peers.router import Router
+from node.cluster.peers.shared_queries import SharedQueries
 from node.common.jobs import Supervisor
 from node.common.ports.errors import NoAnswer, PeerUnreachable, StorageError, TransportError
 from node.common.ports.journal import Journal
 from node.common.ports.system import Clock
 from node.common.ports.transport import Answers, Direct
+from node.common.tasks import cancel_all
 from node.common.timeouts import timeout_without_progress
 from node.config import Config
+from node.protocol.features import Feature
 from node.protocol.messages import (
     AnyDownload,
     Condition,
@@ -78,6 +81,7 @@ GUARDED = (
 QUICK = (Ping, Query, Transaction)
 """Request types that are answered immediately by a healthy peer.
 Only these requests are used to detect slow peers."""
+ALIVE_S = 0.5
 COPY_CHECK_S = 0.5
 """How long a new process of a peer waits while the peer's URL is asked.
 It must be less than ``membership.HELLO_S``."""
@@ -117,6 +121,9 @@ class Peers:
         """The verdict of ``health/sick_network.py`` on this node's own links."""
         self._copied_at: dict[NodeId, float] = {}
         self._offering = Counter[NodeId]()
+        self._levels = journal.levels
+        self._shared: dict[tuple[NodeId, type, float], SharedQueries] = {}
+        self._pings: dict[NodeId, asyncio.Task[bool]] = {}
         self._on_suspicion: list[Callable[[frozenset[NodeId]], None]] = []
         self._on_pongs: list[Callable[[NodeId, Pong], None]] = []
         router.far = self._far()
@@ -370,6 +377,18 @@ class Peers:
                 await self.identity.keep_voucher(to, reply.voucher)
         return cast(Reply, reply)
 
+    async def request_shared[Reply](
+        self, to: NodeId, message: DirectRequest[Reply], *, timeout_s: float
+    ) -> Reply:
+        """Like ``request``, but concurrent queries of one kind travel together. Use it for queries
+        that are usually answered at once and briefly. ``direct_server.py`` lists the kinds."""
+        if not self._levels.current.allows(Feature.SHARED_REQUESTS):
+            return await self.request(to, message, timeout_s=timeout_s)
+        key = to, type(message), timeout_s
+        if key not in self._shared:
+            self._shared[key] = SharedQueries(self, to, timeout_s, eager=False)
+        return cast(Reply, await self._shared[key].query(message))
+
     @asynccontextmanager
     async def while_alive(
         self, peer: NodeId, silence_s: float, limit_s: float
@@ -400,6 +419,14 @@ class Peers:
         except TransportError:
             return False
         return True
+
+    async def is_alive(self, peer: NodeId) -> bool:
+        """Whether the peer answers a ping within ``ALIVE_S``. Concurrent callers share the ping."""
+        ping = self._pings.get(peer)
+        if ping is None or ping.done():
+            ping = self._pings[peer] = asyncio.create_task(self.answers_ping(peer, ALIVE_S))
+        await asyncio.wait([ping])
+        return not ping.cancelled() and ping.result()
 
     async def is_copy(self, peer: NodeId, ping: Ping) -> bool:
         """Whether the sender only copies the peer, which answers at its URL (I9)."""
@@ -457,10 +484,15 @@ class Peers:
         return ""
 
     async def query_batch(
-        self, to: NodeId, queries: Collection[Query], *, timeout_s: float
+        self, to: NodeId, queries: Collection[DirectRequest[Any]], *, timeout_s: float
     ) -> Answers:
-        self._check(to)
+        first = next(iter(queries))
+        if isinstance(first, GUARDED):
+            self._check(to)
         self._budget.earn()
+        if not isinstance(first, Query):
+            with self._watched(to, quick=False, ping=False):
+                return await self._direct.query_batch(to, queries, timeout_s=timeout_s)
         with self._watched(to, quick=True, ping=False):
             limit_s = max(timeout_s, self._config.read_timeout_s)
             async with self.while_alive(to, timeout_s, limit_s):
@@ -499,6 +531,9 @@ class Peers:
 
     async def stop(self) -> None:
         await self.keepalives.stop()
+        await cancel_all(list(self._pings.values()))
+        for queries in list(self._shared.values()):
+            await queries.close()
         await self._direct.stop()
 
     def _check(self, to: NodeId) -> None:

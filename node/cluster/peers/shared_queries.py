@@ -1,7 +1,8 @@
-"""Combines the queries from concurrent reads into one request per peer (M7).
+"""Combines concurrent queries of one kind into one request per peer: those of reads (M7), and those
+with which small repositories are copied and moved.
 
 A query is sent at once if no request is in flight. Otherwise it waits in a group until a request
-ends, or ``GATHER_S`` passes. Queries about the same repository become one message. No read joins a
+ends, or ``GATHER_S`` passes. Equal queries become one message. No read joins a
 group that was already sent: the group's answer may be older than the read. The circuit breakers
 count a group as one request.
 """
@@ -13,11 +14,14 @@ from typing import Any
 from node.common.ports.errors import PeerUnreachable
 from node.common.ports.transport import TOGETHER_MAX, Answers, Direct
 from node.common.tasks import cancel_all
-from node.protocol.messages import Query
 from node.protocol.model.ids import NodeId
-from node.protocol.wire import DirectReply
+from node.protocol.wire import DirectReply, DirectRequest
 
 GATHER_S = 0.005
+PATIENT_GATHER_S = 0.1
+"""Replaces ``GATHER_S`` for queries that are not eager."""
+
+type Query = DirectRequest[Any]
 
 
 class _Group:
@@ -31,9 +35,14 @@ class _Group:
 
 
 class SharedQueries:
-    """The queries to one peer."""
+    """The queries of one kind to one peer."""
 
-    def __init__(self, peers: Direct, to: NodeId, timeout_s: float) -> None:
+    def __init__(self, peers: Direct, to: NodeId, timeout_s: float, *, eager: bool = True) -> None:
+        """Unless it is ``eager``, even the first query waits for an iteration of the event loop.
+        That keeps together a batch of tasks that take the same steps. The queries that an answer
+        omits then share a second request, because a busy peer may omit many."""
+        self._eager = eager
+        self._repeats = None if eager else SharedQueries(peers, to, timeout_s)
         self._peers = peers
         self._to = to
         self._timeout_s = timeout_s
@@ -45,7 +54,7 @@ class SharedQueries:
     async def query(self, query: Query) -> DirectReply:
         """Queries the peer. If the peer's combined answer omits this query, resends it alone within
         the remaining timeout."""
-        if not self._under_way:
+        if self._eager and not self._under_way:
             return await self._query_alone(query, self._timeout_s)
         loop = asyncio.get_running_loop()
         ends_at = loop.time() + self._timeout_s
@@ -53,6 +62,8 @@ class SharedQueries:
         answers = await _result(group.answers)
         if query in answers:
             return answers[query]
+        if self._repeats:
+            return await self._repeats.query(query)
         if query not in group.again:
             left_s = max(0.0, ends_at - loop.time())
             group.again[query] = self._spawn(self._query_alone(query, left_s))
@@ -60,6 +71,8 @@ class SharedQueries:
 
     async def close(self) -> None:
         await cancel_all(self._tasks)
+        if self._repeats:
+            await self._repeats.close()
 
     def _join(self, query: Query) -> _Group:
         group = self._group
@@ -72,7 +85,10 @@ class SharedQueries:
         return group
 
     async def _send(self, group: _Group) -> Answers:
-        timer = asyncio.get_running_loop().call_later(GATHER_S, group.closed.set)
+        gather_s = GATHER_S
+        if not self._eager:
+            gather_s = PATIENT_GATHER_S if self._under_way else 0.0
+        timer = asyncio.get_running_loop().call_later(gather_s, group.closed.set)
         await group.closed.wait()
         timer.cancel()
         self._under_way += 1

@@ -9,6 +9,7 @@ import asyncio
 import math
 from collections.abc import Iterator, MutableMapping, Sequence
 from contextlib import suppress
+from itertools import batched
 
 import structlog
 from cachetools import FIFOCache
@@ -22,7 +23,7 @@ from node.cluster.repair.sources import (
 )
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.replicas import Replicas
-from node.cluster.replica.transfer.moves import Transfers
+from node.cluster.replica.transfer.moves import Transfers, is_small
 from node.common.backoff import Backoff
 from node.common.jobs import Periodic
 from node.common.ports.errors import NodeError, TransportError
@@ -35,6 +36,8 @@ from node.protocol.recovery.catch_up import HistoryRefused, leading_to
 KEYS_PAGE = 256
 TURN_PAGES = 64
 """The number of pages that one repository downloads in a turn."""
+SHORT_AT_ONCE = 64
+"""This many short gaps are filled side by side, so that they share requests and fsyncs."""
 REMEMBERED_MAX = 4096
 CHECKED_AT_ONCE = 8
 """How many certificates are verified before yielding to the event loop."""
@@ -128,40 +131,55 @@ class Backfill:
             page = await self._storage.journal.with_skipped(after, KEYS_PAGE)
             if not page:
                 break
-            for repository in self._moves_first(page):
-                if repository in failed or repository in refused:
-                    continue
-                if self._cluster.catalog.is_abandoned(repository):
-                    # A recovery has abandoned this repository's history.
-                    self._transfers.unfilled.pop(repository, None)
-                    continue
-                if self._storage.fence.unrestored(repository):
-                    failed.add(repository)
-                    continue
-                try:
-                    self._replicas.check()
-                    await self._turn(repository)
-                except HistoryRefused as error:
-                    refused.add(repository)
-                    # On failure, the next round finds the repository again.
-                    with suppress(NodeError):
-                        replica = await self._replicas.get(repository)
-                        replica.alarm(str(error), set_aside=True)
-                except NodeError as error:
-                    failed.add(repository)
-                    self._transfers.unfilled[repository] = None
-                    if len(failed) <= LOGGED_MAX:
-                        log.warning(
-                            "skipped history not learned yet",
-                            repository=repository,
-                            error=str(error),
-                        )
+            short = [each for each in page if await self._is_short(each)]
+            for batch in batched(short, SHORT_AT_ONCE, strict=False):
+                async with asyncio.TaskGroup() as group:
+                    for repository in batch:
+                        group.create_task(self._try_turn(repository, failed, refused))
+            for repository in self._moves_first([each for each in page if each not in short]):
+                await self._try_turn(repository, failed, refused)
             after = page[-1]
 
+    async def _is_short(self, repository: RepoId) -> bool:
+        try:
+            return is_small(len(await self._storage.journal.skipped(repository)))
+        except NodeError:
+            return False  # its turn reports the error
+
+    async def _try_turn(
+        self, repository: RepoId, failed: set[RepoId], refused: set[RepoId]
+    ) -> None:
+        if repository in failed or repository in refused:
+            return
+        if self._cluster.catalog.is_abandoned(repository):
+            # A recovery has abandoned this repository's history.
+            self._transfers.unfilled.pop(repository, None)
+            return
+        if self._storage.fence.unrestored(repository):
+            failed.add(repository)
+            return
+        try:
+            self._replicas.check()
+            await self._turn(repository)
+        except HistoryRefused as error:
+            refused.add(repository)
+            # On failure, the next round finds the repository again.
+            with suppress(NodeError):
+                replica = await self._replicas.get(repository)
+                replica.alarm(str(error), set_aside=True)
+        except NodeError as error:
+            failed.add(repository)
+            self._transfers.unfilled[repository] = None
+            if len(failed) <= LOGGED_MAX:
+                log.warning(
+                    "skipped history not learned yet", repository=repository, error=str(error)
+                )
+
     def _moves_first(self, page: Sequence[RepoId]) -> Iterator[RepoId]:
-        """A move that awaits its history gets a turn before every other turn."""
+        """A large move that awaits its history gets a turn before every other turn."""
         for repository in page:
-            yield from list(self._transfers.incoming)
+            incoming = self._transfers.incoming
+            yield from [each for each in incoming if not incoming[each].is_small]
             yield repository
 
     async def _turn(self, repository: RepoId) -> None:

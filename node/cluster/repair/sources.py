@@ -6,6 +6,7 @@ from hashlib import sha256
 
 from node.cluster.peers.peers import Peers
 from node.cluster.replica.parts import ClusterView
+from node.cluster.replica.transfer.moves import is_small
 from node.common.ports.errors import (
     JournalDamaged,
     NodeError,
@@ -84,7 +85,8 @@ async def history_up_to(
     Returns fewer changes if they are large or the peer's history has gaps."""
     while True:
         question = History(repository, last.version - count, count, with_packs=False)
-        entries = (await peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)).entries
+        ask = peers.request_shared if is_small(count) else peers.request
+        entries = (await ask(peer, question, timeout_s=QUERY_TIMEOUT_S)).entries
         if len(entries) >= count or count == 1:
             return entries[:count]
         count //= 2

@@ -6,6 +6,8 @@ Any peer may supply history, because the chain and the certificates prove it cor
 time. Many changes are committed together and share the journal's fsyncs, so a node that was down
 catches up faster than new pushes arrive. A node downloads a snapshot instead (``snapshots.py``) if
 it is far behind, or if the missed history refers to packs that are gone.
+
+Repositories that are only a few changes behind share their requests, and thus the fsyncs too.
 """
 
 import asyncio
@@ -21,6 +23,7 @@ from node.cluster.replica.applier import Applier
 from node.cluster.replica.journal_writer import JournalWriter
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.snapshots import NoSnapshot, staged_snapshot
+from node.cluster.replica.transfer.moves import is_small
 from node.cluster.replica.transfer.packs import Packs
 from node.common.ports.errors import Busy, NodeError, PackRefused, StorageError, TransportError
 from node.common.ports.system import Signer
@@ -41,10 +44,7 @@ PAGE_TIMEOUT_S = 5.0
 
 NEXT_HOLDER_S = 0.25
 """How long to wait for one holder before checking that it is alive.
-A page normally takes milliseconds."""
-
-ALIVE_S = 0.5
-"""If that holder answers no ping within this time, the next one is asked too."""
+If it is not, the next one is asked too. A page normally takes milliseconds."""
 
 LEARN_BYTES_MAX = 64 * 1024**2
 """The maximum total size of the packs that are staged before their changes are committed.
@@ -281,6 +281,7 @@ class CatchingUp:
             self._replica.register,
             holders,
             self._known_committed,
+            target=self._target,
         )
         async with aclosing(history) as parts:
             async for part in parts:
@@ -313,11 +314,13 @@ async def staged_history(
     holders: tuple[NodeId, ...],
     known_committed: Collection[Position],
     *,
+    target: int,
     lossy: bool = False,
 ) -> AsyncGenerator[Learned]:
     """Yields the next page of history from the first holder that has one. Stops at the first
     unavailable pack.
 
+    If the version ``target`` is near, the query shares a request with other repositories.
     ``lossy`` means that an operator has accepted the loss of objects that no node has.
 
     Raises:
@@ -329,8 +332,9 @@ async def staged_history(
     refused: HistoryRefused | None = None
     question = History(here.repository, here.position.version, HISTORY_PAGE, to_catch_up=not lossy)
     failed = CatchUpFailed
+    is_near = is_small(target - question.since)
 
-    async with aclosing(_pages(peers, question, holders, failures)) as pages:
+    async with aclosing(_pages(peers, question, holders, failures, is_near)) as pages:
         async for holder, page in pages:
             failed = SnapshotNeeded
             try:
@@ -363,19 +367,20 @@ async def staged_history(
 
 
 async def _pages(
-    peers: Peers, question: History, holders: Sequence[NodeId], failures: list[str]
+    peers: Peers, question: History, holders: Sequence[NodeId], failures: list[str], is_near: bool
 ) -> AsyncGenerator[tuple[NodeId, HistoryPage]]:
     """Yields the holders' pages as they arrive. If a holder has no history or is silent, the
     next holder is queried too. A frozen holder must not delay this node's vote on another node's
     prepare. A holder that is merely slow is waited for, because a second page would only take its
     share of a thin link."""
+    ask = peers.request_shared if is_near else peers.request
     left = list(holders)
     asked: dict[asyncio.Task[HistoryPage], NodeId] = {}
     try:
         while left or asked:
             if left:
                 holder = left.pop(0)
-                request = peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S)
+                request = ask(holder, question, timeout_s=PAGE_TIMEOUT_S)
                 asked[asyncio.create_task(request)] = holder
             for task in await _finished(peers, asked, last=not left):
                 holder = asked.pop(task)
@@ -401,7 +406,7 @@ async def _finished(
     done, _ = await asyncio.wait(asked, timeout=None if last else NEXT_HOLDER_S, return_when=first)
     if not done:
         *_, holder = asked.values()
-        ping = asyncio.create_task(peers.answers_ping(holder, ALIVE_S))
+        ping = asyncio.create_task(peers.is_alive(holder))
         try:
             await asyncio.wait([*asked, ping], return_when=first)
             if ping.done() and ping.result():

@@ -78,8 +78,8 @@ class Commits:
 
         if effect.snapshot or change.kind is not ChangeKind.UPDATE:
             self._update_large_files(effect)
-            if effect.snapshot or change.kind in _AFFECTS_PLACEMENT:
-                self._activity.transfers.changed.set()
+            if effect.snapshot or change.kind in _AFFECTS_PLACEMENT or not change.base.version:
+                self._activity.transfers.reconsider(change.repository)
             if change.kind is ChangeKind.HANDOVER:
                 self._activity.transfers.touch(change.repository)
 

@@ -92,7 +92,7 @@ async def check_readiness(
         if node == config.me:
             missing = await shortfall(storage, copy, effect.base.version, question.lost)
         else:
-            missing = (await peers.request(node, question, timeout_s=2 * WAIT_S)).missing
+            missing = (await peers.request_shared(node, question, timeout_s=2 * WAIT_S)).missing
         if not missing:
             feed(Ready(node, effect.base))
 

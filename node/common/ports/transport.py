@@ -2,10 +2,10 @@
 
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Any, Protocol
 
 from node.common.ports.stored import Stored
-from node.protocol.messages import AnyDownload, Message, Query
+from node.protocol.messages import AnyDownload, Message
 from node.protocol.model.ids import NodeId
 from node.protocol.wire import DirectReply, DirectRequest
 
@@ -110,7 +110,7 @@ VOUCHER_BYTES_MAX = 32 * 1024
 
 TOGETHER_MAX = 64
 
-Answers = Mapping[Query, DirectReply]
+Answers = Mapping[DirectRequest[Any], DirectReply]
 
 
 class Direct(Protocol):
@@ -122,9 +122,9 @@ class Direct(Protocol):
         ...
 
     async def query_batch(
-        self, to: NodeId, queries: Collection[Query], *, timeout_s: float
+        self, to: NodeId, queries: Collection[DirectRequest[Any]], *, timeout_s: float
     ) -> Answers:
-        """Like ``request``, for up to ``TOGETHER_MAX`` queries at once.
+        """Like ``request``, for up to ``TOGETHER_MAX`` queries of one kind.
         The peer may leave out any of them."""
         ...
 

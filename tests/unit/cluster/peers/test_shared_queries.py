@@ -12,7 +12,7 @@ from node.cluster.peers.shared_queries import GATHER_S, SharedQueries
 from node.common.ports.errors import Busy, NoAnswer, PeerUnreachable
 from node.common.ports.transport import TOGETHER_MAX
 from node.protocol.consensus.acceptor import AcceptorRecord
-from node.protocol.messages import Query, Status
+from node.protocol.messages import History, HistoryPage, InlinePack, Query, Status
 from node.protocol.model.ids import ORIGIN, NodeId, RepoId
 from tests.support.in_process.runtime import simulated
 from tests.support.values.broker import codec, keyrings
@@ -141,3 +141,20 @@ async def test_waiting_reads_fail_when_the_node_stops() -> None:
     await pair.queries.close()
     await asyncio.wait(reads)
     assert isinstance(reads[1].exception(), PeerUnreachable)
+
+
+class HistoryPair(Pair):
+    """Its peer answers with pages of 100 KB."""
+
+    async def on_question(self, sender, query):
+        pack = InlinePack("0" * 64, b"x" * 75_000, b"")
+        return HistoryPage(query.repository, (), ORIGIN, 0, (pack,))
+
+
+@simulated
+async def test_pages_that_do_not_fit_into_a_shared_answer_are_fetched_alone() -> None:
+    pair = HistoryPair()
+    questions = [History(RepoId(f"a/{number}"), 0) for number in range(13)]
+    pages = await asyncio.gather(*map(pair.queries.query, questions))
+    assert [page.repository for page in pages] == [each.repository for each in questions]
+    assert pair.messages == [1, 12, 1, 1]
