@@ -22,7 +22,7 @@ from api.authorization import (
     Served,
 )
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, freshness_of
-from api.github import contents, graphql, refs, releases, repositories, root, statuses
+from api.github import code_search, contents, graphql, refs, releases, repositories, root, statuses
 from api.github.pulls import routes as pulls
 from api.github.pulls.requests import commit_or_its_requests
 from api.github.pushes import UNKNOWN
@@ -66,6 +66,7 @@ ROUTES = (
     # Resolvers send REST requests, which are authorized separately.
     Route("POST", "/graphql", ANYBODY, graphql.answer),
     Route("GET", "/repositories/{id}", EVERYBODY, repositories.by_id),
+    Route("GET", "/search/code", ANYBODY, code_search.index),
     Route("GET", "/user", ANYBODY, repositories.user),
     Route("GET", "/user/orgs", ANYBODY, repositories.organizations),
     Route("GET", "/user/repos", ANYBODY, repositories.index),

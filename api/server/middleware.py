@@ -38,6 +38,7 @@ from node.common.ports.errors import (
     StorageError,
     VersionNotReached,
 )
+from node.common.search.query import InvalidQuery
 from node.config import Config
 from node.protocol.model.names import NameRefused
 from node.protocol.model.reasons import code_of
@@ -185,6 +186,8 @@ def as_problem(error: Exception) -> Problem:
             return problem("token-exists", f"{error}.")
         case LabelTaken():
             return problem("bad-record", f"{error}.")
+        case InvalidQuery():
+            return problem("invalid-request", str(error))
         case HookExists():
             return problem("hook-exists", _sentence(error))
         case HookAbsent():

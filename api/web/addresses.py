@@ -23,7 +23,7 @@ from api.authorization import (
     Needs,
     On,
 )
-from api.web import cluster, manual, new, repositories, trash
+from api.web import cluster, manual, new, repositories, search, trash
 from api.web.account import account, mail, sign_in
 from api.web.admin import hooks, log, owners
 from api.web.browse import comparisons, contents, diffs, downloads, releases
@@ -98,6 +98,7 @@ ADDRESSES = (
     _site("/-/new", ANYBODY, new.create, "POST"),
     _site("/-/pulls", ANYBODY, inbox.show),
     Address(re.compile("/-/pulls/count"), ANYBODY, inbox.count, for_programs=True),
+    _site("/-/search", ANYBODY, search.show),
     _site("/-/trash", ANYBODY, trash.show),
     _site("/-/trash", ANYBODY, trash.undelete, "POST"),
     _site("/-/account", ANYBODY, account.show),

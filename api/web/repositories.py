@@ -84,6 +84,17 @@ async def index(req: PageRequest) -> Page | Response:
     )
 
 
+async def first_matches(
+    req: PageRequest, text: str, count: int
+) -> tuple[list[tuple[str, str]], bool]:
+    """Returns the names and descriptions of the first repositories that ``index`` would list, and
+    whether it may list more."""
+    found, has_older = await _readable(req, _test(req, "", RepositoryFilter.parse(text)), count + 1)
+    state = req.service.access.state
+    rows = [(each.name, state.repository(each.repository).about) for each in found[:count]]
+    return rows, has_older or len(found) > count
+
+
 def _test(req: PageRequest, owner: str, search: RepositoryFilter) -> Callable[[str], bool]:
     """Returns a predicate: whether the repository of a lower-case name belongs in the list."""
 

@@ -59,6 +59,9 @@ VISITS = {
     "releases": Visit("/ada/web/releases", "The first release"),
     "release": Visit("/ada/web/releases/tag/v1.0", "web.tar.gz"),
     "find": Visit("/ada/web/find/main:?q=pkt", "src/pkt.py"),
+    "find files": Visit("/ada/web/find/main:", "src/pkt.py"),
+    "code search": Visit("/-/search?q=def+OR+web&from=ada/web", "def third"),
+    "syntax of a search": Visit("/-/search?q=%22", "quotation mark is not closed", 422),
     "blame": Visit("/ada/web/blame/main:src/pkt.py", "Name the third step"),
     "manual": Visit("/-/help", "The gitquorum manual", signed_in=False),
     "page of the manual": Visit("/-/help/docs/use/ci.md", "Connect your CI"),
@@ -99,6 +102,7 @@ VISITS = {
     "hostile edit": Visit(f"/{HOSTILE}/pull/1/edit", SCRIPT),
     "hostile refs": Visit(f"/{HOSTILE}/refs", "<script>alert(3)"),
     "hostile find": Visit(f"/{HOSTILE}/find/main:?q={quote(SCRIPT)}", SCRIPT),
+    "hostile search": Visit(f"/-/search?q={quote(SCRIPT)}", SCRIPT),
     "hostile blame": Visit(f"/{HOSTILE}/blame/main:{LONG}", SCRIPT),
 }
 MALICIOUS = [name for name in VISITS if name.startswith("hostile")]

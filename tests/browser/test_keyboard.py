@@ -39,12 +39,12 @@ def test_the_tab_key_reaches_the_skip_link_first(page: Page) -> None:
 
 
 @pytest.mark.long
-def test_the_slash_key_starts_a_repository_search(page: Page) -> None:
+def test_the_slash_key_starts_a_search_that_also_finds_repositories(page: Page) -> None:
     page.goto(FILE)
     # The letters "t" and "y" must not trigger their shortcuts in the search box.
     page.keyboard.type("/empty\n")
-    expect(page).to_have_url("/?q=empty")
-    expect(page.locator("main td a")).to_have_text(["ada/empty"])
+    expect(page).to_have_url("/-/search?q=empty&from=ada%2Fweb")
+    expect(page.locator("main .names a")).to_have_text(["ada/empty"])
 
 
 @pytest.mark.long

@@ -1,5 +1,5 @@
-"""Checks that web pages, and the API and events of pull requests, reveal nothing about private
-repositories, even under a load of 50 or more private pushes a second.
+"""Checks that web pages, the search, and the API and events of pull requests, reveal nothing about
+private repositories, even under a load of 50 or more private pushes a second.
 
     .venv/bin/python -m tests.longruns.private_pages [PUSHES]
 
@@ -33,7 +33,7 @@ from api.web import addresses
 from node.cli.client.rest import request
 from node.cli.diagnose.drill.push import ZERO, Fate, commit
 from node.protocol.model.ids import with_checksum
-from tests.longruns import private_links, private_mail, private_pulls
+from tests.longruns import private_links, private_mail, private_pulls, private_search
 from tests.longruns.private_pulls import ON_LINE, Call
 from tests.support.cluster.lab import Lab, lab, machine
 from tests.support.cluster.visitor import Browser, Got
@@ -72,6 +72,7 @@ OF_THE_SITE = (
     "/-/pulls",
     "/-/pulls?q=org:town&state=all",
     COUNT,
+    "/-/search",
     "/-/trash",
     "/-/none",
     "/-/help",
@@ -254,6 +255,7 @@ def watch(
     names = _populate(cluster, receiver, tally.mark, admin, viewers["account"])
     private_mail.give_addresses(admin)
     words = private_links.populate(cluster, tally.mark, admin)
+    private_search.populate(cluster, tally.mark, admin)
     with closing(cluster.client(1, PUBLIC)) as client:
         own = client.push("refs/heads/more", ZERO, *commit(ZERO, "for everybody")).txn
     with closing(cluster.client(1, names[0])) as client:
@@ -273,6 +275,7 @@ def watch(
                 private_pulls.go_on(names[turn % PRIVATE], f"{tally.mark} {turn}", admin)
                 for who, browser in viewers.items():
                     _round(tally, who, browser, turn, names[turn % PRIVATE], own)
+                    _check_search(tally, who, browser, turn, names[turn % PRIVATE])
                     _check_links(tally, words, browser, admin, 1 + turn % 3)
                 assert not any(each.done() for each in pushers), [
                     each.exception() for each in pushers if each.done()
@@ -347,6 +350,18 @@ def _check_links(
         tally.leaks += [f"a link tells that {word} exists" for word in told]
 
 
+def _check_search(tally: Tally, who: str, browser: Browser, turn: int, name: str) -> None:
+    node = 1 + turn % 3
+    for query in private_search.FOR_EVERYTHING:
+        for asked in private_search.requests(query):
+            if private_search.counts_a_file_as_left_out(tally.visit(browser, node, asked)):
+                tally.leaks.append(f"{asked} counts a private file")
+    absent = _absent(tally, name)
+    echoes = tally.mark, absent.partition("/")[0]
+    for right, wrong in zip(*map(private_search.guesses, (name, absent)), strict=True):
+        tally.guess(browser, node, f"{who}, a search", right, wrong, echoes)
+
+
 def _check_events(tally: Tally, receiver: HttpReceiver, admin: Browser) -> None:
     """Waits for last events at both accounts' hooks, so that a leak has had time to arrive."""
     private_pulls.go_on(f"{tally.mark}/given", f"{tally.mark} last", admin)
@@ -374,6 +389,9 @@ def _check_guesses_were_right(tally: Tally, admin: Browser, name: str) -> None:
         if right.method == "GET" or "graphql" in right.path:
             hit, miss = (reduce(Got.without, echoes, admin.call(1, *e)) for e in (right, wrong))
             assert hit.stable != miss.stable, (right, hit.body)
+    for guess in private_search.guesses(name):
+        got = admin.call(1, *guess) if isinstance(guess, Call) else admin.get(1, guess)
+        assert b"drill.txt" in got.body, (guess, got.body[:300])
     for call in private_pulls.searches():
         assert tally.mark.encode() in admin.call(1, *call).body, call
 

@@ -124,6 +124,7 @@ TABLE = {
     ("GET", "/-/outposts"): ROOTS,
     ("POST", "/-/owners/{owner}/rename"): ROOTS,
     ("GET", "/-/renames"): ROOTS,
+    ("GET", "/-/search"): ANYBODY,
     ("GET", "/-/trash"): ANYBODY,
     ("PATCH", "/-/trash"): ROOTS,
     ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,

@@ -1,26 +1,29 @@
-"""``/repos/{owner}/{repo}/search``: runs ``git grep`` in the web UI's worker pool, under that
-pool's limits."""
+"""Searches code. The search of one revision runs in the web UI's worker pool, under that pool's
+limits."""
 
 from typing import Annotated
 
 import msgspec
 from fastapi import Query, Request, Response
 
-from api.authorization import READ, Served, by
+from api.authorization import ANYBODY, READ, Served, by
 from api.disconnects import while_connected
 from api.incomplete import require_complete
 from api.problems import problem
-from api.rest.answers import answer, read_headers
-from api.rest.openapi import FRESHNESS_PROBLEMS, READ_HEADERS, documented
-from api.rest.parameters import Fresh, Limit, Name
+from api.rest.answers import answer, link_to_cursor, read_headers
+from api.rest.openapi import FRESHNESS_PROBLEMS, READ_HEADERS, READ_PROBLEMS, documented
+from api.rest.parameters import Cursor, Fresh, Limit, Name
 from api.rest.router import ServiceRoutes, route
 from api.shared.jobs import QUERY_LENGTH_MAX
 from api.shared.revisions import rev_of
 from node.common.answers.repositories import SearchResult
+from node.common.answers.search import CONTEXT_MAX, FILES_MAX, LINES_MAX, CodeResults
+from node.common.search.matcher import Detail
 from node.config import Config
 from node.records.access.protection.shown_refs import ShownRefs
 from node.records.access.rules import ANONYMOUS
 from node.service.facade import Service
+from node.service.search.service import SearchRequest
 from node.service.workers.links import PATH_LENGTH_MAX
 from node.service.workers.objects.calls import Search
 from node.service.workers.pool import Workers
@@ -46,6 +49,20 @@ Below = Annotated[
 ]
 Regex = Annotated[bool, Query(description="q is a POSIX extended regular expression.")]
 IgnoreCase = Annotated[bool, Query(description="Match upper and lower case alike.")]
+CodeQuery = Annotated[
+    str,
+    Query(
+        description='Text, a "phrase" or a /regular expression/, with OR, NOT and qualifiers.',
+        examples=["yaml.load( language:python"],
+    ),
+]
+Files = Annotated[int, Query(ge=1, le=FILES_MAX, description="The maximum number of files.")]
+Lines = Annotated[
+    int, Query(ge=0, le=LINES_MAX, description="The maximum number of matching lines of a file.")
+]
+Context = Annotated[
+    int, Query(ge=0, le=CONTEXT_MAX, description="The number of lines around each matching line.")
+]
 
 
 class SearchRoutes(ServiceRoutes):
@@ -54,6 +71,27 @@ class SearchRoutes(ServiceRoutes):
     def __init__(self, service: Service, config: Config, workers: Workers | None) -> None:
         super().__init__(service, config)
         self._workers = workers
+
+    @route("GET", "/-/search", ANYBODY)
+    @documented("searchCode", {200: CodeResults}, READ_PROBLEMS, headers=("Link",))
+    async def search_all(
+        self,
+        request: Request,
+        q: CodeQuery,
+        cursor: Cursor = None,
+        limit: Files = 30,
+        lines: Lines = 10,
+        context: Context = 0,
+    ) -> Response:
+        """Search the default branches of all repositories that the caller may read. A page may be
+        short or empty without being the last."""
+        asked = SearchRequest(q, cursor or "", limit, Detail(lines, context))
+        async with while_connected(request.receive):
+            results = await self._service.search.find(by(request), asked)
+        link = link_to_cursor(
+            request, results["next"], q=q, limit=limit, lines=lines, context=context
+        )
+        return answer(results, headers=link)
 
     @route("GET", "/repos/{owner}/{repo}/search", READ, Served.BY_NEAREST_COPY)
     @documented(

@@ -121,6 +121,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
     },
     "Work with repositories": {
         "repo": _REPO,
+        "search": "search:search",
         "lfs": _group(
             "Administer Git LFS files and locks. For daily work, use git lfs.",
             unlock="lfs:unlock",

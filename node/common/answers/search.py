@@ -2,7 +2,7 @@
 
 from typing import Annotated, Literal, NotRequired, TypedDict
 
-from node.common.answers.common import EXAMPLES, SHA1, example
+from node.common.answers.common import EXAMPLES, SHA1, Default, example
 
 FILES_MAX = 100
 LINES_MAX = 100_000
@@ -23,7 +23,11 @@ class ExcerptLine(TypedDict):
         "The start and the end of each match, in code points of text. Empty for context.",
     ]
     cut: NotRequired[
-        Annotated[list[int], "How many characters of a long line are missing before and after."]
+        Annotated[
+            list[int],
+            Default([0, 0]),
+            "How many characters of a long line are missing before and after.",
+        ]
     ]
 
 

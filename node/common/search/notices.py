@@ -5,7 +5,7 @@ from node.common.text.wording import counted
 
 UNCOVERED = {
     "indexing": "is still being indexed",
-    "unavailable": "has no node that answers",
+    "unavailable": "cannot be searched now",
     "timeout": "took too long",
 }
 

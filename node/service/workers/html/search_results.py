@@ -29,6 +29,8 @@ class ResultsView:
     file_bytes_max: int
     error: str = ""
     """Why the query was not understood."""
+    outage: str = ""
+    """Why the cluster cannot search now."""
     files: Sequence[FoundFile] = ()
     skipped: SkippedFiles | None = None
     uncovered: Sequence[UncoveredRepository] = ()

@@ -73,6 +73,7 @@ OF_THE_SITE = (
     "/-/new",
     "/-/pulls",
     "/-/pulls/count",
+    "/-/search?q=the",
     "/-/trash",
     "/-/account",
     "/-/confirm-email",

@@ -40,7 +40,7 @@ ROWS = (
     (ADMINS, "PUT", "~/pulls/last_number"),
     (EVERYBODY, "GET", "/ /meta /rate_limit /repositories/{id}"),
     (ANYBODY, "POST", "/graphql"),
-    (ANYBODY, "GET", "/user /user/repos /user/orgs"),
+    (ANYBODY, "GET", "/user /user/repos /user/orgs /search/code"),
     (ANYBODY, "POST", "/user/repos /orgs/{owner}/repos"),
     (ANYBODY, "PATCH", "/orgs/{owner}"),
     (ROOTS, "PATCH", "/admin/users/{owner} /admin/organizations/{owner}"),

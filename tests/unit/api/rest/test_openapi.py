@@ -32,6 +32,7 @@ def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
     }
     assert found == {
         ("GET", "/repos/{owner}/{repo}/search"),
+        ("GET", "/-/search"),
         ("GET", "/repos/{owner}/{repo}/quota"),
         ("GET", "/repos/{owner}/{repo}/protection"),
         ("GET", "/repos/{owner}/{repo}/missing-files"),

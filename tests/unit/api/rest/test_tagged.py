@@ -29,7 +29,7 @@ NOT_KEPT = {
     "/readyz",
     "/problems/{slug}",
 }
-NEEDS_A_DISK = {"/repos/{owner}/{repo}/search", "/repos/{owner}/{repo}/missing-files"}
+NEEDS_A_DISK = {"/-/search", "/repos/{owner}/{repo}/search", "/repos/{owner}/{repo}/missing-files"}
 PARTS = {
     "owner": "ada",
     "repo": "web",
