@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from tests.support.cluster.harness import git
 
-SEARCHED_COMMITS = 1500
+SEARCHED_COMMITS = 300
 HUNKS_MIN = 4
 """A single commit is chosen only if its files have this many hunks on average."""
 
@@ -52,9 +52,15 @@ class Source:
         return Change(old, new, len(rows), lines)
 
     def branch(self, change: Change, name: str) -> None:
-        """Makes ``review/NAME-base`` and ``review/NAME``, with commits that no cache has seen."""
+        """Makes ``review/NAME-base`` and ``review/NAME``, with commits that no cache has seen.
+        They have only the changed files."""
+        paths = self.git("diff", "--name-only", "--no-renames", "-z", change.old, change.new).out
         parents: list[str] = []
         for end, branch in ((change.old, f"{name}-base"), (change.new, name)):
-            made = self.git("commit-tree", "-m", branch, *parents, f"{end}^{{tree}}").out.strip()
+            entries = self.git("ls-tree", "-r", "-z", end, "--", *paths.split("\0")[:-1]).out
+            self.git("read-tree", "--empty")
+            self.git("update-index", "-z", "--index-info", stdin=entries.encode())
+            tree = self.git("write-tree").out.strip()
+            made = self.git("commit-tree", "-m", branch, *parents, tree).out.strip()
             self.git("branch", f"review/{branch}", made)
             parents = ["-p", made]

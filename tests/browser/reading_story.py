@@ -150,7 +150,7 @@ def _rolf_finds_his_way(story):
     page.keyboard.type("OBJECTS/")
     expect(page.locator(".change:visible")).to_have_count(3)
     expect(page.locator(".tree a:visible")).to_have_count(3)
-    expect(page.locator("#unshown")).to_contain_text("13 of its files")
+    expect(page.locator("#unshown")).to_contain_text("13 of the files")
     story.examine(page)
     page.get_by_label("Filter the files").fill("")
 
@@ -246,6 +246,7 @@ def _petra_rebases_and_goes_on(story):
         page.keyboard.press("n")
         expect(page.locator(".thread:focus-within")).to_contain_text(words)
         expect(page.locator(".thread:focus-within")).to_be_in_viewport()
+    expect(page.locator(".chosen")).to_have_count(4)
     page.keyboard.press("p")
     expect(page.locator(".thread:focus-within")).to_contain_text("Was a list ever needed")
 
@@ -267,6 +268,7 @@ def _rolf_reads_what_is_new_and_approves(story):
     page.goto(FILES)
     expect(page.locator(".progress")).to_contain_text("12 of 16 viewed")
     unviewed = page.locator(".tree a:not(.viewed) bdi")
+    expect(page.get_by_text("changed since you viewed it")).to_have_count(4)
     expect(unviewed).to_have_text(["git.py", "commits.py", "lookup.py", "worker.py"])
     story.press("Show the changes since your review", "link")
     expect(page.locator(".change")).to_have_count(4)

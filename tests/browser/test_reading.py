@@ -54,7 +54,7 @@ def test_a_large_diff_loads_itself_and_keeps_threads_and_drafts_at_their_lines(t
         page.reload()
         expect(file.locator("pre + .thread + pre + .draft textarea")).to_have_value("A draft.")
 
-        expect(page.locator("#unshown")).to_contain_text("1 of its files")
+        expect(page.locator("#unshown")).to_contain_text("1 of the files")
         page.locator(".tree a", has_text="long").click()
         expect(page.locator('[data-file="long"] ins')).to_have_count(BATCH_LINES + 1)
         expect(page.locator("#unshown")).to_be_hidden()

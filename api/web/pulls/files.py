@@ -96,7 +96,8 @@ async def show(
             has_texts=bool(fields),
             has_marks=marked is not None,
             may_comment=view.viewer.may_comment,
-            marked=marked or frozenset(),
+            marked=frozenset(marked.files if marked else ()),
+            outdated=frozenset(marked.outdated if marked else ()),
             typed=fields,
             remarks=remarks,
         )

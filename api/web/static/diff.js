@@ -304,7 +304,10 @@ function showFiltered() {
 
 if (filter) {
   filter.hidden = false;
-  filter.addEventListener("input", showFiltered);
+  filter.addEventListener("input", () => {
+    showFiltered();
+    if (diff.getBoundingClientRect().top < 0) diff.scrollIntoView();
+  });
   filter.form.addEventListener("submit", (event) => {
     event.preventDefault();
     visit(visibleFiles()[0]);
@@ -326,6 +329,35 @@ function showComments(file) {
 
 on("remarks", ".change", showComments);
 
+// ---- a thread about several lines shows them while it has the pointer or the focus.
+
+let ranged = [];
+let shownThread = null;
+
+function showRange({ target }) {
+  const thread = target.closest(".thread[data-range]");
+  if (thread === shownThread) return;
+  shownThread = thread;
+  for (const line of ranged) line.classList.toggle("chosen", "writing" in line.dataset);
+  const [side, first, last] = thread?.dataset.range.split(" ") ?? [];
+  const numberIn = (line) => Number(side === "LEFT" ? line.dataset.o : line.dataset.n);
+  const lines = all("pre[data-path] [id]", thread?.closest(".change") ?? null);
+  ranged = lines.filter((line) => numberIn(line) >= first && numberIn(line) <= last);
+  for (const line of ranged) line.classList.add("chosen");
+}
+
+for (const type of ["pointermove", "focusin"]) diff?.addEventListener(type, showRange);
+
+// ---- images
+
+function showSize(image) {
+  if (!image.matches(".pictures img") || !image.naturalWidth) return;
+  image.previousElementSibling.dataset.size = `, ${image.naturalWidth} × ${image.naturalHeight}`;
+}
+
+diff?.addEventListener("load", ({ target }) => showSize(target), true);
+all(".pictures img").forEach(showSize);
+
 // ---- marks. Those that are made while one is being saved are sent together.
 
 const review = diff?.closest("form");
@@ -334,6 +366,7 @@ const unsaved = new Map();
 function showMark(button, isViewed) {
   const file = button.closest(".change");
   button.ariaPressed = isViewed;
+  one(".outdated", file)?.remove();
   entries.get(file)?.classList.toggle("viewed", isViewed);
   const count = all(".mark[aria-pressed=true]").length;
   for (const progress of all(".progress")) {

@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterator, Sequence
 from hashlib import sha256
 
 import msgspec
+from msgspec.structs import replace
 
 from node.protocol.model.ids import digest_of
 from node.records.access.state import AccessState
@@ -24,15 +25,29 @@ FILES_MAX = 1000
 KEY_PATTERN = "[A-Za-z0-9_-]{16}"
 
 
-class Marks(msgspec.Struct, frozen=True):
+class Marks(msgspec.Struct, frozen=True, omit_defaults=True):
     pull: str
     """The key from ``muting.key_of``."""
     diff: Diff
-    """The diff in which these files were viewed."""
-    files: tuple[str, ...]
+    """The diff in which these files count as viewed."""
+    files: tuple[str, ...] = ()
     """The files' keys, oldest first."""
+    outdated: tuple[str, ...] = ()
+    """The files that were viewed in an earlier diff, and have another change in this one."""
     serial: int = 0
     """Orders the records of an account without a clock."""
+
+    def moved_to(self, diff: Diff, unchanged: Collection[str]) -> Marks:
+        """``unchanged`` has the files whose change is the same in the other diff."""
+        kept = tuple(key for key in self.files if key in unchanged)
+        ended = tuple(key for key in self.files if key not in unchanged)
+        return Marks(self.pull, diff, kept, (self.outdated + ended)[-FILES_MAX:])
+
+    def changed(self, viewed: Sequence[str], unviewed: Collection[str]) -> Marks:
+        files = tuple(key for key in dict.fromkeys((*self.files, *viewed)) if key not in unviewed)
+        pressed = {*viewed, *unviewed}
+        outdated = tuple(key for key in self.outdated if key not in pressed)
+        return Marks(self.pull, self.diff, files[-FILES_MAX:], outdated)
 
 
 def key_of(old_path: str, path: str) -> str:
@@ -49,22 +64,15 @@ def storing(access: AccessState, account: str, marks: Marks) -> dict[str, bytes 
     """Returns the records to write, so that these are the account's marks in their pull request."""
     records = _records(access, account)
     own = next((key for key, each in records.items() if each.pull == marks.pull), None)
-    if own and (records[own].diff, records[own].files) == (marks.diff, marks.files):
+    if own and replace(records[own], serial=marks.serial) == marks:
         return {}
-    if not marks.files:
+    if not (marks.files or marks.outdated):
         return {own: None} if own else {}
     if own is None and len(records) >= SLOTS:
         own = min(records, key=lambda key: records[key].serial)
     key = own or next(key for key in _keys_of([account]) if key not in records)
     serial = 1 + max((each.serial for each in records.values()), default=0)
-    stored = Marks(marks.pull, marks.diff, marks.files[-FILES_MAX:], serial)
-    return {key: msgspec.json.encode(stored)}
-
-
-def changed(
-    files: Sequence[str], viewed: Sequence[str], unviewed: Collection[str]
-) -> tuple[str, ...]:
-    return tuple(key for key in dict.fromkeys((*files, *viewed)) if key not in unviewed)
+    return {key: msgspec.json.encode(replace(marks, serial=serial))}
 
 
 def keys_in_use(access: AccessState, account: str) -> list[str]:

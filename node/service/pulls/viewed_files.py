@@ -38,15 +38,13 @@ class ViewedFiles:
         state = self._access.state
         return people.is_account(state, who) and Feature.VIEWED_FILES.allowed_at(state.level)
 
-    async def of(self, who: Who, pull: Pull, diff: Diff, unchanged: Unchanged) -> frozenset[str]:
-        """Returns the keys of the files in ``diff`` that this client's account has viewed."""
-        marks = viewed_files.marks_of(self._access.state, who.holder, muting.key_of(pull))
-        if marks is None:
-            return frozenset()
-        files = frozenset(marks.files)
-        return (
-            files if marks.diff == diff else files.intersection(await unchanged(marks.diff, diff))
-        )
+    async def of(self, who: Who, pull: Pull, diff: Diff, unchanged: Unchanged) -> Marks:
+        """Returns what this client's account has viewed of ``diff``."""
+        key = muting.key_of(pull)
+        marks = viewed_files.marks_of(self._access.state, who.holder, key) or Marks(key, diff)
+        if marks.diff == diff:
+            return marks
+        return marks.moved_to(diff, set(await unchanged(marks.diff, diff)))
 
     async def mark(
         self,
@@ -79,12 +77,12 @@ class ViewedFiles:
         def edit(state: AccessState) -> Tags:
             if state.user(account) is None:
                 raise RecordRefused(f"{account} has just been renamed or removed: try again")
-            marks = viewed_files.marks_of(state, account, key) or Marks(key, diff, ())
-            if marks.diff != diff and marks.diff not in kept:
+            marks = viewed_files.marks_of(state, account, key) or Marks(key, diff)
+            if marks.diff in kept:
+                marks = marks.moved_to(diff, kept[marks.diff])
+            elif marks.diff != diff:
                 raise Busy("another tab has just marked files of another diff: try again")
-            files = [each for each in marks.files if marks.diff == diff or each in kept[marks.diff]]
-            new = Marks(key, diff, viewed_files.changed(files, viewed, unviewed))
-            records = viewed_files.storing(state, account, new)
+            records = viewed_files.storing(state, account, marks.changed(viewed, unviewed))
             return {cluster_tag(name): blob for name, blob in records.items()}
 
         await self._writer.change(SYSTEM, edit, refreshed=True)

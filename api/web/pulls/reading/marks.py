@@ -13,7 +13,7 @@ from api.web.pulls.diff_view import diff_in
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewed, number_of
 from node.records.pulls.commits import Diff
-from node.records.pulls.viewed_files import FILES_MAX, KEY_PATTERN
+from node.records.pulls.viewed_files import FILES_MAX, KEY_PATTERN, Marks
 from node.service.workers.pulls.jobs import PullJob
 
 BUTTONS = ("viewed", "unviewed")
@@ -22,8 +22,8 @@ BUTTONS = ("viewed", "unviewed")
 _KEY = re.compile(KEY_PATTERN)
 
 
-async def of_viewer(req: PageRequest, view: Viewed, diff: Diff) -> frozenset[str] | None:
-    """Returns the keys of the viewed files, or ``None`` if the viewer cannot mark any."""
+async def of_viewer(req: PageRequest, view: Viewed, diff: Diff) -> Marks | None:
+    """Returns ``None`` if the viewer cannot mark files."""
     service = req.service.viewed_files
     if not (view.viewer.may_comment and service.has_marks(req.who)):
         return None

@@ -70,6 +70,8 @@ class Remarks:
 class PullDiff(DiffPage):
     may_comment: bool
     marked: Collection[str]
+    outdated: Collection[str]
+    """The keys of the files that are viewed, and of those that were."""
     typed: Fields
     remarks: Remarks
     other_threads: list[Thread] = field(init=False)
@@ -136,6 +138,10 @@ class PullDiff(DiffPage):
     @override
     def is_viewed(self, file: ShownFile) -> bool:
         return file.key in self.marked
+
+    @override
+    def was_viewed(self, file: ShownFile) -> bool:
+        return file.key in self.outdated
 
     @override
     def is_open(self, file: ShownFile) -> bool:

@@ -61,7 +61,7 @@ async def test_a_large_diff_comes_in_batches_and_finds_moves_between_them(t):
     assert with_lines(page) == ["a", *list(many)[:-1], "z"]
     assert DiffPage(page.html).lines("z") == []
     assert "Moved?" in page.words
-    assert "but 3 of its files are filtered out, or not loaded" in page.words
+    assert "has not loaded, 3 of the files" in page.words
     assert with_lines(await page.press("Show the changes", 0)) == ["long", "z"]
 
     page = await page.press("Moved to z, line 1")

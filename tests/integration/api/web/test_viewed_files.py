@@ -47,7 +47,10 @@ async def test_a_mark_survives_a_clean_rebase_and_goes_when_the_change_is_differ
     await t.site.commit(WEB, rebased, branch="topic", onto=main)
     page = await visit(t, "carol", FILES)
     assert marks(page) == [True, False, True]
-    assert marks(await page.press("Viewed", 0)) == [False, False, True]
+    page = await page.press("Viewed", 0)
+    assert marks(page) == [False, False, True]
+    assert page.words.count("changed since you viewed it") == 1
+    assert "b new +1 −0 changed since you viewed it" in page.words
 
     # The same lines are removed and added, but in another place.
     elsewhere = rebased["text"].replace("five\n", "") + "five\n"

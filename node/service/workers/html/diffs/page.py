@@ -103,6 +103,10 @@ class DiffPage:
     def is_viewed(self, file: ShownFile) -> bool:
         return False
 
+    def was_viewed(self, file: ShownFile) -> bool:
+        """Whether the file has lost its mark, because its change is different now."""
+        return False
+
     def is_open(self, file: ShownFile) -> bool:
         return file.number in (self.choices.file, self.choices.start) or not file.folded
 
