@@ -1,7 +1,7 @@
 """Times a review in Chromium, on three nodes and on one Gitea:
 ``python -m bench.review --repository PATH``. It exits with 1 if a goal is missed.
 
-The changes are real ones from the repository's history: one of 15 files, and one of at least 300.
+The changes are real ones from the repository's history: one of 15 files, and one of 300.
 Each round proposes them with new commits, so every time is that of a first view by a signed-in
 reviewer, who has the site's stylesheets and scripts already. A page counts as usable at the first
 frame after its load event. Of the large change, Gitea then has the first 100 files and a button for
@@ -69,9 +69,10 @@ def main() -> int:
         except ValueError as error:
             parser.error(str(error))
         names = []
+        shapes = {}
         for number, size in product(range(options.rounds + 1), SIZES):
             names.append(f"{size}-{number}")
-            source.branch(changes[size], names[-1])
+            shapes[size] = source.branch(changes[size], names[-1])
 
         cluster = stack.enter_context(lab(options.broker, access="tokens"))
         stack.enter_context(keeping_logs(cluster))
@@ -90,7 +91,7 @@ def main() -> int:
     rows = [*(f"{size} files" for size in SIZES), "an expansion"]
     figures = [ratio(row, medians[row, 0], medians[row, 1], RATIO_MAX) for row in rows]
     facts = {
-        "changes": [{"files": each.files, "lines": each.lines} for each in changes.values()],
+        "changes": list(shapes.values()),
         "all_files_loaded_ms": round(medians[f"all of {SIZES[-1]} files", 0]),
         **machine(),
     }

@@ -14,8 +14,8 @@ HUNKS_MIN = 4
 class Change(NamedTuple):
     old: str
     new: str
-    files: int
-    lines: int
+    files: list[list[str]]
+    """The path of each file, and the new one too if it is renamed."""
 
 
 class Source:
@@ -24,43 +24,39 @@ class Source:
     def __init__(self, folder: Path, repository: Path) -> None:
         git("clone", "--quiet", "--bare", str(repository), "source", cwd=folder)
         self.git = partial(git, cwd=folder / "source")
-        listed = self.git("rev-list", "--first-parent", f"-n{SEARCHED_COMMITS}", "HEAD")
-        self._commits = listed.out.split()
 
-    def change(self, files: int) -> Change:
-        """Returns the newest commit with so many files, or else the shortest series with more."""
-        log = self.git(
-            "log", "--first-parent", "--format=%x00%H", "--shortstat", f"-n{len(self._commits) - 1}"
-        )
-        for entry in log.out.split("\0")[1:]:
-            commit, *words = entry.split()
-            if words and int(words[0]) == files:
-                patch = self.git("diff", f"{commit}~", commit).out
-                if patch.count("\n@@ ") >= HUNKS_MIN * files:
-                    return self._between(f"{commit}~", commit)
-        series = (self._between(old, self._commits[0]) for old in self._commits[1:])
-        found = next((each for each in series if each.files >= files), None)
-        if found is None:
-            raise ValueError(f"the history has no change of {files} files")
-        return found
+    def change(self, count: int) -> Change:
+        """Returns the newest commit with so many files, or else a part of a series with more."""
+        searched = f"-n{SEARCHED_COMMITS}"
+        log = self.git("log", "--min-parents=1", "--format=%x00%H", "--name-only", searched).out
+        for commit, *paths in map(str.split, log.split("\0")[1:]):
+            if len(paths) == count and self._hunks(commit) >= HUNKS_MIN * count:
+                return self.between(f"{commit}~", commit)
+        newest, *older = self.git("rev-list", "--first-parent", searched, "HEAD").out.split()
+        for old in older:
+            series = self.between(old, newest)
+            if len(series.files) >= count:
+                return series._replace(files=series.files[:count])
+        raise ValueError(f"the history has no change of {count} files")
 
-    def _between(self, old: str, new: str) -> Change:
-        rows = [
-            line.split() for line in self.git("diff", "-M", "--numstat", old, new).out.splitlines()
-        ]
-        lines = sum(int(count) for row in rows for count in row[:2] if count != "-")
-        return Change(old, new, len(rows), lines)
+    def _hunks(self, commit: str) -> int:
+        return self.git("diff", f"{commit}~", commit).out.count("\n@@ ")
 
-    def branch(self, change: Change, name: str) -> None:
+    def between(self, old: str, new: str) -> Change:
+        rows = self.git("diff", "-M", "--name-status", old, new).out.splitlines()
+        return Change(old, new, [row.split("\t")[1:] for row in rows])
+
+    def branch(self, change: Change, name: str) -> str:
         """Makes ``review/NAME-base`` and ``review/NAME``, with commits that no cache has seen.
-        They have only the changed files."""
-        paths = self.git("diff", "--name-only", "--no-renames", "-z", change.old, change.new).out
+        They have only the changed files. Returns the size of their diff."""
+        paths = [path for file in change.files for path in file]
         parents: list[str] = []
         for end, branch in ((change.old, f"{name}-base"), (change.new, name)):
-            entries = self.git("ls-tree", "-r", "-z", end, "--", *paths.split("\0")[:-1]).out
+            entries = self.git("ls-tree", "-r", end, "--", *paths).out
             self.git("read-tree", "--empty")
-            self.git("update-index", "-z", "--index-info", stdin=entries.encode())
+            self.git("update-index", "--index-info", stdin=entries.encode())
             tree = self.git("write-tree").out.strip()
             made = self.git("commit-tree", "-m", branch, *parents, tree).out.strip()
             self.git("branch", f"review/{branch}", made)
             parents = ["-p", made]
+        return self.git("diff", "--shortstat", f"{made}~", made).out.strip()
