@@ -49,8 +49,6 @@ class Site:
     expander: str
     """Selects the buttons that show 20 lines above a hunk."""
     line: str
-    unloaded: str
-    """Selects what shows that the page is still loading files by itself."""
 
     def propose(self, source: Source, names: Sequence[str]) -> dict[str, str]:
         """Returns the address of the files of each new pull request."""
@@ -79,8 +77,9 @@ class Site:
         return took_ms
 
     def finish_loading(self) -> float:
-        """Returns the milliseconds since the page was asked for."""
-        self.page.wait_for_function("(each) => !document.querySelector(each)", arg=self.unloaded)
+        """Waits for the files that a node's page loads by itself.
+        Returns the milliseconds since the page was asked for."""
+        self.page.locator("details[open] > .deferred").last.wait_for(state="detached")
         return float(self.page.evaluate("performance.now()"))
 
     def expand(self) -> float:
@@ -106,8 +105,7 @@ def ours(cluster: Lab, browser: Browser) -> Iterator[Site]:
         page.fill("[name=token]", f"{REVIEWER}-all")
         with page.expect_navigation():
             page.keyboard.press("Enter")
-        unloaded = "details[open] > .deferred"
-        yield Site(on_nodes(cluster, NAME), url, page, ".gap .up", ".diff [data-n]", unloaded)
+        yield Site(on_nodes(cluster, NAME), url, page, ".gap .up", ".diff [data-n]")
 
 
 @contextmanager
@@ -120,4 +118,4 @@ def theirs(server: Gitea, browser: Browser) -> Iterator[Site]:
         with page.expect_navigation():
             page.keyboard.press("Enter")
         expander = '.code-expander-button[hx-get*="direction=up"]'
-        yield Site(repository, server.url, page, expander, ".code-diff tr", ".is-loading")
+        yield Site(repository, server.url, page, expander, ".code-diff tr")

@@ -28,6 +28,18 @@ def test_unpaired_or_dissimilar_lines_are_not_highlighted() -> None:
         assert marked(signs, texts) == texts
 
 
+def test_much_alike_lines_are_paired_from_both_ends_of_an_uneven_change() -> None:
+    texts = ["def user(request, name):", "return greeting(name)"]
+    texts += ["def user(request):", "name = request.name", "return greeting(name, 1)"]
+    assert marked("--+++", texts) == [
+        "def user(request<mark>, name</mark>):",
+        "return greeting(name)",
+        "def user(request):",
+        "name = request.name",
+        "return greeting(name<mark>, 1</mark>)",
+    ]
+
+
 @given(st.lists(st.tuples(st.sampled_from("-+ "), st.text("ab <&\u202e", max_size=6)), max_size=6))
 def test_highlighting_neither_drops_nor_duplicates_characters(rows: list[tuple[str, str]]) -> None:
     lines = marked("".join(sign for sign, _ in rows), [text for _, text in rows])

@@ -5,6 +5,7 @@ are *deferred*: a link leads to their batch, and ``diff.js`` loads them after th
 """
 
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -111,16 +112,14 @@ def between(git: Git, choices: Choices, old: str, new: str) -> Diff:
     """Raises ``TooMuch``, ``Absent``."""
     spaces = ("-w",) if choices.ignore_spaces else ()
     words = (*DIFF, *spaces, old, new)
-    files = File.parse(git.output(*words, "-z", "--raw", "--numstat"))
-    shown = _requested(choices, files)
-    for file in shown:
-        if file.changed > FILE_LINES_MAX:
-            file.excess = f"{FILE_LINES_MAX:,} lines"
-        else:
-            file.is_deferred = file.has_patch or (file.binary and file.oid != file.old_oid)
+    whole = (*words, "-p", "--full-index")
+    with nullcontext() if choices.file else git.ahead(whole):
+        files = File.parse(git.output(*words, "-z", "--raw", "--numstat"))
+        shown = _requested(choices, files)
+        _defer(shown)
+        batch = _batch(shown, choices.file or choices.start)
+        patches = {} if choices.file else _patches_for(git, whole, files, batch)
 
-    batch = _batch(shown, choices.file or choices.start)
-    patches = {} if choices.file else _patches_for(git, words, files, batch)
     # The file that was asked for is never deferred again, so every link leads somewhere.
     asked = next((each for each in batch if each.number == (choices.file or choices.start)), None)
     if asked and asked.has_patch:
@@ -148,6 +147,15 @@ def _requested(choices: Choices, files: list[File]) -> list[File]:
     return files[skipped : skipped + FILES_MAX]
 
 
+def _defer(files: Sequence[File]) -> None:
+    """Defers each file that has something to load."""
+    for file in files:
+        if file.changed > FILE_LINES_MAX:
+            file.excess = f"{FILE_LINES_MAX:,} lines"
+        else:
+            file.is_deferred = file.has_patch or (file.binary and file.oid != file.old_oid)
+
+
 def _batch(shown: Sequence[File], start: int) -> list[File]:
     """A file that is longer than a batch is left out, unless it is the one that was asked for."""
     if not any(file.number == start for file in shown):
@@ -166,13 +174,12 @@ def _batch(shown: Sequence[File], start: int) -> list[File]:
 
 
 def _patches_for(
-    git: Git, words: Sequence[str], files: Sequence[File], batch: Sequence[File]
+    git: Git, command: Sequence[str], files: Sequence[File], batch: Sequence[File]
 ) -> _Patches:
     """Returns as many of the batch's patches as the limits allow, and perhaps those of others."""
     first = next((file for file in batch if file.has_patch), None)
     if first is None:
         return {}
-    command = (*words, "-p", "--full-index")
     if sum(file.changed for file in files) <= WHOLE_LINES_MAX:
         patches, complete = _patches(git, command, WHOLE_BYTES_MAX)
         if complete or batch[-1].patch_key in patches:

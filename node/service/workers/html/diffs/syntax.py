@@ -25,7 +25,7 @@ from node.service.workers.html.highlighting import (
     line_tokens,
 )
 
-EXACT_LINES_MAX = 4000
+EXACT_LINES_MAX = 1500
 """If a diff would need more lines tokenized, each hunk is tokenized by itself."""
 URGENT_LINES_MAX = 100
 """The same limit for an expansion, which should seem instant."""
