@@ -208,6 +208,6 @@ def _code_search(node: Components) -> CodeSearch:
     env, storage, cluster, _ = node.base.parts
     replicas = node.replication.replicas
     index = node.adapters.search_index
-    follower = IndexFollower(env, storage, cluster, replicas, index, lambda: node.base.disk.short)
+    follower = IndexFollower(env, storage, cluster, replicas, index, node.base.disk)
     local = LocalSearch(storage.fence, replicas, follower)
     return CodeSearch(cluster, node.placement.access, node.git.directory, local)

@@ -38,6 +38,9 @@ gate_waiting repository_bytes""",
     "tests/cluster/operations/test_slots.py": (
         "slot_wait_seconds_total capacity_cores capacity_memory_bytes"
     ),
+    "tests/integration/service/search/test_index.py": (
+        "searches_total search_index_waiting search_index_rebuilds_total"
+    ),
     "tests/unit/service/test_degradation.py": "degraded",
     "tests/unit/service/test_expiries.py": "token_end_timestamp_seconds",
     "tests/unit/cluster/membership/test_upgrade.py": "level",

@@ -50,18 +50,7 @@ def optional(metric: Metric) -> Metric:
     return Metric(metric.name, metric.kind, metric.help, metric.labels, optional=True)
 
 
-GATES = (
-    "writes",
-    "reads",
-    "fetches",
-    "packs",
-    "pages",
-    "connections",
-    "ssh",
-    "lfs",
-    "contents",
-    "searches",
-)
+GATES = ("writes", "reads", "fetches", "packs", "pages", "connections", "ssh", "lfs", "contents")
 TIMED_ROUTES = ("clone", "push", "rest", "page")
 ROUTES = ("refs", *TIMED_ROUTES, "lfs", "peer", "probe", "unread")
 REFUSALS = (
@@ -362,7 +351,6 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
             "Pages of results. An incomplete one names repositories that it has not covered.",
             result=("complete", "incomplete"),
         ),
-        gauge("search_index_bytes", "The size of this node's search index."),
         gauge("search_index_waiting", "Repositories with changes that are not indexed yet."),
         counter("search_index_rebuilds_total", "Damaged or deleted indexes that were built again."),
     ),

@@ -46,10 +46,8 @@ def of_requests(counts: Report, service: Service) -> Iterator[Reading]:
     yield from of_limiter("reads", service.reads.limiter.load)
     yield from of_limiter("fetches", service.fetches.shared.load)
     yield from of_limiter("lfs", service.files.limiter.load)
-    yield from of_limiter("searches", service.search.limiter.load)
     yield from each("searches_total", service.search.outcomes)
     follower = service.search.local.follower
-    yield Reading("search_index_bytes", follower.size_bytes)
     yield Reading("search_index_waiting", len(follower.backlog))
     yield Reading("search_index_rebuilds_total", follower.rebuilds)
 

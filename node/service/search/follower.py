@@ -10,7 +10,6 @@ A search has it updated at once.
 """
 
 import asyncio
-from collections.abc import Callable
 from contextlib import suppress
 from itertools import batched, islice
 from math import inf
@@ -31,6 +30,7 @@ from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.register import Register
 from node.records.access.records import ACCESS_REPOSITORY
+from node.service.health.disk import Disk
 from node.service.search.backlog import Backlog
 from node.service.search.index import CodeIndex, IndexDamaged, Progress, Target, Update
 
@@ -62,7 +62,7 @@ class IndexFollower:
         cluster: ClusterView,
         replicas: Replicas,
         index: CodeIndex | None,
-        disk_shortage: Callable[[], str],
+        disk: Disk,
     ) -> None:
         self.job = Periodic(
             "search_index", self._step, first_s=GATHER_S, on_error=self._on_error, retry_s=RETRY_S
@@ -74,13 +74,13 @@ class IndexFollower:
         self.size_bytes = 0
         self.rebuilds = 0
         self._config = env.config
-        self._now = env.clock.now
+        self.clock = env.clock
         self._storage = storage
         self._journal = storage.journal
         self._catalog = cluster.catalog
         self._replicas = replicas
         self._adapter = index
-        self._disk_shortage = disk_shortage
+        self._disk = disk
         self._cursor = self._stored_cursor = FeedCursor()
         self._resets = 0
         self._versions = LRUCache[RepoId, int](REMEMBERED_MAX)
@@ -117,7 +117,7 @@ class IndexFollower:
     def waiting_s(self) -> float:
         """How long the index has been behind without a break, apart from failing repositories."""
         is_behind = len(self.backlog) > len(self.backlog.failing)
-        return self._now() - self.backlog.busy_since if is_behind else 0.0
+        return self.clock.now() - self.backlog.busy_since if is_behind else 0.0
 
     def report(self) -> SearchIndex | None:
         if self.refusal:
@@ -140,7 +140,7 @@ class IndexFollower:
             return
         if effect is None or effect.snapshot or may_matter(effect.change, effect.register.head):
             version = effect.register.position.version if effect else 0
-            self.backlog.add(repository, version, self._now(), is_urgent=effect is not None)
+            self.backlog.add(repository, version, self.clock.now(), is_urgent=effect is not None)
         if effect and effect.change.kind in _ERASING:
             self._is_swept = True
             self.job.wake()
@@ -185,14 +185,14 @@ class IndexFollower:
             return await self._work()
         except IndexDamaged as error:
             self.on_damage(self.identity, error)
-            if self._now() < self._rebuilt_at + GATHER_S:
+            if self.clock.now() < self._rebuilt_at + GATHER_S:
                 raise
             return 0.0
         finally:
             self.progressed.wake()
 
     async def _work(self) -> float:
-        if shortage := self._disk_shortage():
+        if shortage := self._disk.short:
             raise ReadUnavailable(shortage)
         if not self.identity:
             await self._open()
@@ -201,16 +201,16 @@ class IndexFollower:
             self.identity = ""
             return 0.0
 
-        batch = self.backlog.batch(BATCH, self._now())
+        batch = self.backlog.batch(BATCH, self.clock.now())
         if batch or (self._cursor != self._stored_cursor and not self.backlog):
             await self._update(batch)
-        if self._compaction_pause_s() <= 0 and not self.backlog.batch(1, self._now()):
+        if self._compaction_pause_s() <= 0 and not self.backlog.batch(1, self.clock.now()):
             await self._compact()
         return self._pause_s()
 
     def _pause_s(self) -> float:
         """Changes that arrived during the last step are gathered, unless a search wakes the job."""
-        now = self._now()
+        now = self.clock.now()
         pause_s = self.backlog.pause_s(now)
         if pause_s == 0 and len(self.backlog) < BATCH:
             entries = (self.backlog[repository] for repository in self.backlog)
@@ -225,7 +225,7 @@ class IndexFollower:
             log.warning("search index damaged", reason=self._damage)
             await self.index.delete()
             self._damage = ""
-            self._rebuilt_at = self._now()
+            self._rebuilt_at = self.clock.now()
             self.rebuilds += 1
         progress = await self.index.open()
         self._note(progress)
@@ -235,7 +235,7 @@ class IndexFollower:
             listed = await self.index.repositories()
             for batch in batched(listed.repositories, PAGE, strict=False):
                 for repository in batch:
-                    self.backlog.add(repository, 0, self._now(), is_urgent=False)
+                    self.backlog.add(repository, 0, self.clock.now(), is_urgent=False)
                 await asyncio.sleep(0)
         # A search finds the changes in doubt among the replicas that are in memory.
         for repository in await self._journal.in_doubt():
@@ -254,7 +254,7 @@ class IndexFollower:
                 version = row.position.version
                 is_indexed = 0 < version <= self._versions.get(row.repository, 0)
                 if not is_indexed and row.repository != ACCESS_REPOSITORY.key:
-                    self.backlog.add(row.repository, version, self._now(), is_urgent=False)
+                    self.backlog.add(row.repository, version, self.clock.now(), is_urgent=False)
             self._cursor = page.cursor
             if page.is_last:
                 return is_reset
@@ -296,7 +296,7 @@ class IndexFollower:
             if repository in failed:
                 self._fail(repository, failed[repository])
             elif repository not in progress.unfinished:
-                self.backlog.finish(repository, tick, self._now())
+                self.backlog.finish(repository, tick, self.clock.now())
                 self._versions[repository] = versions.get(repository, 0)
 
     async def _target(self, repository: RepoId) -> Target | None:
@@ -331,7 +331,7 @@ class IndexFollower:
         return register
 
     def _fail(self, repository: RepoId, problem: str) -> None:
-        if self.backlog.fail(repository, problem, self._now()).failures == FAILURES_SHOWN:
+        if self.backlog.fail(repository, problem, self.clock.now()).failures == FAILURES_SHOWN:
             log.warning("repository not indexed", repository=repository, reason=problem)
 
     def _compaction_pause_s(self) -> float:
@@ -344,18 +344,18 @@ class IndexFollower:
             due_at = ended_at + SWEPT_REST_SHARE * took_s
         else:
             due_at = max(self._remains_since + COMPACTION_S, ended_at + REST_SHARE * took_s)
-        return max(0.0, due_at - self._now())
+        return max(0.0, due_at - self.clock.now())
 
     async def _compact(self) -> None:
-        began_at = self._now()
+        began_at = self.clock.now()
         if not self._compacting_s:
             self._is_swept = False
         progress = await self.index.compact()
-        self._compacting_s += self._now() - began_at
+        self._compacting_s += self.clock.now() - began_at
         self.size_bytes = progress.size_bytes
         if not progress.is_compacting:
-            self._remains_since = self._now() if progress.has_remains else None
-            self._compacted = self._now(), self._compacting_s
+            self._remains_since = self.clock.now() if progress.has_remains else None
+            self._compacted = self.clock.now(), self._compacting_s
             self._compacting_s = 0.0
 
     def _note(self, progress: Progress) -> None:
@@ -365,7 +365,7 @@ class IndexFollower:
             self._remains_since = None
             self._compacting_s = 0.0
         elif self._remains_since is None:
-            self._remains_since = self._now()
+            self._remains_since = self.clock.now()
 
     def _start_timer(self) -> None:
         if self._timer is None:

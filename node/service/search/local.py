@@ -107,6 +107,7 @@ class LocalSearch:
         if scope is None and len(backlog) > BEHIND_MAX:
             return None
         tick = backlog.tick
+        now = self.follower.clock.now()
         versions = {
             repository: entry.version
             for repository in (backlog if scope is None else scope)
@@ -115,7 +116,7 @@ class LocalSearch:
 
         def is_awaited(repository: RepoId) -> bool:
             entry = backlog.get(repository)
-            return bool(entry and entry.first <= tick and not (entry.is_slow or entry.failures))
+            return bool(entry and entry.first <= tick and not entry.is_slow and entry.due_at <= now)
 
         await self._wait(
             lambda: bool(self.follower.problem) or not any(map(is_awaited, versions)), ends_at

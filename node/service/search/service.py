@@ -49,6 +49,7 @@ from node.protocol.search_queries import (
     MatchQuery,
 )
 from node.records.access.rules import SELF, Credential, Right, Who
+from node.records.catalog.index import Kind
 from node.service.access.authorizer import Access
 from node.service.read.directory import Directory
 from node.service.search.cursor import START, Cursor, end_of
@@ -79,7 +80,7 @@ class CodeSearch:
         self, cluster: ClusterView, access: Access, directory: Directory, local: LocalSearch
     ) -> None:
         self.local = local
-        self.limiter = ConcurrencyLimiter[str](
+        self._limiter = ConcurrencyLimiter[str](
             "searches", at_once=6, at_once_each=2, waiting=64, wait_s=20.0, each="client"
         )
         self.outcomes = Counter(complete=0, incomplete=0)
@@ -95,7 +96,7 @@ class CodeSearch:
         who = await access.require(by, Right.READ, SELF)
         if refusal := Feature.CODE_SEARCH.refusal("searching all repositories", access.state.level):
             raise ReadUnavailable(refusal)
-        async with self.limiter.turn(who.holder, who.holder):
+        async with self._limiter.turn(who.holder, who.holder):
             query, matcher = await asyncio.to_thread(_compiled, request.text)
             has_all_names = await self._refresh()
             who = await access.require(by, Right.READ, SELF)
@@ -154,11 +155,16 @@ class _Page:
         self._size = 0
         self._cursor: Cursor | None = None
         """How far this page has come, as far as the client may know."""
+        self._last_file: Cursor | None = None
+        self._has_more = False
+        """A full page ends only when a further file is found. Otherwise its cursor would tell that
+        repositories which the client may not read have the query's trigrams."""
         self._uncovered = dict[RepoId, UncoveredReason]()
 
     async def fill(self) -> CodeResults:
         after: FileKey | None = self._start()
         skipped = None
+        await self._note_outposts()
         while after is not None and not self._is_finished():
             survey = Survey(self._cluster.peers, self._cluster.catalog, self._local, self._client)
             listed = self._listed
@@ -187,6 +193,17 @@ class _Page:
             "has_partial_counts": not self._listed.is_whole,
         }
 
+    async def _note_outposts(self) -> None:
+        """An outpost is not indexed, so its pushes are found only once they have reached home.
+        Heartbeats tell whether they have."""
+        catalog = self._cluster.catalog
+        async for repository in catalog.walk(Kind.OUTPOSTS):
+            listing = catalog.get(repository)
+            for outpost in listing.outposts if listing else ():
+                report = self._cluster.outposts.report(outpost.id)
+                if (report is None or report.unsent) and repository in self._scope:
+                    self._uncovered[repository] = "indexing" if report else "unavailable"
+
     def _start(self) -> FileKey:
         if not self._request.after:
             return START
@@ -205,7 +222,7 @@ class _Page:
             if elapsed_s > GIVE_UP_S:
                 raise Busy(f"the search has taken {GIVE_UP_S:g} s; narrow it with org: or repo:")
             return False
-        return self._is_full or elapsed_s > SEARCH_S
+        return self._has_more or elapsed_s > SEARCH_S
 
     @property
     def _is_full(self) -> bool:
@@ -243,15 +260,14 @@ class _Page:
         replies = await self._match(survey, families, after)
         reached = min((reply.reached for reply in replies if reply.reached), default=None)
         found = sorted((each for reply in replies for each in reply.files), key=_key_of)
-        last = None
         for key, same in groupby(found, key=_key_of):
             if reached is not None and key > reached:
                 break
             if self._is_full:
-                reached = last
-                break
+                self._cursor = self._last_file
+                self._has_more = True
+                return after
             self._add(list(same))
-            last = key
 
         if reached is not None:
             member = next(each for each, family in families.items() if family == reached.family)
@@ -324,7 +340,7 @@ class _Page:
             text=self._request.text,
             repositories=tuple((each, self._scope.name_of(each)) for each in shares[node]),
             after=after,
-            limit=self._limit - len(self._files) + 1,  # one more tells whether a page follows
+            limit=self._limit - len(self._files) + 1,
             lines_max=detail.lines_max,
             context=detail.context,
             follows_match=detail.follows_match,
@@ -346,6 +362,7 @@ class _Page:
         excerpt = msgspec.msgpack.decode(same[0].excerpt, type=Excerpt)
         self._files.append({**places[0], **excerpt, "blob": key.blob, "copies": places[1:]})
         self._size += len(same[0].excerpt)
+        self._last_file = Cursor(places[0]["repository"], key.path, key.blob)
 
 
 def _key_of(file: MatchedFile) -> FileKey:

@@ -91,4 +91,4 @@ class Blobs:
                     "INSERT INTO part (part, rowid, text) VALUES ('delete', ?, ?)", parts
                 )
                 db.execute("DELETE FROM text WHERE blob = ?", (blob,))
-                db.execute("UPDATE state SET has_remains = 1")
+            db.execute("UPDATE state SET has_remains = 1")

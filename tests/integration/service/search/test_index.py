@@ -17,6 +17,10 @@ from tests.support.in_process.searched import searched
 from tests.support.values.access import shows, tokens, user
 
 
+def reading(here, name):
+    return sum(each.value for each in here.cluster[A].runtime.readings() if each.name == name)
+
+
 def paths(lines):
     return [(repository, path) for repository, path, _ in lines[0]]
 
@@ -90,14 +94,22 @@ async def test_no_answer_depends_on_a_repository_that_the_client_cannot_read(tmp
 
 
 @pytest.mark.long
-async def test_many_repositories_and_a_common_word_are_paged_without_loss(tmp_path):
-    async with searched(tmp_path) as here:
+async def test_many_repositories_and_a_common_word_are_paged_without_loss(tmp_path, monkeypatch):
+    async with searched(tmp_path, access="tokens") as here:
+        await here.edit({"ada": user("ada"), "eve": user("eve")})
         await here.create("ada/large", {f"d{n % 9}/{n}": f"common {n}\n" for n in range(2500)})
         for number in range(140):
             await here.create(f"ada/r{number}", {"a": f"common rare {number}\n"})
         await here.indexed()
         for word in "common", "rare", "on 12", "7":
             assert await here.search(f'"{word}"', limit=100) == (here.grep("-F", word), {})
+
+        # Hidden repositories with the word follow the only file that eve may read.
+        monkeypatch.setattr(scope, "LISTED_MAX", 0)
+        await here.edit({"ada/r0": {"internal": True}})
+        page = await here.page("rare", shows("eve-read"), limit=1)
+        assert [each["repository"] for each in page["files"]] == ["ada/r0"]
+        assert page["next"] is None
 
 
 @pytest.mark.long
@@ -123,7 +135,8 @@ async def test_a_damaged_index_is_built_again_and_never_hides_a_match(tmp_path, 
         assert (lines, uncovered) == found or "ada/app" in uncovered
         await here.indexed()
         assert await here.search("needle") == found
-        assert here.follower(A).rebuilds == 1
+        assert reading(here, "search_index_rebuilds_total") == 1
+        assert reading(here, "searches_total") == 2
 
 
 async def test_a_sweep_leaves_neither_the_text_nor_the_trigrams_of_a_secret(tmp_path):
@@ -168,6 +181,7 @@ async def test_trees_that_describe_millions_of_files_hold_up_only_their_reposito
             await follower.job.run_until_idle()
 
         assert await here.search("needle") == ([("ada/app", "a", 1)], {"eve/nested": "unavailable"})
+        assert reading(here, "search_index_waiting") == 1
         node = type("Node", (), {"id": A})()
         (check,) = indexes_current({node: {"health": {"search_index": follower.report()}}})
         assert "eve/nested (the paths of its files take more than 4 MiB)" in check.detail

@@ -5,16 +5,19 @@ import os
 import random
 import shutil
 from collections import Counter
+from functools import partial
 
 import pytest
 
 from node.protocol.messages import Commit
 from node.service.cluster.nodes import NodeUpdate
 from node.service.search import scope
+from node.service.search.service import SearchRequest
 from node.service.workers.index.database import FOLDER
 from tests.support.fakes.fakes import LATENCY_S
 from tests.support.in_process.moves import node_ids
-from tests.support.in_process.runtime import A, B, C
+from tests.support.in_process.outposts import WEB, world
+from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.searched import searched
 
 SEEDS = int(os.environ.get("GITQUORUM_TEST_FEED_SEEDS", "2"))
@@ -50,6 +53,26 @@ async def test_a_node_that_has_missed_a_push_hides_neither_it_nor_what_it_remove
 
         await here.stop(B)
         assert (await here.search("new"))[1] == {"ada/app": "unavailable"}
+
+
+@pytest.mark.long
+async def test_a_repository_is_named_while_its_outpost_has_a_push_that_is_not_home(tmp_path):
+    async with world(tmp_path, search_index=True) as w:
+        await w.add_outpost()
+        bob = await w.clone("bob", w.leader())
+        home = w.cluster[A].service
+        find = partial(home.search.find, OPERATOR, SearchRequest("needle"))
+        with w.paused():
+            await bob.commit("a", "needle")
+            await bob.push()
+            await w.wait_for(lambda: home.outposts.of(WEB)[0].report.unsent)
+            assert (await find())["uncovered"] == [{"repository": WEB, "reason": "indexing"}]
+
+        await w.equal()
+        await w.wait_for(lambda: not home.outposts.of(WEB)[0].report.unsent)
+        found = await find()
+        assert [each["path"] for each in found["files"]] == ["a"]
+        assert found["uncovered"] == []
 
 
 class Story:
