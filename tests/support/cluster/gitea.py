@@ -40,7 +40,8 @@ LEVEL = Error
 
 
 class Gitea:
-    """One server with its files in ``folder``, and the account ``bench``."""
+    """One server with its files in ``folder``, and the account ``bench``.
+    The folder may be that of an earlier server."""
 
     def __init__(
         self, program: str, folder: Path, more: str, *, admin: bool, tls: Path | None = None
@@ -68,6 +69,10 @@ class Gitea:
             "env": {"HOME": str(folder), "PATH": os.environ["PATH"]},
             "text": True,
         }
+        kept = folder / "account"
+        if kept.exists():
+            self.password, self.token = kept.read_text().split()
+            return
         self._run("migrate")
         self._run(
             "admin user create --username bench --email bench@example.org "
@@ -75,6 +80,7 @@ class Gitea:
         )
         made = self._run("admin user generate-access-token --username bench --scopes all --raw")
         self.token = made.split()[-1]
+        kept.write_text(f"{self.password} {self.token}")
 
     def start(self) -> None:
         self._process = subprocess.Popen(

@@ -1,0 +1,1 @@
+"""Checks the search against git grep, and times it beside Gitea and ripgrep."""
