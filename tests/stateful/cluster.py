@@ -189,6 +189,11 @@ class Cluster(Deployment):
         self.must("start", node)
         time.sleep(SETTLE_S)
 
+    def delaying(self, rule):
+        """In this context, ``rule(sender, to, message)`` gives each message's delay in seconds.
+        ``None`` drops the message."""
+        return patch.object(self._simulation.network, "rule", rule)
+
     def set_clock(self, node, ahead_s):
         self.correct_clock()
         self.record(f"the clock of {node} is {ahead_s:+,} s off")

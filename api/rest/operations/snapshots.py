@@ -115,7 +115,7 @@ class SnapshotRoutes(ServiceRoutes):
                 check_repo_id(repository)
         except ValueError as error:
             raise problem("invalid-request", f"The batch is not valid: {error}.") from error
-        found = await self._service.snapshots.batch(wanted.saved)
+        found = await self._service.snapshots.batch(wanted)
         who = request.state.who
         for repository in found:
             note(self._service.access, who, BATCH, repository, request.scope, reads=True)

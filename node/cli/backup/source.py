@@ -131,13 +131,13 @@ class Source:
         return self._post("/-/feeds", wanted, FeedPages, "the changes cannot be listed")
 
     @contextmanager
-    def batches(self, wanted: Sequence[tuple[NodeId, dict[RepoId, Position]]]) -> Iterator[None]:
-        """Asks each node for some repositories, side by side. The positions are the saved ones."""
-        for (_, saved), found in zip(wanted, at_once(self._fetch, wanted), strict=True):
+    def batches(self, wanted: Sequence[tuple[NodeId, BatchWanted]]) -> Iterator[None]:
+        """Asks each node for some repositories, side by side."""
+        for (_, batch), found in zip(wanted, at_once(self._fetch, wanted), strict=True):
             self._batch |= found
             self._continued.update(
                 (key, position)
-                for key, position in saved.items()
+                for key, position in batch.saved.items()
                 if key in found and found[key].continues and found[key].snapshot
             )
         try:
@@ -146,11 +146,11 @@ class Source:
             self._batch.clear()
             self._served.clear()
 
-    def _fetch(self, wanted: tuple[NodeId, dict[RepoId, Position]]) -> dict[RepoId, Small]:
+    def _fetch(self, wanted: tuple[NodeId, BatchWanted]) -> dict[RepoId, Small]:
         """After a failure, each repository is asked for alone, with retries."""
-        node, saved = wanted
+        node, batch = wanted
         path = f"/-/snapshots?{urlencode({'node': node})}"
-        body = msgspec.json.encode(BatchWanted(saved))
+        body = msgspec.json.encode(batch)
         with suppress(CommandError, NodeSilent), closing(Connection(self.url, SILENCE_S)) as own:
             answer = self._once(own, path, node, Response.read, body)
             return msgspec.json.decode(answer, type=dict[RepoId, Small])

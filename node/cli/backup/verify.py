@@ -30,6 +30,7 @@ from node.cli.backup.folder.objects import lists_in
 from node.cli.backup.folder.opening import reading
 from node.cli.backup.folder.proof import saved_value
 from node.cli.backup.folder.records import Missing
+from node.cli.backup.folder.tables import KINDS
 from node.cli.backup.restore.saved_rights import saved_records
 from node.cli.client.disk_map import DiskMap, disk_set
 from node.cli.client.errors import CommandError, Exit
@@ -240,10 +241,10 @@ class _Verification:
 
     def take_replaced(self) -> list[str]:
         """Takes the files that have a sound copy out of ``damages``, and returns them.
-        A run stores the contents of a bundle or a page again in other files."""
+        A page has a spare, and a run stores the contents of a bundle again in other files."""
 
         def has_copy(file: str) -> bool:
-            return first_generation(file) in self._good or file.split(".")[1] in ("bundle", "table")
+            return first_generation(file) in self._good or file.split(".")[1] in ("bundle", *KINDS)
 
         replaced = [
             file

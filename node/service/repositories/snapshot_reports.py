@@ -79,10 +79,13 @@ class FeedPages:
 class BatchWanted(msgspec.Struct, forbid_unknown_fields=True):
     saved: Annotated[dict[RepoId, Position], msgspec.Meta(max_length=BATCH_MAX)]
     """The position that the client has of each repository, or version 0."""
+    confirmed: dict[RepoId, int] = {}
+    """The fingerprints of positions that the client knows to be recent enough. A copy that has such
+    a position is sent without asking a majority."""
 
 
 class Small(msgspec.Struct, omit_defaults=True):
-    """What a backup needs of one small repository, from a linearizable read."""
+    """What a backup needs of one small repository."""
 
     position: Position | None
     """``None`` if the repository does not exist."""

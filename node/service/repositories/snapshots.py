@@ -33,13 +33,21 @@ from node.protocol.model.ids import ORIGIN, NodeId, Oid, Position, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
+from node.protocol.recovery.hash_tree import fingerprint
 from node.protocol.recovery.snapshot import Snapshot
 from node.protocol.repack import size_of
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.catalog.repositories import stays_on_disk
 from node.service.read.directory import just_before
 from node.service.read.reads import Consistency, Reads
-from node.service.repositories.snapshot_reports import LISTED, Copy, CopyPage, Signers, Small
+from node.service.repositories.snapshot_reports import (
+    LISTED,
+    BatchWanted,
+    Copy,
+    CopyPage,
+    Signers,
+    Small,
+)
 
 QUERY_TIMEOUT_S = 2.0
 COPIES_PAGE = 1000
@@ -160,17 +168,18 @@ class NodeSnapshots:
             Consistency.LOCAL if local else Consistency.LINEARIZABLE,
         )
 
-    async def batch(self, saved: Mapping[RepoId, Position]) -> dict[RepoId, Small]:
+    async def batch(self, wanted: BatchWanted) -> dict[RepoId, Small]:
         """Omits the repositories that are large, slow or not on this node, and those that fail.
         A backup asks for each of those alone, and then gets the reason."""
         found: dict[RepoId, Small] = {}
-        waiting = iter(saved.items())
+        waiting = iter(wanted.saved.items())
 
         async def work() -> None:
             for repository, position in waiting:
                 with suppress(NodeError, TimeoutError):
                     async with asyncio.timeout(SMALL_S):
-                        if small := await self._small(repository, position):
+                        confirmed = wanted.confirmed.get(repository)
+                        if small := await self._read_small(repository, position, confirmed):
                             found[repository] = small
 
         async with asyncio.TaskGroup() as group:
@@ -178,7 +187,11 @@ class NodeSnapshots:
                 group.create_task(work())
         return found
 
-    async def _small(self, repository: RepoId, saved: Position) -> Small | None:
+    async def _read_small(
+        self, repository: RepoId, saved: Position, confirmed: int | None
+    ) -> Small | None:
+        if confirmed and (snapshot := await self._stored_snapshot(repository, confirmed)):
+            return await self._small(snapshot, saved) if _is_small(snapshot.register) else None
         if not (await self._replicas.get(repository)).has_copy:
             return None
         try:
@@ -187,11 +200,23 @@ class NodeSnapshots:
             return Small(None)
         if register.position == saved:
             return Small(saved, continues=True)
-        tables = register.refs, register.packs, register.files, register.locks
-        if sum(table.count for table in tables) > SMALL_ENTRIES_MAX:
-            return None
+        return await self._small(await self.proof(register), saved) if _is_small(register) else None
 
-        snapshot = await self.proof(register)
+    async def _stored_snapshot(self, repository: RepoId, confirmed: int) -> Snapshot | None:
+        """Reads only the journal, so that no node has to load a replica."""
+        self._replicas.check()
+        journal = self._storage.journal
+        loaded = await journal.load(repository, self._env.config.voters)
+        register = loaded.register
+        is_confirmed = fingerprint(repository, register.position) == confirmed
+        if loaded.aside or not (is_confirmed and register.exists):
+            return None
+        for entry in await journal.history(repository, register.position.version - 1, 1):
+            if entry.certificate and entry.change.value:
+                return Snapshot(register, entry)
+        return None
+
+    async def _small(self, snapshot: Snapshot, saved: Position) -> Small | None:
         register = snapshot.register
         page = snapshot.page(0)
         encoded = msgspec.json.encode(page)
@@ -296,6 +321,11 @@ class NodeSnapshots:
                         await close()
         except StorageError as error:
             self._storage.damage_signs.add(register, f"{pack.name} cannot be read: {error}")
+
+
+def _is_small(register: Register) -> bool:
+    tables = register.refs, register.packs, register.files, register.locks
+    return sum(table.count for table in tables) <= SMALL_ENTRIES_MAX
 
 
 def without_tags(snapshot: Snapshot) -> Snapshot:

@@ -12,7 +12,7 @@ from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest
 from node.protocol.model.object_format import ObjectFormat
 
-_TYPES = {b"commit": 1, b"tree": 2, b"blob": 3}
+_TYPES = {b"commit": 1, b"tree": 2, b"blob": 3, b"tag": 4}
 
 
 def pack_of(

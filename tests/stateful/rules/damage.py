@@ -18,7 +18,7 @@ def damage_a_backup(s):
         raise NoEffect
     folder = backups.folder_of(s)
     # Encrypted files have other names in each run, so the choice is by kind.
-    kinds = s.rng.sample((".pack", ".idx", ".snapshot", ".lfs", ".table", ".bundle"), 3)
+    kinds = s.rng.sample((".pack", ".idx", ".snapshot", ".lfs", ".bundle", ".table", ".spare"), 4)
     files = [file for file in backups.stored_files(s) if set(Path(file).suffixes) & set(kinds)]
     for file in files:
         _flip_last_bit(s, file)

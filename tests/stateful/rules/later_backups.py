@@ -7,14 +7,18 @@ from unittest.mock import patch
 
 from node.cli.backup import BackupSet, Destination, Source
 from node.cli.backup.folder.proof import value_of
+from node.protocol.messages import Commit
 from node.storage.journal.feed import JournalFeed
+from node.storage.journal.journal import SqliteJournal
 from tests.stateful.cluster import NODES, SETTLE_S
 from tests.stateful.rules import backups, disasters, refs, repositories, rule, situation
 from tests.stateful.scenario import NoEffect, require
 from tests.support.backup_bucket import destination
+from tests.support.fakes.fakes import LATENCY_S
 
 FOLLOWED = situation("a backup follows the feeds", "back_up_through_faults")
 COMPARED = situation("a backup compares every repository", "omit_from_the_feeds")
+IN_DOUBT = situation("a backup begins while a change is in doubt", "back_up_a_change_in_doubt")
 MISMATCH = "does not match its hash tree"
 
 
@@ -26,7 +30,7 @@ def back_up_through_faults(s):
         s.cluster.record(f"between two backups: {fault.__name__}")
         with suppress(NoEffect):
             fault(s)
-        s.write_randomly(1)
+        s.write_randomly(s.pick((0, 1)))
         result = _back_up_and_compare(s)
         require(MISMATCH not in result.err, f"a sound feed was doubted: {result.err}")
     s.cluster.must("backup", "verify", backups.folder_of(s))
@@ -60,6 +64,43 @@ def omit_from_the_feeds(s):
     require(MISMATCH not in _back_up_and_compare(s).err, "the feeds are still doubted")
 
 
+@rule(1)
+def back_up_a_change_in_doubt(s):
+    """Only the coordinator has learned that a push is committed, and it is down."""
+    _begin(s)
+    refs.with_commits(s)
+    _back_up_and_compare(s)
+    s.entry_node = coordinator = s.pick(NODES)
+
+    def without_commits(sender, to, message):
+        return None if isinstance(message, Commit) else LATENCY_S
+
+    with (
+        s.cluster.delaying(without_commits),
+        patch.object(SqliteJournal, "in_doubt", autospec=True, side_effect=_noting_doubts(s)),
+    ):
+        try:
+            refs.push_commit(s)
+        finally:
+            s.entry_node = ""
+        s.cluster.must("kill", coordinator)
+        s.cluster.stopped = coordinator
+        _back_up_and_compare(s)
+    s.cluster.start_node()
+    s.doubt()
+
+
+def _noting_doubts(s):
+    in_doubt = SqliteJournal.in_doubt
+
+    async def noting(journal):
+        found = await in_doubt(journal)
+        s.counts[IN_DOUBT] += bool(found)
+        return found
+
+    return noting
+
+
 def _begin(s):
     if s.model.unfinished:
         raise NoEffect
@@ -71,15 +112,16 @@ def _begin(s):
 
 
 def _back_up_and_compare(s):
-    """The full backup comes first, because the nodes may add a label or a repack at any time."""
-    full = s.cluster.folder / f"full-{next(s.numbers)}"
-    require(not s.cluster.operate("backup", full).code, "the full backup has failed")
+    """The full backup comes second, because its reads settle what is in doubt."""
+    began_at_ms = time.time() * 1000
     listed = Source.repositories
     with patch.object(Source, "repositories", autospec=True, side_effect=listed) as listing:
         result = backups.back_up(s, s.pick((1, 2, 30)))
     require(not result.code, f"the later backup has failed: {result.err}")
     s.counts[COMPARED if listing.called else FOLLOWED] += 1
 
+    full = s.cluster.folder / f"full-{next(s.numbers)}"
+    require(not s.cluster.operate("backup", full).code, "the full backup has failed")
     expected = _last_in(full)
     found = _last_in(_destination(s))
     require(
@@ -88,13 +130,19 @@ def _back_up_and_compare(s):
     )
     for key, wanted in expected.items():
         value = found[key]
-        is_later = value.position.version > wanted.position.version
         require(
-            is_later or (value.position, value.value) == (wanted.position, wanted.value),
+            value.position == wanted.position or _has_changed_since(s, value, began_at_ms),
             f"the backup has {value}, but a full one has {wanted}",
         )
     shutil.rmtree(full)
     return result
+
+
+def _has_changed_since(s, value, at_ms):
+    """The nodes may add a label or a repack at any time."""
+    query = f"since={value.position.version}&limit=1"
+    following = s.read(f"/snapshots/{value.repository}/changes?{query}")
+    return following and following["requests"][0]["at_ms"] >= at_ms
 
 
 def _destination(s):
@@ -124,7 +172,7 @@ def _id_of(s, name):
 
 
 def _crash_after_a_push(s):
-    """The coordinator has not written the commit yet, and stays down during the backup."""
+    """The coordinator stays down during the backup."""
     s.cluster.start_node()
     s.entry_node = node = s.pick(NODES)
     s.attempt(refs.push_commit)

@@ -9,6 +9,7 @@ module does not communicate with nodes.
     files/9d/9d41….lfs           a large file
     files/52/52b7….table         from format 3, the snapshots or the names of a backup with many
                                  repositories; from format 8, one page of a table (``tables.py``)
+    files/52/52b7….spare         a second copy of such a page
     files/e1/e16d….bundle        from format 8, the files of many small repositories
                                  (``bundles.py``)
     keys.json, files/….keys      with ``--with-keys``: the settings and keys that all nodes share
@@ -398,12 +399,14 @@ class BackupSet:
         }
         return dict(sorted(found.items()))
 
-    def newest_first(self, below: int | None = None) -> Iterator[tuple[int, Backup]]:
-        """Yields the backups that can be read, with their numbers."""
+    def newest_first(
+        self, below: int | None = None, *, paged: bool = False
+    ) -> Iterator[tuple[int, Backup]]:
+        """Yields the backups that can be read, with their numbers. See ``paged``."""
         for number in reversed(self.numbers()):
             if below is None or number < below:
                 with suppress(Damaged):
-                    yield number, self.backup(number)
+                    yield number, self.paged(backup_file(number)) if paged else self.backup(number)
 
     def only_copies(self, backup: Backup) -> Iterator[OnlyCopy]:
         """Yields the only copies that ``backup`` lists, except those that were given up. If the

@@ -35,7 +35,7 @@ BYTES_MAX = 4 * FULL_BYTES
 """Beyond this size, even the files of the repository in progress are stored alone."""
 CACHED_BUNDLES = 4
 
-_ALONE = ("lfs", "table", "keys", "bundle")
+_ALONE = ("lfs", "table", "spare", "keys", "bundle")
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,7 +31,7 @@ BLOCK_BYTES = 256 * 1024
 
 _STORED = re.compile(
     r"files/[0-9a-f]{2}/[0-9a-f]{64}"
-    r"\.(pack|idx|snapshot|history|lfs|bundle|table|keys)(\.age)?(~[0-9])?"
+    r"\.(pack|idx|snapshot|history|lfs|bundle|table|spare|keys)(\.age)?(~[0-9])?"
 )
 
 
@@ -233,7 +233,7 @@ class Files:
         name = self._free_name(file)
         digest = sha256()
         with ExitStack() as stack:
-            is_cached = not (self._plain or file.endswith((".lfs", ".keys", ".bundle")))
+            is_cached = not (self._plain or file.endswith((".lfs", ".keys", ".bundle", ".spare")))
             keep: Write = stack.enter_context(self._cache.adding(file)) if is_cached else len
 
             def watched() -> Iterator[bytes]:

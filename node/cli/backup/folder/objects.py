@@ -26,6 +26,9 @@ lazy from node.storage.git.packs.packfile import EntryKind, MalformedPack
 lazy from node.storage.git.receive import small_pack
 
 BLOBS_AT_ONCE = 10_000
+SMALL_PACK_BYTES = 128 * 1024
+SMALL_SCALE = 8
+"""A pack of this size, with up to 512 objects, is read faster in this process than by git."""
 
 
 class Objects(LocalRepository):
@@ -208,12 +211,12 @@ def unlisted_pointers(
 
 
 def small_objects(folder: BackupSet, pack: PackRef) -> dict[bytes, small_pack.Object] | None:
-    """Reads a very small pack without git, or returns ``None``. Raises ``Damaged``."""
-    if pack.size_bytes > small_pack.BYTES_MAX:
+    """Reads a small pack without git, or returns ``None``. Raises ``Damaged``."""
+    if pack.size_bytes > SMALL_PACK_BYTES:
         return None
     content = folder.stored.content(file_of(pack.sha256, "pack"))
     with suppress(MalformedPack):
-        return small_pack.SmallPack(content, pack.object_format).objects
+        return small_pack.SmallPack(content, pack.object_format, scale=SMALL_SCALE).objects
     return None
 
 

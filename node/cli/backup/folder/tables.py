@@ -4,11 +4,15 @@ A table is a B-tree that is copied on write. Its root is part of the manifest, a
 pages by their SHA-256. So a backup depends on no other manifest, and changing a row writes one page
 for each level. Pages are split, but not joined.
 
+Many backups share a page, and a restore needs all pages. So each is stored twice, and a reader
+takes the *spare* if the first file is damaged.
+
 A ``Table`` reads its pages on demand, so each of its methods may raise ``Damaged``.
 """
 
 from bisect import bisect_right
 from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, MutableMapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from heapq import merge
@@ -27,6 +31,7 @@ PAGE_BYTES = 48 * 1024
 ROOT_BYTES = 1024
 """The size up to which a root lists pages itself."""
 CACHED_PAGES = 16
+KINDS = ("table", "spare")
 
 type _Row = tuple[str, msgspec.Raw]
 
@@ -54,7 +59,11 @@ _child = msgspec.json.Decoder(_Child).decode
 
 
 class Table[Key: str, Value](Mapping[Key, Value]):
-    def __init__(self, files: Files, kind: type[Value], root: Page | None = None) -> None:
+    def __init__(
+        self, files: Files, kind: type[Value], root: Page | None = None, *, has_spares: bool = True
+    ) -> None:
+        """A table that no restore needs can do without spares."""
+        self._kinds = KINDS if has_spares else KINDS[:1]
         self.root = root or Page()
         self._files = files
         self._decode = msgspec.json.Decoder(kind).decode
@@ -95,7 +104,7 @@ class Table[Key: str, Value](Mapping[Key, Value]):
     def walk(
         self, seen: MutableMapping[str, bool], lost: list[Damaged] | None = None
     ) -> Iterator[tuple[Key, Value]]:
-        """Yields the rows, except those in or below a page whose file is in ``seen``. A page is
+        """Yields the rows, except those in or below a page whose digest is in ``seen``. A page is
         added there once all its rows were yielded. With ``lost``, damaged pages are skipped."""
         return self._walk(self.root, seen, lost)
 
@@ -106,8 +115,7 @@ class Table[Key: str, Value](Mapping[Key, Value]):
             yield from self._decoded(page.rows.items())
             return
         for child in map(_child, page.rows.values()):
-            file = file_of(child.digest, "table")
-            if file in seen:
+            if child.digest in seen:
                 continue
             try:
                 below = self._page(child.digest)
@@ -117,7 +125,7 @@ class Table[Key: str, Value](Mapping[Key, Value]):
                 lost.append(error)
             else:
                 yield from self._walk(below, seen, lost)
-                seen[file] = True
+                seen[child.digest] = True
 
     # ---------------------------------------------------------------------------------- writing
 
@@ -156,7 +164,8 @@ class Table[Key: str, Value](Mapping[Key, Value]):
         """Stores the rows in pages, and yields the rows that name those pages."""
         for part in _parts(rows):
             page = Page(height, dict(part))
-            digest = self._files.put([msgspec.json.encode(page)], "table")
+            content = msgspec.json.encode(page)
+            digest, *_ = [self._files.put([content], kind) for kind in self._kinds]
             yield part[0][0], _encoded(_Child(digest, page.count))
 
 
@@ -287,12 +296,20 @@ def _parts(rows: Iterable[_Row]) -> Iterator[list[_Row]]:
 def _reader_of(files: Files) -> Callable[[str], Page]:
     decode = msgspec.json.Decoder(Page).decode
 
-    def read(digest: str) -> Page:
-        file = file_of(digest, "table")
+    def content(digest: str) -> bytes:
         try:
-            return decode(files.content(file))
+            return files.content(file_of(digest, "table"))
+        except Damaged:
+            with suppress(Damaged):
+                return files.content(file_of(digest, "spare"))
+            raise
+
+    def read(digest: str) -> Page:
+        try:
+            return decode(content(digest))
         except (msgspec.DecodeError, UnicodeError) as error:
-            raise Damaged(files.stored_name(file), f"cannot be read: {error}") from error
+            name = files.stored_name(file_of(digest, "table"))
+            raise Damaged(name, f"cannot be read: {error}") from error
 
     return read
 

@@ -30,7 +30,7 @@ from node.cli.backup.folder.files import first_generation
 from node.cli.backup.folder.notes import Notes
 from node.cli.backup.folder.opening import reading
 from node.cli.backup.folder.proof import outline_of
-from node.cli.backup.folder.tables import Table
+from node.cli.backup.folder.tables import KINDS, Table
 from node.cli.backup.prune.retention import Keep, Protected, protected
 from node.cli.client.disk_map import DiskMap, disk_set
 from node.cli.client.errors import CommandError, Exit
@@ -112,7 +112,7 @@ class _Pruning:
         self._examined: DiskMap[str, bool] = disk_set()
         """The records and snapshots whose files are in ``_needed``."""
         self._pages: DiskMap[str, bool] = disk_set()
-        """The needed pages of tables. The files of their rows are in ``_needed``."""
+        """The digests of the needed pages. The files of their rows are in ``_needed``."""
         self._unneeded: Mapping[str, int] = {}
         folder.store.refresh()
         folder.damage.load()
@@ -207,8 +207,9 @@ class _Pruning:
         self._examined[record] = True
 
     def _need_pages(self) -> None:
-        for file in self._pages:
-            self._need(file)
+        for digest in self._pages:
+            for kind in KINDS:
+                self._need(file_of(digest, kind))
 
     def _add_entry(self, backup: Backup, key: RepoId, saved: Saved) -> None:
         for file in saved.files:

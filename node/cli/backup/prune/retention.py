@@ -165,7 +165,7 @@ def protected(folder: BackupSet, numbers: Sequence[int], kept: Collection[int]) 
     old = [number for number in numbers if number not in kept]
     if not old:
         return []
-    newest = folder.backup(numbers[-1])
+    newest = folder.paged(backup_file(numbers[-1]))
     found = list(_only_copies(folder))
     found += (Protected(number, "", "interrupted") for number in Notes(folder).interrupted())
     found += (Protected(number, "", "newer format") for number in old if _is_newer(folder, number))
@@ -189,7 +189,7 @@ def complete_copy(folder: BackupSet, backup: Backup, name: RepoId) -> bool:
 def _only_copies(folder: BackupSet) -> Iterator[Protected]:
     """Follows the newest list of only copies. An older program may have added backups without a
     list since, so the backup that has the list must stay too."""
-    for number, backup in folder.newest_first():
+    for number, backup in folder.newest_first(paged=True):
         if backup.only_copies is not None:
             for copy in folder.only_copies(backup):
                 yield Protected.of(copy)

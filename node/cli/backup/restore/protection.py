@@ -7,8 +7,12 @@ an interim record closes the protected refs to everybody, and only the running r
 recognizes the interim record by its ``unfinished`` field, and replaces it.
 """
 
+from collections import deque
 from collections.abc import Collection, Mapping
+from concurrent.futures import Future
 from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass, field
+from threading import Lock
 
 from node.cli.backup.folder.backup_set import BackupSet
 from node.cli.backup.restore.remainder import Remainder
@@ -70,7 +74,8 @@ def _is_interim(record: ShownRecord, digest: str) -> bool:
 
 class Protections:
     """Restores branch protection and related settings.
-    Restored rules may refer only to roles and ``trusted`` names."""
+    Restored rules may refer only to roles and ``trusted`` names.
+    Several threads may use it, each for other repositories."""
 
     def __init__(
         self,
@@ -81,6 +86,8 @@ class Protections:
     ) -> None:
         self._source = source
         self._present = dict(present)
+        self._waiting: deque[_Write] = deque()
+        self._writing = Lock()
         names = {*ROLES, *trusted}
         self._final = as_stored(
             {name: _restrictions(record, names) for name, record in saved.items() if "/" in name}
@@ -164,13 +171,37 @@ class Protections:
     def _write(self, name: str, patch: Patch) -> None:
         if not patch:
             return
-        change(
-            self._source.url,
-            {name: patch},
-            "its settings were not written",
-            check_with=f"gitquorum repo show {name}",
-            wikis=False,
-        )
+        own = _Write(name, patch)
+        self._waiting.append(own)
+        with self._writing:
+            if not own.result.done():
+                self._write_waiting()
+        own.result.result()
+
+    def _write_waiting(self) -> None:
+        """The threads that have waited for the previous request share this one."""
+        writes = [self._waiting.popleft() for _ in range(len(self._waiting))]
+        try:
+            change(
+                self._source.url,
+                {each.name: each.patch for each in writes},
+                "its settings were not written",
+                check_with=f"gitquorum repo show {writes[0].name}",
+                wikis=False,
+            )
+        except BaseException as error:
+            for each in writes:
+                each.result.set_exception(error)
+        else:
+            for each in writes:
+                each.result.set_result(None)
+
+
+@dataclass(frozen=True, slots=True)
+class _Write:
+    name: str
+    patch: Patch
+    result: Future[None] = field(default_factory=Future)
 
 
 def _restrictions(record: ShownRecord, names: Collection[str]) -> ShownRecord:

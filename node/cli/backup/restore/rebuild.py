@@ -17,10 +17,10 @@ cluster has lost.
 
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from functools import cached_property, partial
-from itertools import count
+from itertools import batched, count
 from pathlib import Path
 
 from node.cli.backup.folder.backup_set import (
@@ -39,7 +39,13 @@ from node.cli.backup.restore.pull_commits import unreached_commits
 from node.cli.backup.restore.remainder import Remainder, remainder, temporary, wanted_of
 from node.cli.backup.restore.report import Order, Report
 from node.cli.backup.restore.rights import Rights
-from node.cli.client.disk_map import DiskMap
+from node.cli.backup.restore.small import (
+    AT_ONCE,
+    REPOSITORIES_MIN,
+    SmallRepositories,
+    SmallRepository,
+)
+from node.cli.client.disk_map import DiskMap, disk_set
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Progress, Reporter
 from node.cli.client.repositories import format_field
@@ -60,6 +66,7 @@ from node.protocol.model.register import Register
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.catalog.repositories import Lists
 from node.records.catalog.repository_edits import SEGMENT_MAX
+from node.records.catalog.wiki_edits import WIKI_SUFFIX
 from node.service.read.incomplete import COMMANDS, unfinished_command
 
 SUGGESTED_SUFFIX = "-restored"
@@ -132,29 +139,60 @@ class Rebuild:
         self._reporter = reporter
         self._finish = finish
         self._consent = consent
+        self._progress = Progress(reporter)
+        self._done = 0
+        self._small: SmallRepositories | None = None
+        """While it is set, small repositories wait there, and count as restored until they fail."""
+        self._taken: DiskMap[RepoId, bool] = disk_set()
+        """Meanwhile, any other name than these counts as free."""
 
     def all(self, names: Sequence[RepoId]) -> None:
         """Restores the repositories with these saved names. One that fails does not stop the rest.
         Raises ``CommandError`` if the cluster or the backup is unavailable."""
-        progress = Progress(self._reporter)
-        for done, saved_name in enumerate(names):
-            progress.report(f"{done} of {len(names)} repositories")
+        if len(names) < REPOSITORIES_MIN:
+            self._each(names, len(names))
+            return
+        self._taken = disk_set(name for _, name in self._source.names().items())
+        small = SmallRepositories(
+            self._source.url, self._folder, self._rights.protections, self._reporter
+        )
+        # A wiki is created after its repository.
+        wikis = (name for name in names if name.endswith(WIKI_SUFFIX))
+        others = (name for name in names if not name.endswith(WIKI_SUFFIX))
+        parts = (part for kind in (others, wikis) for part in batched(kind, AT_ONCE, strict=False))
+        with closing(small):
+            for part in parts:
+                self._small = small
+                self._each(part, len(names))
+                self._small = None
+                for failed in small.send():
+                    del self.own[failed.name]
+                    del self._report.restored[failed.name]
+                    self._attempt(failed.key, failed.name)
+
+    def _each(self, names: Sequence[RepoId], total: int) -> None:
+        for saved_name in names:
+            self._progress.report(f"{self._done} of {total} repositories")
+            self._done += 1
             name = RepoId(self._order.new_name.lower() or self._rights.saved.name_now(saved_name))
             if not name:
                 self._note_deletion(saved_name)
                 continue
             if name != saved_name and not self._order.new_name:
                 self._note_rename(saved_name, name)
-            try:
-                written = self._one(self.ids[saved_name], name)
-                results = self._report.restored if written else self._report.existing
-                results[name] = None
-            except (BucketFailed, CommandError, Damaged, NodeSilent, OSError) as error:
-                if _is_outage(error):
-                    self._require_both_ends(name, error)
-                    self._report.has_outage = True
-                self._report.failed[name] = str(error)
-                self._reporter.warning(f"{name} is not restored: {error}")
+            self._attempt(self.ids[saved_name], name)
+
+    def _attempt(self, key: RepoId, name: RepoId) -> None:
+        try:
+            written = self._one(key, name)
+            results = self._report.restored if written else self._report.existing
+            results[name] = None
+        except (BucketFailed, CommandError, Damaged, NodeSilent, OSError) as error:
+            if _is_outage(error):
+                self._require_both_ends(name, error)
+                self._report.has_outage = True
+            self._report.failed[name] = str(error)
+            self._reporter.warning(f"{name} is not restored: {error}")
 
     def _require_both_ends(self, name: RepoId, outage: Exception) -> None:
         """Ends the restore if the cluster or the backup is unavailable as a whole, because every
@@ -202,7 +240,8 @@ class Rebuild:
         Returns whether anything was written."""
         if not self._order.only and self._was_renamed(key, name):
             return False
-        found = self._source.named(name)
+        is_free = self._small is not None and name not in self._taken
+        found = None if is_free else self._source.named(name)
         digest = self._source.creation(found).restored_from if found else ""
         is_from_this_snapshot = digest == self._saved_digest(key)
 
@@ -418,10 +457,21 @@ class Rebuild:
                 f"this cluster's existing {stranger} would gain access to the repository; {advice}"
             )
 
+        if not found and self._send_later(key, name, wanted, rest):
+            self._announce_renames(key, name)
+            return True
         if not (found or self._order.new_name):
             self._announce_renames(key, name)
         self._send(key, name, wanted, rest, created=found is None)
         return True
+
+    def _send_later(self, key: RepoId, name: RepoId, wanted: Register, rest: Remainder) -> bool:
+        """Returns whether the repository is small, and will be sent together with others."""
+        if self._small is None:
+            return False
+        create = self._creation(key, wanted, consent=None)
+        digest = self._saved_digest(key)
+        return self._small.add(SmallRepository(key, name, digest, wanted, rest, create))
 
     def _was_transferred(self, key: RepoId, name: RepoId) -> bool:
         """A transfer has shut out the former owner's members, but may also be the mistake that the
@@ -572,7 +622,14 @@ class Rebuild:
             return None
 
     def _create(self, key: RepoId, wanted: Register) -> None:
-        """Creates the repository in its saved home region, if this cluster has that region."""
+        self._creation(key, wanted, self._consent)()
+
+    def _creation(self, key: RepoId, wanted: Register, consent: Ask | None) -> Callable[[], None]:
+        """Returns a function that creates the repository in its saved home region, if this cluster
+        has that region. Any thread may call it."""
+        digest = self._saved_digest(key)
+        listing = self._lists.get(key)
+        home = listing.home if listing else ""
 
         def post(**more: str) -> NodeAnswer:
             body = {
@@ -581,26 +638,25 @@ class Rebuild:
                 **format_field(wanted.chosen_format),
                 **more,
             }
-            creation_key = f"{RESTORE_KEY_PREFIX}{self._saved_digest(key)}-{secrets.token_hex(8)}"
-            check_with = f"gitquorum repo show {wanted.name}"
             return write(
                 self._source.url,
                 "POST",
                 "/repos",
                 body,
-                check_with=check_with,
-                key=creation_key,
-                consent=self._consent,
+                check_with=f"gitquorum repo show {wanted.name}",
+                key=f"{RESTORE_KEY_PREFIX}{digest}-{secrets.token_hex(8)}",
+                consent=consent,
             )
 
-        listing = self._lists.get(key)
-        home = listing.home if listing else ""
-        answer = post(home=home) if home else post()
-        if home and answer.problem.get("type") == "/problems/invalid-request":
-            self._report.left_out.append(f"{wanted.name.lower()}: its home region {home}")
-            answer = post()
-        settled(answer, "it was not created", Created)
-        self._begun.add(wanted.name.lower())
+        def create() -> None:
+            answer = post(home=home) if home else post()
+            if home and answer.problem.get("type") == "/problems/invalid-request":
+                self._report.left_out.append(f"{wanted.name.lower()}: its home region {home}")
+                answer = post()
+            settled(answer, "it was not created", Created)
+            self._begun.add(wanted.name.lower())
+
+        return create
 
     @cached_property
     def _lists(self) -> Lists:

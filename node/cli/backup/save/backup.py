@@ -320,14 +320,14 @@ class BackupRun:
 
     def save_cluster(self) -> Backup:
         at = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        # What changes after this is in the feeds of the next run.
-        if self._feeds:
-            self._feeds.read()
         rights_before = self._saved.get(ACCESS_REPOSITORY.key)
         version = self._save_rights()
         first_lists = self.lists
+        # This counts as reading the repositories, so it must follow a read of the records.
+        if self._feeds:
+            self._feeds.read()
         due = self._possibly_changed(rights_before, version)
-        self._save_all(self._all_repositories() if due is None else due)
+        self._save_all(self._all_repositories() if due is None else due, is_first_pass=True)
 
         def is_known(key: str) -> bool:
             return key in self._examined or first_lists.get(key) is not None
@@ -467,7 +467,7 @@ class BackupRun:
     def _new_checkpoint(self) -> Checkpoint | None:
         if not self._feeds:
             return None
-        pending = Table[RepoId, bool](self._folder.stored, bool)
+        pending = Table[RepoId, bool](self._folder.stored, bool, has_spares=False)
         return Checkpoint(
             feeds=self._feeds.written(),
             pending=pending.written(self._pending.items(), INLINE_BYTES),
@@ -513,12 +513,12 @@ class BackupRun:
             self.lists = lists_in(self._folder, saved, signers)
         self._lists_version = saved.position.version
 
-    def _save_all(self, names: Collection[RepoId]) -> None:
+    def _save_all(self, names: Collection[RepoId], *, is_first_pass: bool = False) -> None:
         self._recreated.clear()
         self._examined.update((name, True) for name in names)
         total = len(names)
         in_a_row = 0
-        with closing(self._outposts_first(names)) as in_order:
+        with closing(self._outposts_first(names, is_first_pass=is_first_pass)) as in_order:
             for done, name in enumerate(in_order):
                 self._progress.report(f"{done} of {total} repositories")
                 try:
@@ -535,10 +535,19 @@ class BackupRun:
                     in_a_row = 0
                     self._missed.pop(name, None)
 
-    def _outposts_first(self, names: Collection[RepoId]) -> Generator[RepoId]:
-        """An outpost never shares a batch with its home."""
-        yield from self._batches.fetching(filter(self.lists.outpost, names), self._is_wanted)
-        yield from self._batches.fetching(filterfalse(self.lists.outpost, names), self._is_wanted)
+    def _outposts_first(
+        self, names: Collection[RepoId], *, is_first_pass: bool
+    ) -> Generator[RepoId]:
+        """A home is read after its outposts, so neither in their batch nor from the feeds."""
+        lists = self.lists
+
+        def may_be_as_fed(key: RepoId) -> bool:
+            listing = lists.get(key)
+            return is_first_pass and listing is not None and not listing.outposts
+
+        homes = filterfalse(lists.outpost, names)
+        yield from self._batches.fetching(filter(lists.outpost, names), self._is_wanted)
+        yield from self._batches.fetching(homes, self._is_wanted, may_be_as_fed)
 
     def _save(self, name: RepoId) -> None:
         self.incomplete.pop(name, None)

@@ -9,10 +9,10 @@ from node.cli.backup.folder.backup_set import BackupSet, Saved, file_of
 from node.cli.backup.folder.bundles import Bundled
 from node.cli.backup.save.feeds import Feeds
 from node.cli.backup.source import Source
-from node.protocol.model.ids import ORIGIN, NodeId, Position, RepoId
-from node.service.repositories.snapshot_reports import BATCH_MAX
+from node.protocol.model.ids import ORIGIN, NodeId, RepoId
+from node.service.repositories.snapshot_reports import BATCH_MAX, BatchWanted
 
-BATCHES_AT_ONCE = 4
+BATCHES_AT_ONCE = 3
 BUNDLED_MIN = 16
 """Fewer new repositories get files of their own."""
 
@@ -39,11 +39,16 @@ class Batches:
         """The digests of the bundles that have content which the backup no longer needs."""
 
     def fetching(
-        self, keys: Iterable[RepoId], is_wanted: Callable[[RepoId], bool]
+        self,
+        keys: Iterable[RepoId],
+        is_wanted: Callable[[RepoId], bool],
+        may_be_as_fed: Callable[[RepoId], bool] = lambda _: False,
     ) -> Generator[RepoId]:
-        """Yields each ID while the source has its batch."""
+        """Yields each ID while the source has its batch. ``may_be_as_fed`` says whether a new
+        repository may be saved as it was when the feeds were read."""
         for window in batched(keys, BATCHES_AT_ONCE * BATCH_MAX, strict=False):
-            with self._source.batches(self._requests(filter(is_wanted, window))):
+            requests = self._requests(filter(is_wanted, window), may_be_as_fed)
+            with self._source.batches(requests):
                 self._new = {key for key in window if self._is_new(key)}
                 if len(self._new) < BUNDLED_MIN:
                     self._new.clear()
@@ -56,20 +61,26 @@ class Batches:
                 self._seal()
                 self._new.clear()
 
-    def _requests(self, keys: Iterable[RepoId]) -> Sequence[tuple[NodeId, dict[RepoId, Position]]]:
+    def _requests(
+        self, keys: Iterable[RepoId], may_be_as_fed: Callable[[RepoId], bool]
+    ) -> Sequence[tuple[NodeId, BatchWanted]]:
         """Neighboring batches go to different nodes, which then work side by side."""
-        wanted = defaultdict[NodeId, list[tuple[RepoId, Position]]](list)
+        feeds = self._feeds
+        if not feeds:
+            return ()
+        by_node = defaultdict[NodeId, list[BatchWanted]](list)
         for index, key in enumerate(keys):
-            holders = self._feeds.holders(key) if self._feeds else ()
-            if holders:
-                saved = self._saved.get(key)
-                node = holders[index // BATCH_MAX % len(holders)]
-                wanted[node].append((key, saved.position if saved else ORIGIN))
-        return [
-            (node, dict(batch))
-            for node, positions in wanted.items()
-            for batch in batched(positions, BATCH_MAX, strict=False)
-        ]
+            holders = feeds.holders(key)
+            if not holders:
+                continue
+            batches = by_node[holders[index // BATCH_MAX % len(holders)]]
+            if not batches or len(batches[-1].saved) == BATCH_MAX:
+                batches.append(BatchWanted({}))
+            saved = self._saved.get(key)
+            batches[-1].saved[key] = saved.position if saved else ORIGIN
+            if not saved and may_be_as_fed(key) and (confirmed := feeds.confirmed(key)):
+                batches[-1].confirmed[key] = confirmed
+        return [(node, batch) for node, batches in by_node.items() for batch in batches]
 
     def _is_new(self, key: RepoId) -> bool:
         small = self._source.fetched(key)

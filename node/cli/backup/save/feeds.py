@@ -7,10 +7,11 @@ the network or this program. The run then reads that feed from its beginning, an
 repository with the cluster. So it does if a feed cannot continue its cursor, or too few nodes
 answer.
 
-The feeds only choose repositories. Each of those is then read from a majority, as usual.
+The chosen repositories are then read from a majority, as usual. For a new one on which all copies
+agree, the feeds have already said what that read would.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import reduce
 from operator import xor
@@ -52,6 +53,9 @@ class Feeds:
         self.is_whole = before is not None
         """Whether the feeds name everything that has changed since the previous backup."""
         self.in_doubt: set[RepoId] = set()
+        self._answering: Collection[NodeId] = ()
+        """The nodes whose feeds have ended, unless a feed has failed or those are too few."""
+        self._has_mismatch = False
         self._near: Sequence[NodeId] = ()
         self._source = source
         self._folder = folder
@@ -60,7 +64,7 @@ class Feeds:
         self._cursors = dict(before.cursors)
         self._checksums = dict(before.checksums)
         self._copies = Edited[RepoId, _Copies](
-            _Copies, Table(folder.stored, _Copies, before.copies)
+            _Copies, Table(folder.stored, _Copies, before.copies, has_spares=False)
         )
         self._named: DiskMap[RepoId, bool] = disk_set()
 
@@ -87,6 +91,7 @@ class Feeds:
 
         self.is_whole &= pages.is_whole
         self._near = pages.near
+        self._answering = ended if pages.is_whole and not self._has_mismatch else ()
         for node in self._cursors.keys() - set(pages.members):
             self._forget(node)
 
@@ -116,6 +121,7 @@ class Feeds:
             "so every repository is compared"
         )
         self.is_whole = False
+        self._has_mismatch = True
         self._forget(node)
         reading.cursor = FeedCursor()
         reading.is_from_start = False
@@ -157,6 +163,14 @@ class Feeds:
 
     def all_have(self, key: RepoId, position: Position) -> bool:
         return set(self._copies.get(key, {}).values()) == {fingerprint(key, position)}
+
+    def confirmed(self, key: RepoId) -> int | None:
+        """Returns the fingerprint of a position that has every change which was acknowledged before
+        the feeds were read, if they show one."""
+        copies = self._copies.get(key, {})
+        marks = set(copies.values())
+        is_reported = any(node in self._answering for node in copies)
+        return marks.pop() if is_reported and len(marks) == 1 and key not in self.in_doubt else None
 
     def most_have(self, key: RepoId, position: Position) -> bool:
         """If not, the position may be lost without a trace in the feeds."""

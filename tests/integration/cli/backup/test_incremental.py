@@ -11,10 +11,13 @@ from unittest.mock import patch
 
 import pytest
 
-from node.cli.backup import BackupSet, Keep, make_backup, prune_backups, verify_backups
+from node.cli.backup import BackupSet, Keep, make_backup, prune_backups, restoring, verify_backups
 from node.cli.backup.folder.files import Files
 from node.cli.backup.folder.proof import value_of
-from node.cli.client.rest import Connection, at_once
+from node.cli.backup.restore.rebuild import Rebuild
+from node.cli.client.errors import CommandError
+from node.cli.client.rest import Connection, at_once, request
+from node.cli.client.sending import ref_batches
 from tests.stateful.limits import small_backups
 from tests.support.backup_bucket import backup_bucket, destination
 from tests.support.fakes.command_cluster import Recorder
@@ -186,9 +189,59 @@ def test_a_run_that_meets_a_damaged_table_compares_everything(node, tmp_path):
     fill(node, range(4))
     back_up(node, where)
     before = contents(where, 1)
-    for page in where.glob("files/*/*.table"):
+    for page in *where.glob("files/*/*.table"), *where.glob("files/*/*.spare"):
         page.write_bytes(b"")
     assert contents(where, back_up(node, where).number) == before
+
+
+@pytest.mark.long
+def test_small_repositories_are_restored_without_git_and_a_bad_one_holds_up_only_itself(
+    node, tmp_path
+):
+    where = tmp_path / "backups"
+    fill(node, range(6))
+    node.do("POST", "/repos", {"repo_id": "acme/empty"})
+    work = node.server.work()
+    node.git("tag", "-a", "-m", "a tag", "annotated", cwd=work)
+    node.git("push", node.remote(name_of(1)), "main:other", "annotated", cwd=work)
+    node.git("push", node.remote(name_of(2)), "main:secret", cwd=work)
+    node.git("push", node.remote(name_of(2)), ":secret", cwd=work)
+    secret = node.git("rev-parse", "main", cwd=work).out.strip()
+    settings = {
+        name_of(3): {"about": "three"},
+        name_of(4): {"protect": {"refs/heads/main": {"push": ["admin"]}}},
+        "acme/empty": {"about": "nothing"},
+    }
+    node.do("PATCH", "/access", settings)
+    back_up(node, where)
+    names = [*map(name_of, range(6)), "acme/empty"]
+    refs = {name: node.do("GET", f"/repos/{name}/refs")["refs"] for name in names}
+    records = node.do("GET", "/access")["records"]
+    push = ref_batches.push
+
+    def failing(url, name, *rest, **options):
+        if name == name_of(5):
+            raise CommandError("a hook has refused it")
+        push(url, name, *rest, **options)
+
+    with operated(tmp_path / "new") as new:
+        with (
+            patch.object(ref_batches, "push", failing),
+            patch.object(Rebuild, "_send", autospec=True, side_effect=Rebuild._send) as alone,
+            restoring(new.url, where, Recorder()) as report,
+        ):
+            assert list(report.failed) == [name_of(5)]
+            assert sorted(report.restored) == sorted(set(names) - {name_of(5)})
+        assert [call.args[2] for call in alone.call_args_list] == [name_of(5)]
+        with restoring(new.url, where, Recorder()) as report:
+            assert list(report.restored) == [name_of(5)]
+        assert {name: new.do("GET", f"/repos/{name}/refs")["refs"] for name in names} == refs
+        restored = new.do("GET", "/access")["records"]
+        assert {name: restored[name] for name in settings} == {
+            name: records[name] for name in settings
+        }
+        assert request(new.url, "GET", f"/api/v3/repos/{name_of(1)}/git/commits/{secret}").ok
+        assert not request(new.url, "GET", f"/api/v3/repos/{name_of(2)}/git/commits/{secret}").ok
 
 
 @pytest.mark.long

@@ -112,7 +112,7 @@ def test_a_backup_with_an_unreadable_file_can_be_pruned(server):
     where = destination(server)
     back_up(where, 1)
     back_up(where, 2)
-    rot(server, ".table")
+    del server.objects[PREFIX + rot(server, ".table").replace(".table", ".spare")]
     assert verify_backups(where, Recorder()).damages
     assert prune_backups(where, Keep(1))[0].removed == [1]
     assert sound_backups(where) == ["v2"]

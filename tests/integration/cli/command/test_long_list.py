@@ -26,7 +26,7 @@ from tests.support.in_process.terminal import Terminal
 from tests.support.waiting import until
 
 LIMITS = {
-    "node.cli.backup.folder.backup_set.INLINE_MAX": 3,
+    "node.cli.backup.folder.backup_set.INLINE_BYTES": 0,
     "node.service.read.directory.NAMES": 2,
     "node.service.repositories.snapshots.COPIES_PAGE": 3,
     "node.service.quorum_loss.survey.EXAMINED_MAX": 2,

@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from node.cli.backup.folder.files import digest_in
 from node.cli.backup.folder.opening import writing
 from node.cli.backup.folder.records import Damaged
 from node.cli.backup.folder.tables import Edited, Table, starting_with
@@ -52,29 +53,33 @@ def test_every_version_keeps_its_rows(folder, seed):
         assert list(table.keys_from("b/2")) == [key for key in sorted(rows) if key >= "b/2"]
 
 
-def test_a_change_writes_one_page_for_each_level(folder):
+def test_a_change_writes_one_page_and_its_spare_for_each_level(folder):
     table = table_of(folder, {f"r{number:04}": number for number in range(1000)})
     before = set(folder.files())
     root = table.written([("r0500", 0)], 0)
     assert root.height >= 3
-    assert len(set(folder.files()) - before) == root.height
+    assert len(set(folder.files()) - before) == 2 * root.height
 
 
 def test_a_walk_skips_the_pages_that_it_has_seen(folder):
     table = table_of(folder, {f"r{number:04}": number for number in range(1000)})
     seen = {}
     assert len(list(table.walk(seen))) == 1000
-    assert seen.keys() == set(folder.files())
+    assert seen.keys() == set(map(digest_in, folder.files()))
     later = Table(folder.stored, int, table.written([("r0500", 0)], 0))
     rows = dict(later.walk(seen))
     assert rows["r0500"] == 0
     assert len(rows) < 50
 
 
-def test_a_damaged_page_concerns_only_its_rows(folder, tmp_path):
+def test_a_page_is_lost_only_with_its_spare_and_then_concerns_only_its_rows(folder, tmp_path):
     root = table_of(folder, {f"r{number:04}": number for number in range(1000)}).root
-    page = next(each for each in tmp_path.glob("files/*/*") if b'"r0500":500' in each.read_bytes())
+    page = next(
+        each for each in tmp_path.glob("files/*/*.table") if b'"r0500":500' in each.read_bytes()
+    )
     page.write_bytes(b"")
+    assert len(dict(Table(folder.stored, int, root).items())) == 1000
+    page.with_suffix(".spare").unlink()
     table = Table(folder.stored, int, root)
     assert table["r0001"] == 1
     with pytest.raises(Damaged, match="does not match its checksum"):
