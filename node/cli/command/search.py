@@ -38,7 +38,7 @@ def search(
     query: Annotated[
         list[str],
         typer.Argument(
-            metavar="QUERY...",
+            metavar="QUERY",
             description=(
                 'Text, a "phrase" or a /regular expression/, with OR, NOT, repo:, org:, path:, '
                 "language: and case:yes. Put it in single quotes for the shell."
@@ -55,7 +55,7 @@ def search(
     files_with_matches: Annotated[
         bool, typer.Option("--files-with-matches", "-l", description="List only the files.")
     ] = False,
-    context: Annotated[
+    around: Annotated[
         int,
         typer.Option(
             "--context", "-C", ge=0, le=CONTEXT_MAX, description="Lines to show around each match."
@@ -70,9 +70,9 @@ def search(
     options = {
         "q": " ".join(query),
         "lines": 0 if files_with_matches else LINES_MAX,
-        "context": context,
+        "context": around,
     }
-    printer = _Printer(output, names_only=files_with_matches, has_context=context > 0)
+    printer = _Printer(output, names_only=files_with_matches, has_context=around > 0)
     found: CodeResults | None = None
     count = copies = 0
     cut = list[str]()

@@ -38,6 +38,7 @@ def show(git: Git, job: PageJob) -> PageResult:
             names=shown,
             count=len(names),
             view=view,
+            is_file=entry.is_file,
             reads_contents=reads_contents,
         )
         title = visible(f"Search for {job.query}" if job.query else "Search")
