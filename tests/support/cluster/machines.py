@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import signal
 import subprocess
 import sys
 from contextlib import suppress
@@ -61,6 +62,12 @@ class Machines:
                 get(self.urls[number], "/readyz?role=write").ok for number in self._processes
             )
         return False
+
+    def kill(self) -> None:
+        """Does not wait for load balancers to notice, as ``close`` does."""
+        for process in self._processes.values():
+            os.killpg(process.pid, signal.SIGKILL)
+            process.wait(30)
 
     def close(self) -> None:
         for number in list(self._processes):
