@@ -5,17 +5,19 @@ hook misses a later push. A hook that appears with an earlier creation time, as 
 makes the follower read again from that time. A checkpoint lets a restarted node skip the
 repositories that have neither changed nor have an event waiting.
 
-A new mirror also needs the repositories that have not changed. A *scan* reads the whole journal for
-the mirrors, a few pages in each round, so that no new push waits for it. A node scans when it
-starts, and when a mirror is added or changed.
+A new mirror also needs the repositories that have not changed. A *scan* goes through the names that
+its patterns cover, a few pages in each round, so that no new push waits for it. A node scans for
+all mirrors when it starts, and for one when that is added or changed.
 
 Voters read at different moments, so one may queue an event that the voter who must send it has
 passed over. The first one then keeps asking for the event's cursor, and that makes the second one
 queue it too.
 """
 
+import asyncio
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
 
 from cachetools import FIFOCache
 
@@ -28,10 +30,10 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import RefTable
 from node.records.access.hooks import hook_rights
 from node.records.access.hooks.hooks import PREFIX, Hook
-from node.records.access.hooks.mirrors import has_mirrors
 from node.records.access.records import tag_of
+from node.records.access.terms import Term
 from node.records.catalog.mail import mail_since_ms
-from node.service.delivery.backlog import id_of
+from node.service.delivery.backlog import Copy, id_of
 from node.service.delivery.backlogs import EXAMINED_MAX, Backlogs, hook_of
 from node.service.delivery.cursors import Cursors
 from node.service.delivery.delivery import AccessRecords
@@ -77,14 +79,15 @@ class Follower:
         """Whether some changes were read while a record, which may be a hook, was unreadable."""
         self._asked = FIFOCache[CursorKey, int](EXAMINED_MAX)
         """The versions that peers are waiting for."""
-        self._scanned: FeedCursor | None = None
-        """How far the running scan has read."""
+        self._unscanned: dict[str, str] = {}
+        """The patterns that wait for a scan, each with the last name that was read."""
         self._needs_scan = True
+        """Whether the patterns of all mirrors are due."""
 
     @property
     def is_scanning(self) -> bool:
         """Whether some repositories may not have been queued for their mirrors yet."""
-        return self._needs_scan or self._scanned is not None
+        return self._needs_scan or bool(self._unscanned)
 
     @property
     def sequence(self) -> int:
@@ -142,18 +145,54 @@ class Follower:
         await self._scan()
 
     async def _scan(self) -> None:
-        if self._scanned is None and self._needs_scan:
+        if self._needs_scan:
+            access = self._access.state
+            names = access.names(Term.HOOK_STATE, "mirror")
+            self._scan_for(await asyncio.to_thread(list, filter(None, map(access.hook, names))))
             self._needs_scan = False
-            if has_mirrors(self._access.state):
-                self._scanned = self._cursor._replace(sequence=0)
         for _ in range(SCANNED_PAGES_MAX):
-            if self._scanned is None:
+            if not self._unscanned:
                 return
-            page = await self._journal.feed.read(self._scanned, PAGE)
-            since = 0 if page.is_reset else self._scanned.sequence
-            mirrors = [(row, _mirrors(self._hooks_of(row))) for row in page.rows]
-            await self._queue([each for each in mirrors if each[1]], since)
-            self._scanned = None if page.is_last else page.cursor
+            repositories, reached = self._next_scanned()
+            rows = await self._journal.held_among(repositories)
+            mirrors = [(row, _mirrors(self._hooks_of(row))) for row in rows]
+            await self._queue([each for each in mirrors if each[1]], None)
+            for pattern, name in reached.items():
+                if name:
+                    self._unscanned[pattern] = name
+                else:
+                    del self._unscanned[pattern]
+
+    def _scan_for(self, mirrors: Iterable[Hook]) -> None:
+        """The repositories of a renamed owner may have any of its names."""
+        access = self._access.state
+        for pattern in (pattern for mirror in mirrors for pattern in mirror.repos):
+            owner = pattern.removesuffix("/*")
+            patterns = [pattern]
+            if owner != pattern:
+                patterns = [f"{each}/*" for each in access.all_names(owner)]
+            self._unscanned |= dict.fromkeys(patterns, "")
+
+    def _next_scanned(self) -> tuple[list[RepoId], dict[str, str]]:
+        """Returns about a page of repositories, and the last name that it has of each pattern. That
+        name is empty if the pattern has no more."""
+        repositories = list[RepoId]()
+        reached = {}
+        for pattern, after in islice(self._unscanned.items(), PAGE):
+            reached[pattern] = ""
+            if pattern.endswith("*"):
+                self._catalog.require_complete()
+                prefix = pattern.removesuffix("*")
+                names = self._catalog.names(after or prefix, PAGE)
+                covered = [repository for name, repository in names if name.startswith(prefix)]
+                repositories += covered
+                if len(covered) == PAGE:
+                    reached[pattern], _ = names[-1]
+            else:
+                repositories.append(self._access.state.lists.id_of(pattern))
+            if len(repositories) >= PAGE:
+                break
+        return repositories, reached
 
     def _go_back(self, sequence: int) -> None:
         self._cursor = self._cursor._replace(sequence=min(self.sequence, sequence))
@@ -173,7 +212,7 @@ class Follower:
         elif old is not None and old is not new:
             tags = (tag for tag in new.keys_changed_since(old) if tag.startswith(tag_of(PREFIX)))
             changed = {tag: hook for tag in tags if isinstance(hook := access.value(tag), Hook)}
-            self._needs_scan |= any(hook.is_mirror for hook in changed.values())
+            self._scan_for(hook for hook in changed.values() if hook.is_mirror)
             times = [hook.since for tag, hook in changed.items() if tag not in old]
             if mail_since not in (0, self._mail_since_ms):
                 times.append(mail_since)
@@ -228,8 +267,10 @@ class Follower:
         return backlog is not None and repository in backlog.waiting
 
     async def _queue(
-        self, rows: Sequence[tuple[UnverifiedRow, Mapping[str, Hook]]], sequence: int
+        self, rows: Sequence[tuple[UnverifiedRow, Mapping[str, Hook]]], sequence: int | None
     ) -> None:
+        """``sequence`` precedes the rows in the feed. It is ``None`` in a scan, which needs no
+        checkpoint, because a restart repeats it."""
         me = self._env.config.me
         cursors = await self._cursors.of(
             [(id_of(*each), row.repository) for row, hooks in rows for each in hooks.items()]
@@ -238,9 +279,13 @@ class Follower:
             # Send the event even if the row is damaged.
             voters = row.voters or VoterSet((me,))
             version = row.position.version
-            copy = self._backlogs.located(
-                row.repository, voters if me in voters.nodes else None, sequence
-            )
+            is_mine = me in voters.nodes
+            if sequence is None and is_mine:
+                copy: Copy | None = self._backlogs.copy_of(row.repository, voters, self.sequence)
+            else:
+                copy = self._backlogs.located(
+                    row.repository, voters if is_mine else None, sequence or 0
+                )
             if copy:
                 for name, hook in hooks.items():
                     if version > cursors[id_of(name, hook), row.repository].seen:

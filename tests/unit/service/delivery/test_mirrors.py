@@ -14,11 +14,12 @@ from node.records.access.edit import HookAbsent, HookExists
 from node.records.access.records import RecordRefused, as_json
 from node.records.access.rules import AccessRefused
 from node.records.catalog.restoration import Restoration
+from node.service.delivery.follower import Follower
 from node.service.offboarding.offboarding import OffboardingRequest
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.in_process.lost_disks import FIVE
-from tests.support.in_process.runtime import OPERATOR, oid, push_to, simulated
+from tests.support.in_process.runtime import OPERATOR, A, oid, push_to, simulated
 from tests.support.waiting import until
 from tests.unit.service.delivery.hook_cluster import ADA, BOB, EVE, HookCluster
 
@@ -897,3 +898,35 @@ async def test_the_sender_s_own_view_shows_a_failure_and_no_view_claims_success(
         await cluster.put(MAIN, 2)
         await cluster.fails_with("conflict")
         assert "failing" in views()
+
+
+@simulated
+async def test_a_new_mirror_and_a_restart_examine_only_the_repositories_it_covers(monkeypatch):
+    def counted(self, row):
+        examined.add(row.repository)
+        return hooks_of(self, row)
+
+    examined = set()
+    hooks_of = Follower._hooks_of
+    monkeypatch.setattr(Follower, "_hooks_of", counted)
+    monkeypatch.setattr("node.service.delivery.follower.PAGE", 2)
+    covered = {"bob/web", "bob/a", "bob/b"}
+    async with MirrorCluster() as world:
+        await world.make("ada/web", "bob/a", "bob/b", "eve/web")
+        await world.hook("bob/web")
+        for name in covered:
+            world.other_host.repositories[f"{ORIGIN}/copies/{name.removeprefix('bob/')}.git"] = {}
+            await world.put(MAIN, 1, name)
+        await world.settle(70)
+
+        examined.clear()
+        await world.mirror("bob/*")
+        await world.settle(70)
+        assert examined - {"gitquorum/access"} == covered
+        assert list(world.other_host.repositories.values()) == [{MAIN: oid(1)}] * 3
+
+        examined.clear()
+        await world[A].crash()
+        await world[A].start()
+        await world.settle(10)
+        assert examined - {"gitquorum/access"} == covered
