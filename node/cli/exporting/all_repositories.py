@@ -1,9 +1,10 @@
 """Saves every repository that the caller may read, and lists what it leaves out.
 A wiki is a repository like any other.
 
-An export keeps no record of its progress. Each run compares the folder with the cluster, so a run
-after an interruption fetches only what is missing. One repository's failure does not stop the
-others, unless the disk is full or the node is gone.
+Each run compares the folder with the cluster, so a run after an interruption fetches only what is
+missing. It runs no git for a repository that has not changed (``stamps.py``), unless that has
+releases or pull requests, which also show the present names of accounts. One repository's failure
+does not stop the others, unless the disk is full or the node is gone.
 """
 
 import errno
@@ -14,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypedDict
 
+from node import __version__
 from node.cli.backup import Source
 from node.cli.client.errors import CommandError
 from node.cli.client.progress import Reporter
@@ -40,6 +42,7 @@ from node.cli.exporting.identity import Identified, identity_of
 from node.cli.exporting.large_files import Downloads, Lack, committed_files
 from node.cli.exporting.pulls import save_pulls
 from node.cli.exporting.releases import list_releases, save_releases
+from node.cli.exporting.stamps import large_files_if_unchanged, write_stamp
 from node.cli.exporting.stored_files import stored_files, unreferenced_files
 from node.common.answers.access import WhoAmI
 from node.common.answers.names import Trashed
@@ -67,12 +70,12 @@ class Saved:
     folder: Path
     new: bool
     large_files: int
-    releases: int
-    pull_requests: int
-    lacking: dict[str, Lack]
-    unlisted_files: int
+    releases: int = 0
+    pull_requests: int = 0
+    lacking: dict[str, Lack] = field(default_factory=dict)
+    unlisted_files: int = 0
     """The number of stored large files that the caller could not list."""
-    kept: list[Path]
+    kept: list[Path] = field(default_factory=list)
 
     @property
     def unsaved_files(self) -> int:
@@ -187,11 +190,17 @@ def _save(
     described = _describe(url, repository)
     identity = identity_of(described)
 
+    target = folder.path_of(repository)
+    # The place and the size on disk are those of the node that has answered.
+    state = {field: value for field, value in stored.items() if field not in ("path", "size")}
+    basis = __version__, state, identity, described["permissions"], is_admin
+    if (count := large_files_if_unchanged(target, basis)) is not None:
+        return Saved(str(repository), target, new=False, large_files=count)
+
     # The header also keeps the requests away from outposts, which may lag.
     headers = {**authorization(url), **LINEARIZABLE}
     source = bare.remote_of(url, repository, headers, quiet=True)
     new = folder.place(repository, identity, partial(bare.clone, source))
-    target = folder.path_of(repository)
     copy = LocalRepository(target)
     bare.follow_format(copy, stored)
     if not new:
@@ -215,7 +224,7 @@ def _save(
     # A node answers for the files of a deleted repository as if they had never been uploaded.
     if identity_of(_describe(url, repository)) != identity:
         raise CommandError("another repository has taken its name while it was being saved")
-    return Saved(
+    saved = Saved(
         repo_id=str(repository),
         folder=target,
         new=new,
@@ -226,6 +235,10 @@ def _save(
         unlisted_files=unlisted,
         kept=kept + pulls.kept,
     )
+    has_only_content = saved == Saved(saved.repo_id, target, new, saved.large_files)
+    if has_only_content and not stored.get("withheld"):
+        write_stamp(target, basis, saved.large_files)
+    return saved
 
 
 def _describe(url: str, repository: RepositoryName) -> _Described:

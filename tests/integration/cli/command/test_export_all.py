@@ -295,3 +295,36 @@ def test_two_commands_cannot_write_one_folder(tmp_path):
         opened(tmp_path, Silent()),
     ):
         pass
+
+
+async def test_a_later_export_runs_git_only_for_what_has_changed(tmp_path, capsys, monkeypatch):
+    def counted(self, path):
+        opened_mirrors.add(path.name)
+        initialize(self, path)
+
+    async def examined():
+        opened_mirrors.clear()
+        assert names_in(await leaver.save()) == ["acme/api", "acme/docs", WEB]
+        return opened_mirrors
+
+    opened_mirrors = set()
+    initialize = LocalRepository.__init__
+    monkeypatch.setattr(LocalRepository, "__init__", counted)
+    async with leaving(tmp_path, capsys) as leaver:
+        for name in ("acme/api", "acme/docs", WEB):
+            await leaver.here.create(name, {"file": "1"})
+        await leaver.upload(WEB, b"logo")
+        first = await leaver.save()
+        assert await examined() == set()
+        assert [each | {"new": True} for each in (await leaver.save())["repositories"]] == first[
+            "repositories"
+        ]
+
+        tip = await leaver.here.commit("acme/api", {"file": "2"})
+        await leaver.here.edit({"acme/docs": {"about": "The manual"}})
+        assert await examined() == {"api.git", "docs.git"}
+        assert leaver.tip("acme/api.git") == tip
+
+        next(leaver.folder.glob(f"{WEB}.git/lfs/objects/*/*/*")).unlink()
+        assert await examined() == {"web.git"}
+        assert leaver.large_files(WEB) == {b"logo"}
