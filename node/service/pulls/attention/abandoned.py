@@ -5,7 +5,9 @@ cluster writes into the record whom it waits for, and that write's note causes t
 looks, and all but the first find nothing to write.
 """
 
+import asyncio
 from contextlib import suppress
+from typing import NamedTuple
 
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.common.jobs import Periodic, ignore
@@ -13,7 +15,7 @@ from node.common.ports.errors import Busy, NodeError
 from node.common.ports.journal import UnverifiedRow
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature
-from node.protocol.model.ids import RepoId
+from node.protocol.model.ids import Position, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.records.access.rules import Credential, Right
@@ -31,6 +33,14 @@ from node.service.pulls.writes import Attempt, Caller, PullWriter
 from node.service.read.reads import Consistency, Reads
 
 ROUND_S = 60.0
+
+
+class _Examined(NamedTuple):
+    position: Position
+    access_version: int
+    authors: frozenset[str] | None
+    """The authors of the open pull requests, or ``None`` if one of them could not write, or was
+    waiting for admins."""
 
 
 class AbandonedPulls:
@@ -56,8 +66,8 @@ class AbandonedPulls:
         self._writer = writer
         self._attention = attention
         self._access = access
-        self._examined: dict[RepoId, object] = {}
-        """A repository is examined again only after it, or the rights, have changed."""
+        self._examined: dict[RepoId, _Examined] = {}
+        """A repository is read again only after it, or its authors' rights, have changed."""
 
     def _is_on(self) -> bool:
         state = self._access.state
@@ -65,14 +75,32 @@ class AbandonedPulls:
         return has_mail and Feature.WAITING_REASONS.allowed_at(state.level)
 
     async def _round(self) -> None:
-        examined: dict[RepoId, object] = {}
+        examined = dict[RepoId, _Examined]()
         for row in await self._journal.with_open_pulls(REPOSITORIES_MAX):
-            versions = row.position, self._catalog.version
+            version = self._catalog.version
+            earlier = self._examined.get(row.repository)
             with suppress(NodeError):
-                if self._examined.get(row.repository) != versions and self._is_mine(row):
-                    await self._examine(RepositoryName.parse(row.repository))
-                examined[row.repository] = versions
+                if earlier and self._holds(earlier, row):
+                    authors = earlier.authors
+                elif self._is_mine(row):
+                    authors = await self._examine(RepositoryName.parse(row.repository))
+                else:
+                    authors = None
+                examined[row.repository] = _Examined(row.position, version, authors)
+            await asyncio.sleep(0)
         self._examined = examined
+
+    def _holds(self, earlier: _Examined, row: UnverifiedRow) -> bool:
+        """Every creation of a repository changes the version of the rights."""
+        if earlier.position != row.position:
+            return False
+        if earlier.access_version == self._catalog.version:
+            return True
+        state = self._access.state
+        authors = earlier.authors
+        return authors is not None and all(
+            people.may_write(state, author, row.repository) for author in authors
+        )
 
     def _is_mine(self, row: UnverifiedRow) -> bool:
         state = self._access.state
@@ -80,17 +108,23 @@ class AbandonedPulls:
         is_active = state.lists.is_live(row.repository)
         return is_voter and is_active and not state.repository(row.repository).archived
 
-    async def _examine(self, name: RepositoryName) -> None:
+    async def _examine(self, name: RepositoryName) -> frozenset[str] | None:
+        """Returns the value for ``_Examined.authors``."""
+
         async def change(attempt: Attempt, stored: StoredPull, edited: Edited) -> None:
             edited.change(told_admins=await self._admins(attempt.register, stored))
 
         register = await self._reads.read(name, Consistency.LOCAL)
         caller = Caller(name, Credential(operator=self._me), is_cluster=True)
         store = self._reader.store
+        authors = set[str]()
+        are_all_writers = True
         for each in await store.load(register, await store.entries(register, OPEN_REFS)):
             pull = each.pull
             if not pull.told_admins and people.may_write(self._access.state, pull.author, name.key):
+                authors.add(pull.author)
                 continue
+            are_all_writers = False
             stored = await self._reader.with_tips(register, each)
             if await self._admins(register, stored) == pull.told_admins:
                 continue
@@ -99,6 +133,7 @@ class AbandonedPulls:
             )
             if written.outcome and written.outcome.kind is not OutcomeKind.COMMITTED:
                 raise Busy(written.outcome.reason)
+        return frozenset(authors) if are_all_writers else None
 
     async def _admins(self, register: Register, stored: StoredPull) -> tuple[str, ...]:
         (unanswered,) = await self._attention.unanswered(register, [stored])

@@ -190,3 +190,25 @@ async def test_the_admins_are_told_once_when_a_pull_request_begins_to_wait_for_t
         assert (await news()).keys() == {"carol"}
         await t.review(1)
         assert await news() == {"ada": [told]}
+
+
+async def test_a_new_repository_does_not_make_a_node_read_all_open_pull_requests(
+    tmp_path, monkeypatch
+):
+    async def counted(name):
+        examined.append(name.key)
+        return await examine(name)
+
+    examined = []
+    async with mailing(tmp_path) as (t, _):
+        await t.propose("topic")
+        abandoned = t.site.service.pulls.abandoned
+        await abandoned.job.run_until_idle()
+        examine = abandoned._examine
+        monkeypatch.setattr(abandoned, "_examine", counted)
+        await t.site.create("acme/other")
+        await abandoned.job.run_until_idle()
+        assert examined == []
+        await t.site.edit({WEB: {"grants": {"bob": "read"}}})
+        await abandoned.job.run_until_idle()
+        assert examined == [WEB]
