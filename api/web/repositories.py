@@ -1,9 +1,10 @@
 """Lists the repositories that the viewer may read, most recently changed first.
 
-No index sorts one viewer's repositories by time. So the order applies only to the ``RECENT_MAX``
-most recently changed repositories of the whole cluster. Older repositories follow in alphabetical
-order, without a time. A search lists first the older repositories that the index of words finds,
-and then those that it can find only by reading the names.
+No index sorts one viewer's repositories by time. If the page can have only a few, the nodes are
+asked for the times of those. Otherwise the order applies only to the ``RECENT_MAX`` most recently
+changed repositories of the whole cluster. Older repositories follow in alphabetical order, without
+a time. A search lists first the older repositories that the index of words finds, and then those
+that it can find only by reading the names.
 """
 
 from collections.abc import Callable, Collection
@@ -17,6 +18,7 @@ from api.web.frame import labels_of
 from api.web.new import may_create
 from api.web.page_request import NotFound, Page, PageRequest
 from node.common.ports.journal import Changed
+from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import RepositoryName, looks_like_txn
 from node.records.access.reach import Reach
@@ -27,6 +29,8 @@ from node.records.access.search import FIELDS, LENGTH_MAX, RepositoryFilter
 SHOWN = 50
 PAGES_MAX = 1000
 RECENT_MAX = 5000
+FEW = 256
+"""After so many recent repositories, a page checks whether it can have only so many at all."""
 SEARCHED_MAX = 20_000
 """Each pass of a page examines at most this many repositories that the viewer may read.
 The next page continues there."""
@@ -50,7 +54,7 @@ async def index(req: PageRequest) -> Page | Response:
     search = RepositoryFilter.parse(wanted)
     after = req.query("after") or req.query("described_after")
     count = RECENT_MAX + 1 if after else page * SHOWN + 1
-    found, has_older = await _readable(req, _test(req, owner, search), count)
+    found, has_older = await _readable(req, owner, _test(req, owner, search), count)
     shown = [] if after else found[(page - 1) * SHOWN : page * SHOWN]
     more = not after and len(found) > page * SHOWN
     following = dict[str, str]()
@@ -106,7 +110,7 @@ def _test(req: PageRequest, owner: str, search: RepositoryFilter) -> Callable[[s
 
 
 async def _readable(
-    req: PageRequest, fits: Callable[[str], bool], count: int
+    req: PageRequest, owner: str, fits: Callable[[str], bool], count: int
 ) -> tuple[list[Changed], bool]:
     """Returns the first ``count`` matches that the viewer may read, and whether the search stopped
     at ``RECENT_MAX``.
@@ -121,11 +125,30 @@ async def _readable(
             examined += 1
             if examined > RECENT_MAX:
                 return found, True
+            if examined == FEW + 1 and (few := await _all_if_few(req, owner)) is not None:
+                return [each for each in few if fits(each.name.lower())][:count], False
             if row.name and req.may(Right.FETCH, row.repository) and fits(row.name.lower()):
                 found.append(row)
             if len(found) == count:
                 break
     return found, False
+
+
+async def _all_if_few(req: PageRequest, owner: str) -> list[Changed] | None:
+    """Returns all that the viewer may read, most recently changed first, or ``None`` if there may
+    be more than ``FEW``."""
+    state = req.service.access.state
+    directory = req.service.directory
+    if not Feature.CHANGE_TIMES.allowed_at(state.level):
+        return None
+    reach = await directory.reach(state, req.who)
+    ids = list[RepoId]()
+    async with aclosing(directory.names(owner and f"{owner}/", reach)) as pages:
+        async for page in pages:
+            ids += (repository for _, repository in page)
+            if len(ids) > FEW:
+                return None
+    return await directory.latest_among([each for each in ids if req.may(Right.FETCH, each)])
 
 
 async def _older(

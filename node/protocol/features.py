@@ -12,6 +12,9 @@ class Feature(Enum):
     """Each member has the lowest level that allows it, and a description."""
 
     MADE_WITH = 10, "recording the credential with which a hook or a backup schedule was made"
+    FORMER_HISTORY = 10, "saving history in backups, and restoring it"
+    OWNER_USAGE = 10, "counting only the changed repositories toward an owner's quota"
+    CHANGE_TIMES = 10, "asking when given repositories have last changed"
     REMOVED_ASSETS = 10, "keeping the removed assets of a draft release private"
     TXN_CHECKSUMS = 10, "recognizing a mistyped transaction ID"
     SIGN_OUTS = 10, "signing out on every node"

@@ -80,6 +80,20 @@ class Latest(DirectRequest["LatestPage"]):
             raise ValueError(f"invalid page size: must be 1 to {LOCATIONS_MAX} repositories")
 
 
+@wire("latest-among", 128 * KIB)
+@dataclass(frozen=True, slots=True)
+class LatestAmong(DirectRequest["LatestPage"]):
+    """Asks when these repositories have last changed. The reply is in any order."""
+
+    repositories: tuple[RepoId, ...]
+
+    def __post_init__(self) -> None:
+        if not 0 < len(self.repositories) <= LOCATIONS_MAX:
+            raise ValueError(f"the query must name 1 to {LOCATIONS_MAX} repositories")
+        for repository in self.repositories:
+            check_repo_id(repository)
+
+
 @wire("latest-page", 1 * MIB)
 @dataclass(frozen=True, slots=True)
 class LatestPage(DirectReply):

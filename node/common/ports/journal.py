@@ -394,6 +394,10 @@ class Journal(Protocol):
         recent first."""
         ...
 
+    async def latest_among(self, repositories: Sequence[RepoId]) -> Sequence[Changed]:
+        """Like ``latest``, for these repositories, and in any order."""
+        ...
+
     async def locks(self, query: LockQuery) -> Sequence[tuple[RepoId, Lock]]:
         """Returns a page of the Git LFS locks of some holders, in all repositories."""
         ...

@@ -39,6 +39,7 @@ from node.protocol.queries import (
     FeedQuery,
     FileQuery,
     Latest,
+    LatestAmong,
     Locate,
     LockQuery,
     PullQuery,
@@ -124,7 +125,7 @@ class PeerService:
                 return await self.transfers.files.report(files)
             case Locate():
                 return await self.directory.locations(message)
-            case Latest():
+            case Latest() | LatestAmong():
                 return await self.directory.latest_page(message)
             case FeedQuery():
                 return await self.feeds.report(message)

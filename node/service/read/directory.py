@@ -10,6 +10,7 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
 from itertools import batched
 
+from node.cluster.peers.fan_out import ask_peers
 from node.cluster.replica.parts import ClusterView, Environment, Storage
 from node.cluster.replica.reads import Reader
 from node.cluster.replica.replicas import Replicas
@@ -18,7 +19,15 @@ from node.common.ports.journal import Changed
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.protocol.queries import LOCATIONS_MAX, Latest, LatestPage, Locate, Location, Locations
+from node.protocol.queries import (
+    LOCATIONS_MAX,
+    Latest,
+    LatestAmong,
+    LatestPage,
+    Locate,
+    Location,
+    Locations,
+)
 from node.records.access.reach import EVERYTHING, Reach
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.access.rules import CLUSTER, Right, Who, right_to_record
@@ -209,6 +218,24 @@ class Directory:
             if not feed.rows:
                 await self._refill(feed)
 
+    async def latest_among(self, ids: Sequence[RepoId]) -> list[Changed]:
+        """Like ``latest``, for up to ``LOCATIONS_MAX`` live repositories.
+        Those for which no node answers come last, without a time."""
+        if not ids:
+            return []
+        question = LatestAmong(tuple(ids))
+        own, others = await asyncio.gather(
+            self.latest_page(question),
+            ask_peers(self._cluster.peers, question, timeout_s=QUERY_TIMEOUT_S),
+        )
+        rows = [Changed._make(row) for page in (own, *others.by_node.values()) for row in page.rows]
+        newest = {row.repository: row for row in sorted(rows, key=lambda row: row.at_ms)}
+        for register in await self.located([each for each in ids if each not in newest]):
+            newest[register.repository] = Changed(0, register.repository, register.name, 0)
+        name_of = self._catalog.lists.name_of
+        found = (row._replace(name=name_of(key, row.name)) for key, row in newest.items())
+        return sorted(found, key=lambda row: (-row.at_ms, row.name))
+
     async def _refill(self, feed: _Feed) -> None:
         question = feed.question
         feed.question = None
@@ -226,9 +253,13 @@ class Directory:
 
     # ------------------------------------------------------------ for peers
 
-    async def latest_page(self, question: Latest) -> LatestPage:
+    async def latest_page(self, question: Latest | LatestAmong) -> LatestPage:
         self._replicas.check()
-        rows = await self._storage.journal.latest(question.before, question.limit)
+        journal = self._storage.journal
+        if isinstance(question, Latest):
+            rows = await journal.latest(question.before, question.limit)
+        else:
+            rows = await journal.latest_among(question.repositories)
         return LatestPage(tuple(rows))
 
     async def locations(self, question: Locate) -> Locations:

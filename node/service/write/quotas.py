@@ -7,33 +7,41 @@ through several nodes can exceed a quota. A node always recounts before it refus
 count some repository, it refuses the write, unless that goes to an outpost.
 
 Methods take a repository's ID or an owner's name. Quotas apply to current names, and the trash
-counts toward its owner's quota.
+counts toward its owner's quota. Of a large owner, a node recounts only the repositories that have
+changed (``owner_usage.py``).
 """
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
+from itertools import batched, chain, islice
 from math import inf
 from typing import NamedTuple
 
 from node.cluster.replica.parts import ClusterView, Storage
+from node.common.lru_cache import LruCache
 from node.common.ports.errors import QuotaExceeded, ReadUnavailable
 from node.common.ports.system import Clock
 from node.common.text.sizes import size_text
+from node.protocol.features import Feature
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.records.access.records import SYSTEM, quota_of
 from node.records.catalog.index import Kind
 from node.service.access.authorizer import Access
+from node.service.write.owner_usage import ClusterFeed, OwnerUsage
 
 COUNT_AGE_S_MAX = 1.0
 REST_TIMES = 10
 """If measuring the usage is slow, the result is cached for this many times as long as the
 measurement took."""
 PAGE = 500
+"""An owner with more repositories is large."""
+SIZES_MAX = 500_000
+"""How many sizes of repositories a node remembers."""
 
 
 class QuotaUsage(NamedTuple):
@@ -75,6 +83,8 @@ class QuotaService:
         self._access = access
         self._tallies = defaultdict[str, _Tally](_Tally)
         """The usage of each owner or repository that has a quota, by name."""
+        self._feed = ClusterFeed(storage.journal.feed, cluster)
+        self._owners = LruCache[str, OwnerUsage](SIZES_MAX)
 
     def limits(self, repository: str) -> Mapping[str, int]:
         """Returns the repository's own quota and its owner's quota, keyed by name."""
@@ -130,31 +140,85 @@ class QuotaService:
         if "/" in name:
             holder = catalog.lists.holder(name)
             return await self._sum([holder] if holder else [], exact=exact)
-        # A repository that moves meanwhile is counted, perhaps twice.
-        present, *former = self._access.state.names_of(name)
-        return sum([await self._count_below(each, exact=exact) for each in (*former, present)])
+        names = self._access.state.names_of(name)
+        known = self._owners.get(name)
+        if known and known.names == names:
+            async with known.updating:
+                if await self._update(known, exact=exact):
+                    return known.total_bytes
+        return await self._count_all(names, exact=exact)
 
-    async def _count_below(self, name: str, *, exact: bool) -> int:
+    async def _update(self, known: OwnerUsage, *, exact: bool) -> bool:
+        """Counts the repositories that have changed. Returns False if all must be counted."""
         catalog = self._cluster.catalog
-        prefix = f"{name}/"
-        total = 0
+        found = await self._feed.changed(known.cursors, len(known.sizes))
+        if found is None:
+            return False
+        changed, cursors = found
+        # The list must be as recent as the labels among these changes.
+        if changed and not await self._refresh_list():
+            return False
+        changed = set(map(catalog.lists.home_id, changed))
+        own = [
+            repository
+            for repository in sorted(changed)
+            if (listing := catalog.get(repository))
+            and listing.state in ("live", "trash")
+            and listing.key.partition("/")[0] in known.names
+        ]
+        sizes = await self._sizes(own, exact=exact)
+        if len(sizes) < len(own):
+            return False
+        known.update(changed, sizes)
+        known.cursors = cursors
+        return True
+
+    async def _refresh_list(self) -> bool:
+        if self._access.open:  # then ``try_refresh`` does nothing
+            await self._access.refresh()
+        return await self._access.try_refresh()
+
+    async def _count_all(self, names: Sequence[str], *, exact: bool) -> int:
+        """Remembers the sizes of a large owner, unless some are unknown."""
+        present, *former = names
+        self._owners.discard(present)
+        is_large = len(list(islice(self._pages(present), 2))) > 1
+        is_kept = is_large and Feature.OWNER_USAGE.allowed_at(self._access.state.level)
+        usage = OwnerUsage(names, await self._feed.heads() if is_kept else {}, {}, 0)
+        # A repository that moves meanwhile is counted, perhaps twice.
+        for page in chain(*map(self._pages, (*former, present))):
+            sizes = await self._sizes(page, exact=exact)
+            usage.update(set(page), sizes)
+            is_kept = is_kept and len(sizes) == len(page) and len(usage.sizes) <= SIZES_MAX
+            if not is_kept:
+                usage.sizes.clear()
+        if is_kept:
+            self._owners.put(present, usage, len(usage.sizes))
+        return usage.total_bytes
+
+    def _pages(self, owner: str) -> Iterator[list[RepoId]]:
+        """Yields the owner's repositories, with those in the trash. All pages but the last are
+        full."""
+        return map(sorted, batched(self._repositories(owner), PAGE, strict=False))
+
+    def _repositories(self, owner: str) -> Iterator[RepoId]:
+        catalog = self._cluster.catalog
+        prefix = f"{owner}/"
         after = prefix
-        while True:
-            page = {key: each for key, each in catalog.names(after, PAGE) if key.startswith(prefix)}
-            if not page:
-                break
-            total += await self._sum(sorted(page.values()), exact=exact)
-            after = max(page)
+        while page := [each for each in catalog.names(after, PAGE) if each[0].startswith(prefix)]:
+            yield from (repository for _, repository in page)
+            after, _ = page[-1]
 
         after = ""
-        while trash := catalog.index.having(Kind.TRASH_OWNER, name, after, PAGE):
-            total += await self._sum(trash, exact=exact)
+        while trash := catalog.index.having(Kind.TRASH_OWNER, owner, after, PAGE):
+            yield from trash
             after = trash[-1]
-        return total
 
     async def _sum(self, ids: list[RepoId], *, exact: bool) -> int:
-        """Sums the repositories' sizes.
-        If a repository and its outposts report different sizes, the largest size counts."""
+        return sum((await self._sizes(ids, exact=exact)).values())
+
+    async def _sizes(self, ids: list[RepoId], *, exact: bool) -> dict[RepoId, int]:
+        """If a repository and its outposts report different sizes, the largest size counts."""
         catalog = self._cluster.catalog
         listings = filter(None, map(catalog.get, ids))
         outposts = [outpost.id for listing in listings for outpost in listing.outposts]
@@ -169,7 +233,7 @@ class QuotaService:
         for key, each in found.items():
             home = catalog.lists.home_id(key)
             sizes[home] = max(sizes[home], each.size_bytes)
-        return sum(sizes.values())
+        return dict(sizes)
 
     async def _refusal(self, repository: str, size_bytes: int, *, fresh: bool) -> str:
         limits = self.limits(repository)

@@ -514,6 +514,9 @@ class SqliteJournal:
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         return await self._query_history(lambda db: reads.latest(db, before, limit))
 
+    async def latest_among(self, repositories: Sequence[RepoId]) -> Sequence[Changed]:
+        return await self._query_history(lambda db: reads.latest_among(db, repositories))
+
     async def locks(self, query: LockQuery) -> Sequence[tuple[RepoId, Lock]]:
         return await self._query_history(lambda db: reads.held_locks(db, query))
 

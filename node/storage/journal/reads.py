@@ -193,6 +193,10 @@ def latest(db: sqlite3.Connection, before: int | None, limit: int) -> list[Chang
     return [row for row in rows if row.name.lower() == row.repository]
 
 
+def latest_among(db: sqlite3.Connection, repositories: Sequence[RepoId]) -> list[Changed]:
+    return list(map(Changed._make, db.execute(_READ_LATEST_AMONG, among(repositories))))
+
+
 def held_locks(db: sqlite3.Connection, query: LockQuery) -> list[tuple[RepoId, Lock]]:
     """Lists locks for display, without verifying checksums.
     There is no index by holder, so this may read all locks."""
@@ -359,6 +363,10 @@ _READ_LATEST = """
     SELECT r.sequence, r.repository, r.name, h.committed_at_ms
     FROM registers r JOIN history h USING (sequence)
     WHERE r.present = 1 AND r.sequence < ? ORDER BY r.sequence DESC LIMIT ?"""
+_READ_LATEST_AMONG = f"""
+    SELECT r.sequence, r.repository, r.name, h.committed_at_ms
+    FROM registers r CROSS JOIN history h USING (sequence)
+    WHERE r.present = 1 AND r.repository {AMONG}"""
 _READ_RECENT = """
     SELECT h.repository, IIF(lower(r.name) = h.repository, r.name, h.repository),
         h.version, h.committed_at_ms

@@ -459,6 +459,10 @@ class MemoryJournal:
         ]
         return sorted(found, reverse=True)[:limit]
 
+    async def latest_among(self, repositories: Sequence[RepoId]) -> Sequence[Changed]:
+        rows = await self.latest(None, len(self._rows))
+        return [row for row in rows if row.repository in repositories]
+
     async def locks(self, query: LockQuery) -> Sequence[tuple[RepoId, Lock]]:
         self._read_history()
         every = [

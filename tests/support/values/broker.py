@@ -90,6 +90,7 @@ from node.protocol.queries import (
     FileQuery,
     FileReport,
     Latest,
+    LatestAmong,
     LatestPage,
     Locate,
     Location,
@@ -245,6 +246,7 @@ EVERY_KIND: tuple[Message, ...] = (
         )
     ),
     Latest(None, 64),
+    LatestAmong((REPO,)),
     LatestPage(((7, REPO, "Alice/Project", 5),)),
     History(REPO, 0),
     MakeCopy(REPO, CHANGE.position, (NODE,), 48_000, False),

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from node.cluster.peers.locator import Locator
 from node.common.ports.errors import QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
@@ -15,7 +16,7 @@ from node.protocol.model.register import preferred
 from node.service.lfs import in_bucket
 from node.service.write.request import WriteRequest, always
 from tests.support.in_process.partial_copies import Placed
-from tests.support.in_process.runtime import A, simulated
+from tests.support.in_process.runtime import A, B, simulated
 from tests.support.values.lfs import file_of
 from tests.unit.service.delivery.hook_cluster import ADA, BOB, URL
 
@@ -202,3 +203,52 @@ async def test_the_bucket_sweep_keeps_a_file_that_moves_between_repositories(mon
         ):
             patch.setattr("node.cluster.peers.fencing.Fence.restoring", 1)
             await in_bucket.unneeded(*sweep)
+
+
+@pytest.mark.slow
+@simulated
+async def test_a_large_owners_usage_costs_only_the_repositories_that_have_changed(monkeypatch):
+    async def counted(self, repositories, **options):
+        asked.extend(repositories if options.get("sizes") else ())
+        return await find_all(self, repositories, **options)
+
+    async def costs():
+        """Compares the remembered usage with a count of everything on another node."""
+        await cluster.settle(2)
+        asked.clear()
+        used_bytes = (await quotas.usage("bob")).used_bytes
+        cost = set(asked)
+        assert used_bytes == await cluster[B].service.quotas._count_all(["bob"], exact=True)
+        return cost
+
+    asked = []
+    find_all = Locator.find_all
+    monkeypatch.setattr(Locator, "find_all", counted)
+    monkeypatch.setattr("node.service.write.quotas.PAGE", 2)
+    async with Placed() as cluster:
+        names = [f"bob/r{number}" for number in range(6)]
+        await cluster.make(*names, "ada/web")
+        for name in (*names, "ada/web"):
+            await cluster.branch(name, "main", 10_000)
+        quotas = cluster[A].service.quotas
+        assert await costs() == set(names)
+        assert await costs() == set()
+
+        await cluster.branch("bob/r0", "more", 3000)
+        await cluster.branch("ada/web", "more", 3000)
+        assert await costs() == {"bob/r0"}
+        await cluster.rename("ada/web", "bob/web")
+        await cluster.rename("bob/r1", "ada/r1")
+        assert await costs() == {"ada/web"}
+        await cluster.trash("bob/r2")
+        assert await costs() == {"bob/r2"}
+        await cluster[A].service.names.purge("bob/r2", by=ADA)
+        await cluster.make("bob/new")
+        assert await costs() == {"bob/new"}
+
+        elsewhere = [set((await cluster.voters(name)).nodes) for name in names[3:]]
+        voters = next(each for each in elsewhere if A not in each)
+        cluster.network.cut |= {frozenset((A, voter)) for voter in voters}
+        await cluster.settle(3)
+        with pytest.raises(ReadUnavailable, match="usage is unknown"):
+            await quotas.count("bob", exact=True)

@@ -124,3 +124,36 @@ async def test_a_search_does_not_reveal_the_new_name_of_a_hidden_owner(tmp_path:
         assert "merger" not in (await here.stranger().get("/zed?q=plans")).body.decode()
         await here.edit({"merger/plans": {"public": True}})
         assert "merger/plans" in await here.stranger().reads("/zed?q=plans")
+
+
+@pytest.mark.usefixtures("unpaced_queries")
+async def test_a_page_of_few_repositories_does_not_read_the_changes_of_all_others(
+    tmp_path, monkeypatch
+):
+    async def counted():
+        async for row in latest():
+            read.append(row)
+            yield row
+
+    read = []
+    monkeypatch.setattr(repositories, "FEW", 3)
+    async with site(tmp_path) as here:
+        ada = await here.account("ada")
+        root = await here.account("root", admin=True)
+        await here.edit({"zed": {"kind": "user"}})
+        for name in ("ada/old", "ada/new", *(f"zed/r{number}" for number in range(6))):
+            await here.create(name)
+        await here.commit("ada/old", {"file": "1"})
+        latest = here.service.contents.latest
+        monkeypatch.setattr(here.service.contents, "latest", counted)
+
+        for viewer, path in ((ada, "/"), (root, "/ada")):
+            read.clear()
+            body = (await viewer.get(path)).body.decode()
+            assert re.findall(r'<td class="file"><a href="/([^"]*)"', body) == [
+                "ada/old",
+                "ada/new",
+            ]
+            assert body.count("<time") == 2
+            assert len(read) == 4
+        assert len(await found(root, "/", "")) == 8
