@@ -23,9 +23,11 @@ from node.service.read.bundles import BundleCache
 from node.service.read.inspector import Inspector
 from node.service.read.upload_pack import FetchService
 from node.service.records.access_log import AccessLogReader
+from node.service.records.former_history import FormerClusters, FormerHistoryWriter
 from node.service.records.restorations import Restorations
 from node.service.repositories.feeds import NodeFeeds
 from node.service.repositories.fork import Forks
+from node.service.repositories.history_blocks import HistoryBlocks
 from node.service.repositories.owner_renames import OwnerRenames
 from node.service.repositories.snapshots import NodeSnapshots
 from node.service.routing import NodeRouting
@@ -53,7 +55,11 @@ def client_service(node: Components) -> Service:
     pushes = ClientPushes(
         journal, cluster.catalog, access, git.protector, git.pushes, git.reads, git.writes
     )
-    pulls = pull_service(node.base, replication, git, pushes, access)
+    old_records = replication.old_records
+    former = FormerClusters(replicas, old_records, access)
+    pulls = pull_service(node.base, replication, git, pushes, access, former)
+    inspector = Inspector(config, storage, cluster, replicas, git.reads, read_repair)
+    history_blocks = HistoryBlocks(journal, inspector, old_records, git.reads, access)
     locks = LockService(env, git.reads, git.writes, access, git.contents)
     hooks = HookService(env.clock, access, admin.edits, placement.hooks)
     return Service(
@@ -64,7 +70,7 @@ def client_service(node: Components) -> Service:
         directory=git.directory,
         fetches=FetchService(storage.store, replicas, read_repair, git.fetches),
         bundles=BundleCache(env, storage.store, cluster.nodes, replicas, git.contents, read_repair),
-        inspector=Inspector(config, storage, cluster, replicas, git.reads, read_repair),
+        inspector=inspector,
         search=_code_search(node),
         # Writes
         writes=git.writes,
@@ -134,7 +140,7 @@ def client_service(node: Components) -> Service:
             locks=locks,
             cleanup=admin.cleanup,
         ),
-        access_log=AccessLogReader(replication.history, replication.old_records, git.reads),
+        access_log=AccessLogReader(replication.history, old_records, git.reads, former),
         archive_repair=node.housekeeping.archive_repair,
         hooks=hooks,
         mirrors=MirrorService(cluster, access, hooks, placement.hooks),
@@ -147,9 +153,14 @@ def client_service(node: Components) -> Service:
             replicas=replicas,
             reads=git.reads,
             make_provable=partial(add_value, env, journal, git.writes),
+            tail_of=history_blocks.tail,
         ),
+        history_blocks=history_blocks,
         feeds=NodeFeeds(storage, cluster, node.repairs.anti_entropy),
         restorations=Restorations(env, access, admin.writer),
+        former_history=FormerHistoryWriter(
+            env, storage, replication.relays, access, git.reads, git.writes, admin.writer
+        ),
         backups=admin.backups,
         backup_trials=BackupTrials(config.me, node.adapters.backups),
         # Nodes

@@ -20,6 +20,7 @@ from node.service.pulls.attention.owner_requests import OwnerRequests
 from node.service.pulls.branches import Branches
 from node.service.pulls.cross_references import CrossReferences
 from node.service.pulls.events import PullEvents
+from node.service.pulls.former_history import FormerHistory
 from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.merging import Merges
 from node.service.pulls.push_times import PushTimes
@@ -37,11 +38,17 @@ from node.service.pulls.service import PullService
 from node.service.pulls.suggestions import Suggestions
 from node.service.pulls.turns import RefTurns
 from node.service.pulls.writes import PullWriter
+from node.service.records.former_history import FormerClusters
 from node.service.write.client_pushes import ClientPushes
 
 
 def pull_service(
-    base: Base, replication: Replication, git: GitServices, pushes: ClientPushes, access: Access
+    base: Base,
+    replication: Replication,
+    git: GitServices,
+    pushes: ClientPushes,
+    access: Access,
+    former_clusters: FormerClusters,
 ) -> PullService:
     env, storage, cluster, _ = base.parts
     replicas = replication.replicas
@@ -51,6 +58,7 @@ def pull_service(
     store = git.pulls
     commits_for = partial(base.adapters.commits, git.contents, git.published)
 
+    former = FormerHistory(history, metadata.loader)
     pushers = Pushers(history, store)
     records = RecordHistory(history, replicas, replication.old_records, client="pull requests")
     makers = CredentialMakers(records, access)
@@ -82,7 +90,7 @@ def pull_service(
     owners = OwnerRequests(env.config.me, reads, reader, writer, access, commits_for)
     return PullService(
         reader=reader,
-        events=PullEvents(history),
+        events=PullEvents(history, former),
         cross_references=CrossReferences(store, access, base.tasks),
         advice=Advice(reader, access),
         requests=Requests(reader, writer, pushers, access, owners),
@@ -95,7 +103,9 @@ def pull_service(
         auto_merges=AutoMerges(env.clock, reader, writer, checks, candidates),
         queue=QueueRunner(env, storage, cluster, steps, access),
         report=ReviewReport(
-            history, store, RuleHistory(history, replication.old_records, reads, access)
+            former,
+            store,
+            RuleHistory(history, replication.old_records, reads, access, former_clusters),
         ),
         attention=attention,
         abandoned=AbandonedPulls(env, storage, cluster, reads, reader, writer, attention, access),

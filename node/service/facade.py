@@ -36,9 +36,11 @@ from node.service.read.reads import Reads
 from node.service.read.upload_pack import FetchService
 from node.service.records.access_edits import AccessEdits
 from node.service.records.access_log import AccessLogReader
+from node.service.records.former_history import FormerHistoryWriter
 from node.service.records.restorations import Restorations
 from node.service.repositories.feeds import NodeFeeds
 from node.service.repositories.fork import Forks
+from node.service.repositories.history_blocks import HistoryBlocks
 from node.service.repositories.names import NameService
 from node.service.repositories.owner_renames import OwnerRenames
 from node.service.repositories.snapshots import NodeSnapshots
@@ -86,7 +88,9 @@ class Service:
     sweeps: Sweeps
     snapshots: NodeSnapshots
     feeds: NodeFeeds
+    history_blocks: HistoryBlocks
     restorations: Restorations
+    former_history: FormerHistoryWriter
     archive_repair: ArchiveRepair
     edits: AccessEdits
     offboarding: Offboarding

@@ -70,6 +70,8 @@ class Repository:
     """When each setting was last written or removed."""
     parent: int = 0
     """The ``number`` of the repository that this one is a fork of."""
+    former_bytes: int = 0
+    """The bound on the former history that restores have added."""
     allowed_bytes: int = 0
     """The bound on the repository's storage (see ``rules/space.py``)."""
 

@@ -61,6 +61,7 @@ from node.records.access.reach import editable
 from node.records.access.records import ACCESS_REPOSITORY, check_name, for_logs
 from node.records.access.roles import role_of_account, roles_of, visible_to
 from node.records.access.rules import CLUSTER, Right, client_of, right_of, right_to_record
+from node.records.catalog.restoration import ORIGINS_MAX
 from node.service.facade import Service
 from node.service.read.reads import Consistency
 from node.service.records.access_edits import TokenRequest
@@ -79,6 +80,14 @@ FromTime = Annotated[
 ]
 BeforeTime = Annotated[
     datetime | None, ISO_TIME, Query(description="Show only changes before this time.")
+]
+Former = Annotated[
+    int,
+    Query(
+        ge=0,
+        le=ORIGINS_MAX,
+        description="Read the log from before so many restores. Only for cluster admins.",
+    ),
 ]
 OneAccount = Annotated[
     str | None,
@@ -277,27 +286,35 @@ class AccessRoutes(ServiceRoutes):
         limit: HistoryLimit = 100,
         start: FromTime = None,
         before: BeforeTime = None,
+        former: Former = 0,
     ) -> Response:
         """List who changed which record, and when. Only records that the caller may edit are shown.
         A page may be empty."""
         about = None if account is None else check_owner(account)
-        page = await self._service.access_log.page(
-            since,
-            limit,
-            fresh.consistency,
-            fresh.at_least,
-            Period.of(start, before),
-            client=client_of(request.state.who.name),
-        )
+        log = self._service.access_log
+        period = Period.of(start, before)
+        client = client_of(request.state.who.name)
+        sees_all = is_admin(self._service.access, request)
+        if former and not sees_all:
+            raise problem("forbidden", "Only cluster admins may read the log before a restore.")
+        if former:
+            page = await log.former_page(former, since, limit, period, client=client)
+        else:
+            page = await log.page(
+                since, limit, fresh.consistency, fresh.at_least, period, client=client
+            )
         if about and not since and fresh.consistency is Consistency.LINEARIZABLE:
             await self._service.access.try_refresh()  # the account may just have been renamed
         names = self._service.access.state.all_names(about) if about else ()
         wanted = [each for each in page.changes if about is None or concerns(each, *names)]
         visible = await visible_changes(self._service, request.state.who, wanted)
 
-        sees_hashes = is_admin(self._service.access, request)
-        listed = [_change(each, hashes=sees_hashes) for each in visible]
+        listed = [_change(each, hashes=sees_all) for each in visible]
+        for change in listed if former else ():
+            change["former"] = former
         shown = AccessLog(changes=listed, next=page.next)
+        if sees_all and log.former_count:
+            shown["former_logs"] = log.former_count
         if page.notes:
             shown["notes"] = list(page.notes)
         if not page.is_complete:
@@ -305,7 +322,8 @@ class AccessRoutes(ServiceRoutes):
         if page.next is None:
             return answer(shown)
         times = {"from": time_text(start), "before": time_text(before)}
-        headers = link_next(request, since=page.next, limit=limit, account=about or None, **times)
+        filters = {"account": about or None, "former": former or None, **times}
+        headers = link_next(request, since=page.next, limit=limit, **filters)
         return answer(shown, headers=headers)
 
     @route("GET", "/repos/{owner}/{repo}/access", REPORT)

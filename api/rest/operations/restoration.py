@@ -1,17 +1,30 @@
 """``/-/restoration``, used by ``gitquorum restore`` and ``gitquorum take-over``.
-It is not public, so the OpenAPI document omits it."""
+It is not public, so the OpenAPI document omits it. URLs identify repositories by ID."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Annotated
 
 import msgspec
 from fastapi import Request, Response
 
-from api.authorization import CLUSTER_ADMIN, by
-from api.rest.answers import answer, at
+from api.authorization import CLUSTER_ADMIN, Served, by
+from api.freshness import CONSISTENCY_HEADER
+from api.problems import problem
+from api.rest.answers import answer, at, struct_answer
 from api.rest.bodies import read_json
+from api.rest.parameters import Name
 from api.rest.router import ServiceRoutes, route
 from node.common.answers.recovery import RestorationState
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.ids import Digest
+from node.protocol.model.lfs import Lock
+from node.records.access.records import ACCESS_REPOSITORY, RecordRefused
+from node.records.catalog.former_history import PART_BYTES_MAX, indexes_in
 from node.records.catalog.restoration import ORIGINS_MAX, Restoration, Run
+from node.service.read.reads import Consistency
+from node.service.records.writer import NotWritten
+from node.service.routing import require_local
 
 _Text = Annotated[str, msgspec.Meta(max_length=128)]
 
@@ -27,6 +40,14 @@ class _Begin(_Origin):
     earlier: Annotated[tuple[_Origin, ...], msgspec.Meta(max_length=ORIGINS_MAX)] = ()
     run: Run | None = None
     credentials_revoked: bool = False
+
+
+class _File(msgspec.Struct, forbid_unknown_fields=True):
+    content: str
+
+
+class _Indexes(msgspec.Struct, forbid_unknown_fields=True):
+    indexes: Annotated[tuple[Digest, ...], msgspec.Meta(max_length=ORIGINS_MAX)]
 
 
 class RestorationRoutes(ServiceRoutes):
@@ -46,6 +67,47 @@ class RestorationRoutes(ServiceRoutes):
     async def take_over(self, request: Request) -> Response:
         await self._service.restorations.take_over(by=by(request))
         return await self.show()
+
+    @route("GET", "/-/restoration/history", CLUSTER_ADMIN)
+    async def indexes(self, request: Request) -> Response:
+        """Lists the indexes of this cluster's former history."""
+        if request.headers.get(CONSISTENCY_HEADER) != Consistency.LOCAL.value:
+            await self._service.access.refresh()
+        return struct_answer(_Indexes(indexes_in(self._service.access.state.lists)))
+
+    @route("PUT", "/-/restoration/history", CLUSTER_ADMIN)
+    async def record_indexes(self, request: Request) -> Response:
+        body = await read_json(request, _Indexes, self._config)
+        with _refusals():
+            await self._service.former_history.record(body.indexes, by=by(request))
+        return struct_answer(body)
+
+    @route("PUT", "/-/restoration/history/files", CLUSTER_ADMIN, Served.BY_ANY_NODE)
+    async def store_file(self, request: Request) -> Response:
+        """Stores a part or an index of former history."""
+        await require_local(ACCESS_REPOSITORY.key)
+        body = await read_json(request, _File, self._config, PART_BYTES_MAX)
+        with _refusals():
+            name = await self._service.former_history.store(body.content.encode(), by=by(request))
+        return struct_answer({"sha256": name})
+
+    @route("PUT", "/-/restoration/locks/{owner}/{repo}", CLUSTER_ADMIN, Served.BY_ANY_NODE)
+    async def lock(self, request: Request, name: Name) -> Response:
+        """Puts back a saved lock, unless its path is locked."""
+        await require_local(name.key)
+        lock = await read_json(request, Lock, self._config)
+        outcome = await self._service.locks.restore(name, lock, by=by(request))
+        if outcome.kind not in (OutcomeKind.COMMITTED, OutcomeKind.REJECTED):
+            raise NotWritten(outcome)
+        return struct_answer({"refusal": "" if outcome.position else outcome.reason})
+
+
+@contextmanager
+def _refusals() -> Iterator[None]:
+    try:
+        yield
+    except RecordRefused as error:
+        raise problem("conflict", f"Cannot store the history: {error}.") from error
 
 
 def shown_restoration(found: Restoration | None) -> RestorationState:

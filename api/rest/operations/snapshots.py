@@ -33,6 +33,7 @@ from node.protocol.model.object_format import OID_PATTERN
 from node.protocol.model.refs import RefTable
 from node.protocol.recovery.snapshot import REFS_PER_PAGE, Snapshot
 from node.records.access.records import ACCESS_REPOSITORY
+from node.records.catalog.former_history import Block, with_history
 from node.service.read.reads import Consistency
 from node.service.repositories.snapshot_reports import BatchWanted, BlobsWanted, FeedsWanted
 from node.service.repositories.snapshots import without_tags
@@ -100,7 +101,8 @@ class SnapshotRoutes(ServiceRoutes):
         if register.position.digest == unless:
             return Response(status_code=204, headers=NO_STORE)
         snapshot = await snapshots.proof(register)
-        return _stream(_pages(snapshot if tags else without_tags(snapshot)), LINES)
+        tail = await self._service.history_blocks.tail(snapshot.register)
+        return _stream(_pages(snapshot if tags else without_tags(snapshot), tail), LINES)
 
     @route("POST", "/-/snapshots", CLUSTER_ADMIN)
     async def batch(self, request: Request, node: str = "") -> Response:
@@ -153,6 +155,14 @@ class SnapshotRoutes(ServiceRoutes):
             entries = await history()
         return _stream(_lines(entry.change for entry in entries), LINES)
 
+    @route("GET", "/snapshots/{owner}/{repo}/history", CLUSTER_ADMIN, Served.BY_ANY_NODE)
+    async def block(self, name: Name, local: Local, since: Since = 0, until: Since = 0) -> Response:
+        """Returns the first block of the changes after version ``since``, up to ``until``.
+        Answers 204 if no reachable node has it."""
+        versions = range(since + 1, until + 1)
+        block = await self._service.history_blocks.first_of(name, versions, local=local)
+        return struct_answer(block) if block else Response(status_code=204, headers=NO_STORE)
+
     @route("GET", "/snapshots/{owner}/{repo}/packs/{pack}", CLUSTER_ADMIN, Served.BY_ANY_NODE)
     async def pack(self, name: Name, local: Local, pack: str) -> Response:
         """Streams a pack, followed by its index."""
@@ -179,12 +189,12 @@ class SnapshotRoutes(ServiceRoutes):
         return _stream(truncated_on_error(chunks), "application/octet-stream")
 
 
-async def _pages(snapshot: Snapshot) -> AsyncIterator[bytes]:
+async def _pages(snapshot: Snapshot, tail: Block | None) -> AsyncIterator[bytes]:
     number = 0
     more = True
     while more:
         page = await asyncio.to_thread(snapshot.page, number)
-        yield msgspec.json.encode(page) + b"\n"
+        yield with_history(msgspec.json.encode(page), None if number else tail) + b"\n"
         number = number + 1
         more = page.more
 

@@ -8,11 +8,13 @@ page reads a limited part, and the next continues.
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, date, datetime, time
+from functools import partial
 from math import inf
 from typing import Any, NamedTuple, Self
 from urllib.parse import urlencode
 
 from api.access_log import visible_changes
+from api.freshness import VERSION_MAX
 from api.web.page_request import PAGE_ROWS, Page, PageRequest
 from node.common.period import Period
 from node.common.ports.errors import HistorySkipped, RepositoryAbsent
@@ -78,7 +80,8 @@ class Filter(NamedTuple):
 
 
 async def show(req: PageRequest) -> Page:
-    """Lists the matching entries. The query parameter ``until`` is the newest version to show."""
+    """Lists the matching entries. The query parameter ``until`` is the newest version to show,
+    and ``former`` selects the log from before so many restores."""
     fields = {name: req.query(name).strip()[:FIELD_LENGTH_MAX] for name in FIELDS}
     req.old = not await req.service.access.try_refresh()
     try:
@@ -91,11 +94,15 @@ async def show(req: PageRequest) -> Page:
         wanted = None
         problem = "The first day is after the last day."
     notes: list[str] = []
-    entries, older = await _search(req, wanted, notes) if wanted else ([], None)
+    former_count = req.service.access_log.former_count if req.is_admin else 0
+    former = req.number("former", 0, former_count)
+    entries, older = await _search(req, wanted, former, notes) if wanted else ([], None)
     query = urlencode({name: value for name, value in fields.items() if value})
     values: dict[str, Any] = {
         "entries": entries,
         "older": older,
+        "former": former,
+        "has_earlier": former < former_count,
         "fields": fields,
         "query": query,
         "problem": problem,
@@ -108,7 +115,7 @@ async def show(req: PageRequest) -> Page:
 
 
 async def _search(
-    req: PageRequest, wanted: Filter, notes: list[str]
+    req: PageRequest, wanted: Filter, former: int, notes: list[str]
 ) -> tuple[list[Entry], int | None]:
     """Returns one page of entries, and the version at which the next page continues.
     A version is never split. Warnings about the clocks are added to ``notes``."""
@@ -118,10 +125,15 @@ async def _search(
         register = await req.service.reads.read(ACCESS_REPOSITORY, Consistency.LOCAL)
     except RepositoryAbsent:
         return [], None
-    until = req.number("until", 0, register.position.version) or register.position.version
+    if former:
+        read = partial(log.former_backward, former)
+        until = req.number("until", 0, VERSION_MAX)
+    else:
+        read = partial(log.backward, register)
+        until = req.number("until", 0, register.position.version) or register.position.version
     for count in range(READS_MAX):
         try:
-            page = await log.backward(register, until, wanted.period, client=req.client)
+            page = await read(until, wanted.period, client=req.client)
         except HistorySkipped:
             if count:  # the next page explains the gap
                 break

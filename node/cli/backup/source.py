@@ -34,18 +34,20 @@ from node.cli.client.rest import (
     get,
     refuse,
 )
+from node.cli.client.restoration import former_indexes
 from node.common.answers.nodes import Health
 from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
 from node.protocol.model.change import Change, ChangeKind, PackRef
-from node.protocol.model.ids import NodeId, Oid, Position, RepoId
+from node.protocol.model.ids import Digest, NodeId, Oid, Position, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused
 from node.records.access.records import ACCESS_REPOSITORY
+from node.records.catalog.former_history import Block
 from node.service.repositories.snapshot_reports import (
     BATCH_MAX,
     BatchWanted,
@@ -284,6 +286,16 @@ class Source:
                 yield msgspec.json.decode(line, type=Change)
                 since += 1
 
+    def block(self, repository: RepoId, since: int, until: int) -> Block | None:
+        """Returns the first of the changes after version ``since``, up to version ``until``, or
+        ``None`` if no reachable node has the next version."""
+        path = f"/{repository}/history?since={since}&until={until}"
+        body = self._find(path, repository, Response.read)
+        return msgspec.json.decode(body, type=Block) if body else None
+
+    def former_indexes(self) -> list[Digest]:
+        return former_indexes(self.url, local=bool(self._headers))
+
     def has_committed(self, repository: RepoId, position: Position) -> bool:
         """Whether the repository's history has this position, even if the repository was deleted
         later. The node must have served a snapshot of the repository first, because only that makes
@@ -320,9 +332,11 @@ class Source:
                 return True
         return bool(self._find(f"/{repository}/packs/{pack.name}", repository, store))
 
-    def copy_file(self, repository: RepoId, file: LargeFile, folder: BackupSet) -> bool:
+    def copy_file(
+        self, repository: RepoId, file: LargeFile, folder: BackupSet, kind: str = "lfs"
+    ) -> bool:
         """Copies a large file. Returns whether it arrived intact."""
-        store = partial(_store, [(file.size_bytes, "lfs", file.sha256)], folder)
+        store = partial(_store, [(file.size_bytes, kind, file.sha256)], folder)
         return bool(self._find(f"/{repository}/files/{file.sha256}", repository, store))
 
     def _find[Got](

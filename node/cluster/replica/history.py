@@ -10,16 +10,19 @@ collection, the delivery of hooks and the search for a repeated request. All of 
 """
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from math import isinf
+from typing import override
 
 from node.cluster.peers.peers import Peers
 from node.common.period import Period, union
 from node.common.ports.errors import HistorySkipped, JournalDamaged, TransportError
 from node.common.ports.journal import Journal
-from node.protocol.messages import History, HistoryEntry
+from node.protocol import messages
+from node.protocol.messages import HistoryEntry
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
@@ -48,42 +51,25 @@ class PeriodSearch:
     """False if a later search may find more, so that this one must not be cached."""
 
 
-class HistoryReader:
-    """Methods raise ``HistorySkipped``, or a ``StorageError`` if the journal cannot be read."""
+class History(ABC):
+    """The changes of repositories. Methods raise ``HistorySkipped`` at a gap."""
 
-    def __init__(self, journal: Journal, peers: Peers) -> None:
-        self._journal = journal
-        self._peers = peers
-        self._searching = asyncio.Lock()
-        """Leaves the journal's other reader threads to the rest of the node."""
-
+    @abstractmethod
     async def page(
         self, repository: RepoId, voters: VoterSet, versions: range
     ) -> Sequence[HistoryEntry]:
         """Returns the first changes of these versions, which must be committed. The page is empty
         only if the range is. It ends early at large changes, and before a gap."""
-        if not versions:
-            return ()
-        since = versions.start - 1
-        with suppress(HistorySkipped, JournalDamaged):  # the journal reports damage by itself
-            entries = await self._journal.history(repository, since, len(versions))
-            if entries:
-                return entries
-        question = History(repository, since, len(versions), with_packs=False)
-        for voter in self._others(voters):
-            with suppress(TransportError):
-                answer = await self._peers.request(voter, question, timeout_s=QUERY_TIMEOUT_S)
-                entries = answer.entries[: len(versions)]
-                found = [entry.change.position.version for entry in entries]
-                if found and found == list(versions[: len(found)]):
-                    return entries
-        raise HistorySkipped(repository, versions.start)
 
-    def _others(self, voters: VoterSet) -> list[NodeId]:
-        """Returns the other voters that may answer, the suspected ones last."""
-        peers = self._peers
-        others = peers.others.intersection(voters.nodes) - peers.silent
-        return sorted(others, key=lambda node: (node in peers.suspected, node))
+    @abstractmethod
+    async def search(self, register: Register, period: Period) -> PeriodSearch:
+        """Finds the versions of a period. Read them with ``with_neighbors``, and select the
+        requests by their times."""
+
+    @abstractmethod
+    async def version_before(self, register: Register, at_ms: float) -> int:
+        """Returns the last version that was written before this time. Different nodes' clocks time
+        the changes, so the result is only as exact as those clocks agree."""
 
     async def at(self, register: Register, version: int) -> HistoryEntry:
         versions = range(version, version + 1)
@@ -120,9 +106,46 @@ class HistoryReader:
             size = min(2 * size, PAGE_MAX)
             await asyncio.sleep(0)
 
+
+class HistoryReader(History):
+    """Methods also raise a ``StorageError`` if the journal cannot be read."""
+
+    def __init__(self, journal: Journal, peers: Peers) -> None:
+        self._journal = journal
+        self._peers = peers
+        self._searching = asyncio.Lock()
+        """Leaves the journal's other reader threads to the rest of the node."""
+
+    @override
+    async def page(
+        self, repository: RepoId, voters: VoterSet, versions: range
+    ) -> Sequence[HistoryEntry]:
+        if not versions:
+            return ()
+        since = versions.start - 1
+        with suppress(HistorySkipped, JournalDamaged):  # the journal reports damage by itself
+            entries = await self._journal.history(repository, since, len(versions))
+            if entries:
+                return entries
+        question = messages.History(repository, since, len(versions), with_packs=False)
+        for voter in self._others(voters):
+            with suppress(TransportError):
+                answer = await self._peers.request(voter, question, timeout_s=QUERY_TIMEOUT_S)
+                entries = answer.entries[: len(versions)]
+                found = [entry.change.position.version for entry in entries]
+                if found and found == list(versions[: len(found)]):
+                    return entries
+        raise HistorySkipped(repository, versions.start)
+
+    def _others(self, voters: VoterSet) -> list[NodeId]:
+        """Returns the other voters that may answer, the suspected ones last."""
+        peers = self._peers
+        others = peers.others.intersection(voters.nodes) - peers.silent
+        return sorted(others, key=lambda node: (node in peers.suspected, node))
+
+    @override
     async def search(self, register: Register, period: Period) -> PeriodSearch:
-        """Finds the versions of a period with the two searches of ``period.py``. Read them with
-        ``with_neighbors``, and select the requests by their times."""
+        """Combines the two searches of ``period.py``."""
         repository = register.repository
         # The gap is read first, because the index may gain its versions during the search.
         gap = await self._journal.skipped(repository)
@@ -152,9 +175,8 @@ class HistoryReader:
         # An empty range still shows where the period would be.
         return PeriodSearch(register.position.version, [bisected, *spans], notes, is_final)
 
+    @override
     async def version_before(self, register: Register, at_ms: float) -> int:
-        """Returns the last version that was written before this time, by bisection. Different
-        nodes' clocks time the changes, so the result is only as exact as those clocks agree."""
         low = register.deleted_at_version
         high = register.position.version
         if isinf(at_ms):

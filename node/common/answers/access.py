@@ -83,6 +83,9 @@ class AccessChange(TypedDict):
     ]
     after: Annotated[dict[str, Any] | None, "Null if the record was removed."]
     problem: Annotated[str, "Why this node cannot show before or after. Empty if it can."]
+    former: NotRequired[
+        Annotated[int, Default(0), "The former log that has this change, and counts its version."]
+    ]
 
 
 @example({"changes": [EXAMPLES["AccessChange"]], "next": None})
@@ -96,6 +99,9 @@ class AccessLog(TypedDict):
     ]
     incomplete: NotRequired[
         Annotated[bool, Default(False), "True if records of this page are lost or unreadable."]
+    ]
+    former_logs: NotRequired[
+        Annotated[int, Default(0), "How many logs from before restores the caller may read."]
     ]
 
 

@@ -350,6 +350,7 @@ class HistorySkipped(ReadUnavailable):
             "and downloads it if another node has it"
         )
         super().__init__(f"{lacks}; try again, or ask another node")
+        self.version = version
 
 
 class VersionNotReached(ReadUnavailable):

@@ -4,6 +4,7 @@ protocol they are ordinary refs.
     refs/home/metadata/statuses/9f      the statuses of the commits whose IDs begin with 9f
     refs/home/metadata/releases         all releases
     refs/home/metadata/pulls/…          pull requests (``service/pulls/store.py``)
+    refs/home/metadata/former/1         the history before a restore (``catalog/former_history.py``)
     refs/home/metadata/level-4          an empty commit that old repositories have, and that nothing
                                         reads
 
@@ -27,6 +28,7 @@ INTENTS_REF = RefName(f"{OPEN_PULLS_PREFIX}intents")
 """A repository has this ref only while a pull request waits for an automatic merge."""
 CANDIDATE_MARKERS_PREFIX = f"{OPEN_PULLS_PREFIX}candidates/"
 """Empty commits that tell the queue's candidates from older branches (``candidate_refs.py``)."""
+FORMER_PREFIX = f"{METADATA_PREFIX}former/"
 RESTORE_OPTION = b"restore-metadata"
 """The push option that lets ``gitquorum restore`` create metadata refs.
 Only a cluster admin may use the option."""
@@ -66,4 +68,6 @@ def metadata_written(request: Request) -> str:
         return ""
     if ref.startswith(PULLS_PREFIX):
         return "pull requests changed"
+    if ref.startswith(FORMER_PREFIX):
+        return "former history restored"
     return "releases changed" if ref == RELEASES_REF else "commit statuses added"

@@ -6,6 +6,7 @@ the entries in a part (``parts.py``), both versions have only those that the cha
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from typing import NamedTuple, Self
 
 from node.protocol.model.change import Change, RefUpdate, Request
@@ -67,7 +68,7 @@ class Selection(NamedTuple):
     """Selects the changes to a repository's record and to the webhooks that cover it, under any of
     its names."""
 
-    ids: frozenset[str] = frozenset()
+    ids: AbstractSet[str] = frozenset()
     """The repositories that have the name or have had it."""
     patterns: frozenset[str] = frozenset()
 

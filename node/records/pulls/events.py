@@ -53,9 +53,11 @@ class Timeline:
     state: State | None = None
     """``base`` and ``state`` are those of the latest note."""
     has_opening: bool = False
-    """If not, the history begins later, as it does after a restore."""
+    """If not, the history begins later, as it does after a recovery."""
+    awaits_copy: bool = False
+    """Whether a restore has followed these events, and may still put back the head branch."""
     is_cut: bool = False
-    """Whether early events were dropped because of ``EVENTS_MAX``."""
+    """Whether early events were dropped because of ``EVENTS_MAX``, or are lost."""
 
     def after(self, pull: Pull, request: Request, *, is_copy: bool) -> Self:
         """Adds the history's next write. ``is_copy`` says that a restore or a recovery made it."""
@@ -64,6 +66,8 @@ class Timeline:
         timeline = self
         for event in self._moves(pull, request, is_copy=is_copy):
             timeline = timeline._with(event)
+        if self.awaits_copy and any(each.ref == pull.head_ref for each in request.updates):
+            timeline = replace(timeline, awaits_copy=False)
         note = notes.of(request)
         if note is None or note.number != pull.number:
             return timeline
@@ -73,7 +77,7 @@ class Timeline:
         timeline = timeline._with_base(note.former_base[0] if note.former_base else note.base)
         for event in _acts(note, request):
             timeline = timeline._with(event)
-        return replace(timeline, base=note.base, state=note.state)
+        return replace(timeline, base=note.base, state=note.state, awaits_copy=False)
 
     def shown(self, pull: Pull) -> tuple[Event, ...]:
         """Returns the events up to the pull request's present state. What happens to the branches
@@ -93,7 +97,8 @@ class Timeline:
                 yield _event("base-deleted", request, self.base or pull.base)
             elif update.ref == head_ref and update.old != update.new:
                 # Any cluster admin can mark a push as a restore's, so the mark hides no later one.
-                is_restored = is_copy and update.old == ZERO_OID and not self.has_opening
+                is_due = self.awaits_copy or not self.has_opening
+                is_restored = is_copy and update.old == ZERO_OID and is_due
                 if not is_restored:
                     yield _event(_kind_of(update), request, update.old, update.new)
 

@@ -73,6 +73,19 @@ class LockService:
         write = WriteRequest(ChangeKind.LOCK, name, request, admit, distinct_paths=distinct)
         return await self.writes.submit(write), lock
 
+    async def restore(self, name: RepositoryName, lock: Lock, *, by: Credential) -> Outcome:
+        """Puts back a lock from a backup, with its holder and time. It needs a cluster admin.
+        Returns REJECTED if the path is locked."""
+        admit = partial(self.access.require, by, Right.ADMIN)
+        who = await admit()
+        register = await self.reads.read(name, Consistency.LINEARIZABLE)
+        request = Request(*new_header(self.env, who.name), lfs=LfsUpdate(locks=lock))
+        distinct = frozenset[str]()
+        while other := other_spelling(lock.path, register.locks, distinct):
+            distinct |= {other}
+        write = WriteRequest(ChangeKind.LOCK, name, request, admit, distinct_paths=distinct)
+        return await self.writes.submit(write)
+
     async def _has_both(self, register: Register, branch: str, path: str, other: str) -> bool:
         refs = {register.head}
         if branch.startswith("refs/heads/"):

@@ -4,15 +4,16 @@ A report has three parts, which follow each other through its pages:
 
 1. the times without a rule or with another repository under the name (``rule_history.py``), and
    the time before the history begins;
-2. the merges of that earlier time, whose evidence a restore or a recovery has kept;
+2. the merges of that earlier time, if a restore or a recovery has kept only their evidence;
 3. the moves in the repository's history. A merge among them is shown with its evidence. A change
    of the default branch is listed too, because it changes what a clone checks out.
 
+After a restore, these parts are repeated for each era of former history.
 What history does not show gets a row of its own, so a report never looks complete by mistake.
 """
 
 from collections.abc import Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import StrEnum
@@ -21,16 +22,17 @@ from typing import Annotated, NamedTuple
 
 from msgspec import Meta, Struct, structs
 
-from node.cluster.replica.history import HistoryReader
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.period import Period, latest_ms
-from node.common.ports.errors import HistorySkipped
+from node.common.ports.errors import HistorySkipped, ReadUnavailable
 from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
 from node.protocol.model.times import END_MS
+from node.records.catalog.former_history import Era
 from node.records.pulls.records import Pull, branch_ref
 from node.service.pulls.copies import copied_by
+from node.service.pulls.former_history import FormerHistory, creation_of
 from node.service.pulls.rule_history import (
     CHANGES_MAX,
     Cover,
@@ -40,7 +42,6 @@ from node.service.pulls.rule_history import (
     versions_of,
 )
 from node.service.pulls.store import CLOSED_REFS, OPEN_REFS, PullStore
-from node.service.write.restores import CREATION_WITHIN
 
 ROWS_PER_PAGE = 50
 """A page ends after the change that brings it to so many moves."""
@@ -89,6 +90,8 @@ class Cursor(Struct, frozen=True, array_like=True):
     """The time of the change before ``version``, or 0."""
     number: _Number | None = None
     """While kept merges remain, the last request that was examined."""
+    era: _Number = 0
+    """How many restores ago these versions were written. Version 0 is the start of an era."""
 
 
 class Page(NamedTuple):
@@ -112,8 +115,8 @@ class Question:
 class ReviewReport:
     """Methods raise ``NodeError``. The caller checks rights."""
 
-    def __init__(self, history: HistoryReader, store: PullStore, rules: RuleHistory) -> None:
-        self._history = history
+    def __init__(self, former: FormerHistory, store: PullStore, rules: RuleHistory) -> None:
+        self._former = former
         self._store = store
         self._rules = rules
         self._turns = ConcurrencyLimiter(
@@ -123,16 +126,54 @@ class ReviewReport:
     async def page(self, asked: Question, cursor: Cursor | None) -> Page:
         """A page may be empty although another follows. Rows are not sorted by time."""
         async with self._turns.turn(asked.register.repository, asked.client):
-            if cursor is None:
-                return await self._times(asked)
-            if cursor.number is not None:
-                return await self._kept_merges(asked, cursor, cursor.number)
-            return await self._moves(asked, cursor)
+            eras = await self._former.eras(asked.register)
+            number = cursor.era if cursor else 0
+            if number > len(eras):
+                raise ReadUnavailable("this node cannot read the history before the restore now")
+            before = eras[number].era if number < len(eras) else None
+            report = _EraReport(self._store, self._rules, asked.register, inf, before)
+            if number:
+                era = eras[number - 1]
+                rules = self._rules.of_era(era)
+                report = _EraReport(self._store, rules, era.register, era.era.saved_ms, before)
+            rows, following = await report.page(
+                asked, cursor if cursor and cursor.version else None
+            )
+        if following:
+            return Page(rows, structs.replace(following, era=number))
+        return Page(rows, Cursor(0, 0, era=number + 1) if before else None)
+
+
+class _EraReport:
+    """The report on a repository's own history, or on one era of its former history."""
+
+    def __init__(
+        self,
+        store: PullStore,
+        rules: RuleHistory,
+        register: Register,
+        until_ms: float,
+        before: Era | None,
+    ) -> None:
+        """``register`` is that of the era, which ends at ``until_ms``, and follows ``before``."""
+        self._history = rules.history
+        self._store = store
+        self._rules = rules
+        self._register = register
+        self._until_ms = until_ms
+        self._before = before
+
+    async def page(self, asked: Question, cursor: Cursor | None) -> Page:
+        if cursor is None:
+            return await self._times(asked)
+        if cursor.number is not None:
+            return await self._kept_merges(asked, cursor, cursor.number)
+        return await self._moves(asked, cursor)
 
     async def _times(self, asked: Question) -> Page:
-        register = asked.register
+        register = self._register
         period = asked.period
-        creation = await self._creation(register)
+        creation = await self._creation()
         created_ms = creation.at_ms if creation else -inf
         cause = copied_by(register, creation) if creation else ""
 
@@ -140,7 +181,12 @@ class ReviewReport:
         is_earlier = period.since_ms < created_ms
         earlier = Period(period.since_ms, min(created_ms, period.until_ms))
         rows = []
-        if is_earlier and cause:
+        if self._before:
+            lost_ms = max(self._before.saved_ms, earlier.since_ms)
+            if lost_ms < earlier.until_ms:
+                detail = "a restore has lost any changes between the backup and the restore"
+                rows.append(Row(Finding.UNKNOWN, lost_ms, earlier.until_ms, detail=detail))
+        elif is_earlier and cause:
             detail = f"a {cause} has kept only the merges, and not the pushes or the rules"
             rows.append(Row(Finding.UNKNOWN, earlier.since_ms, earlier.until_ms, detail=detail))
         elif is_earlier and (period.since_ms > -inf or period.until_ms <= created_ms):
@@ -148,34 +194,29 @@ class ReviewReport:
 
         # Moves are still searched in the future, where a wrong clock may have put them.
         has_begun = period.since_ms <= asked.now.timestamp() * 1000
-        if has_begun and created_ms < period.until_ms:
-            alive = Period(max(period.since_ms, created_ms), period.until_ms)
+        alive = Period(max(period.since_ms, created_ms), min(period.until_ms, self._until_ms))
+        if has_begun and alive.since_ms < alive.until_ms:
             rows += map(_lapse, await self._rules.lapses(register, asked.ref, alive, asked.client))
 
         versions = await versions_of(self._history, register, period)
-        number = 0 if cause and is_earlier else None
+        number = 0 if cause and is_earlier and not self._before else None
         return Page(rows, Cursor(versions.start, versions.stop - 1, number=number))
 
     async def _before_creation(self, asked: Question, period: Period) -> list[Row]:
         """That time has a finding only if another repository had the name."""
-        register = asked.register
+        register = self._register
         if register.deleted_at_version:
             return [_lapse(Span(period.since_ms, period.until_ms, Cover.ELSEWHERE))]
         spans = await self._rules.lapses(register, asked.ref, period, asked.client)
         return [_lapse(each) for each in spans if each.cover is Cover.ELSEWHERE]
 
-    async def _creation(self, register: Register) -> Request | None:
-        found = self._history.forward(register, all_versions(register)[:CREATION_WITHIN])
-        with suppress(HistorySkipped):
-            async with aclosing(found) as entries:
-                async for entry in entries:
-                    if entry.change.kind is ChangeKind.CREATE:
-                        return entry.change.requests[0]
-        return None
+    async def _creation(self) -> Request | None:
+        change = await creation_of(self._history, self._register)
+        return change.requests[0] if change else None
 
     async def _kept_merges(self, asked: Question, cursor: Cursor, after: int) -> Page:
         register = asked.register
-        creation = await self._creation(register)
+        creation = await self._creation()
         created_ms = creation.at_ms if creation else inf
         entries = [
             entry
@@ -196,7 +237,7 @@ class ReviewReport:
         return Page(rows, structs.replace(cursor, number=number))
 
     async def _moves(self, asked: Question, cursor: Cursor) -> Page:
-        register = asked.register
+        register = self._register
         known = all_versions(register)
         versions = range(max(cursor.version, known.start), min(cursor.last_version + 1, known.stop))
         version = versions.start
@@ -263,9 +304,9 @@ class ReviewReport:
     async def _new_default(self, asked: Question, request: Request, version: int) -> list[Row]:
         """Returns a row if the request makes the branch the default one, or ends that. One that
         also moves refs has only chosen the first default branch."""
-        if not request.head or request.updates or copied_by(asked.register, request):
+        if not request.head or request.updates or copied_by(self._register, request):
             return []
-        before = await self._rules.default_before(asked.register, version)
+        before = await self._rules.default_before(self._register, version)
         if before == request.head or (before and asked.ref not in (before, request.head)):
             return []
         former = before.removeprefix("refs/heads/") if before else "an unknown one"
@@ -277,7 +318,7 @@ class ReviewReport:
 
     async def _move(self, asked: Question, request: Request, update: RefUpdate) -> Row:
         row = Row(Finding.PUSHED, request.at_ms, old=update.old, new=update.new, by=request.actor)
-        if cause := copied_by(asked.register, request):
+        if cause := copied_by(self._register, request):
             return replace(row, finding=Finding.UNKNOWN, detail=f"a {cause} has put it back")
 
         # Only a merge moves a branch while it takes a pull request from the open to the closed

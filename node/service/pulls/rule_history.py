@@ -5,20 +5,23 @@ The former depends on the repository's record, on its owner's record, and on its
 which records those are. The search starts from their present values, and undoes the changes of
 ``gitquorum/access`` one by one. A rule for ``HEAD`` also depends on the default branch, which is in
 the repository's own history. A time that either history does not show is unknown.
+
+For the time before a restore, both histories are the former ones, and the search starts from the
+values that the backup had.
 """
 
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import IntEnum
 from itertools import batched, groupby
 from math import inf
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 import msgspec
 
-from node.cluster.replica.history import PAGE_MAX, HistoryReader
+from node.cluster.replica.history import PAGE_MAX, History
 from node.cluster.replica.old_records import OldRecords
 from node.common.period import ALWAYS, Period, with_neighbors
 from node.common.ports.errors import HistorySkipped, RepositoryAbsent
@@ -37,7 +40,9 @@ from node.records.access.records import (
 )
 from node.records.catalog.repositories import ENTRY_PREFIX, decode_entry, entry_tag, key_of
 from node.service.access.authorizer import Access
+from node.service.read.eras import EraReader
 from node.service.read.reads import Consistency, Reads
+from node.service.records.former_history import FormerClusters
 
 CHANGES_MAX = 262_144
 """How many changes of one history a search reads."""
@@ -73,6 +78,7 @@ class _Edit(NamedTuple):
     at_ms: int
     actor: str
     old: Mapping[RefName, Oid]
+    new: Mapping[RefName, Oid]
 
 
 class _Facts(NamedTuple):
@@ -88,14 +94,26 @@ class _Facts(NamedTuple):
 _Values = Mapping[tuple[RefName, Oid], _Facts]
 
 
+class _Records(NamedTuple):
+    """A history of ``gitquorum/access``."""
+
+    register: Register
+    history: History
+    blobs: OldRecords | EraReader
+
+
 @dataclass(frozen=True, slots=True)
 class RuleHistory:
     """Methods raise ``NodeError``."""
 
-    history: HistoryReader
+    history: History
     old_records: OldRecords
     reads: Reads
     access: Access
+    former: FormerClusters
+
+    def of_era(self, era: EraReader) -> Self:
+        return replace(self, history=era)
 
     async def lapses(
         self, register: Register, ref: RefName, period: Period, client: str
@@ -115,7 +133,7 @@ class RuleHistory:
     async def default_before(self, register: Register, version: int) -> RefName | None:
         """Returns the default branch before this version, or ``None`` if that is unknown."""
         earlier = range(all_versions(register).start, version)
-        async with aclosing(self._backward(register, earlier)) as requests:
+        async with aclosing(_backward(self.history, register, earlier)) as requests:
             async for _, kind, request in requests:
                 if head := _head_set_by(kind, request):
                     return head
@@ -124,24 +142,60 @@ class RuleHistory:
     async def _by_rules(
         self, register: Register, ref: RefName, since_ms: float, client: str
     ) -> list[Span]:
-        records = None
+        if isinstance(self.history, EraReader):
+            return await self._by_former_rules(self.history, ref, client)
+        present = None
         if not self.access.open:
             with suppress(RepositoryAbsent):
-                records = await self.reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
-        if records is None:
+                present = await self.reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
+        if present is None:
             return [Span(-inf, inf, Cover.NONE)]
         await self.access.require_fresh()
+        records = _Records(present, self.history, self.old_records)
+        versions = await self._versions_since(present, since_ms)
+        name = self.access.state.lists.name_of(register.repository).lower()
+        return await self._undone(records, versions, register.repository, name, ref, client)
 
-        repository = register.repository
+    async def _by_former_rules(self, era: EraReader, ref: RefName, client: str) -> list[Span]:
+        former = await self.former.access_era_of(era.era)
+        if former is None:
+            return [Span(-inf, inf, Cover.UNKNOWN)]
+        records = _Records(former.register, former, former)
+        repository = era.era.repository
+        versions = all_versions(former.register)
+        spans = await self._undone(records, versions, repository, repository, ref, client)
+        if era.era.backup_at <= former.era.backup_at:  # a backup reads the records last
+            return spans
+        saved_ms = former.era.saved_ms
+        return [*_within(Period(-inf, saved_ms), spans), Span(saved_ms, inf, Cover.UNKNOWN)]
+
+    async def _undone(
+        self,
+        records: _Records,
+        versions: range,
+        repository: str,
+        name: str,
+        ref: RefName,
+        client: str,
+    ) -> list[Span]:
+        """Undoes the changes of these versions."""
+        is_former = isinstance(records.history, EraReader)
         listed = entry_tag(repository)
-        versions = await self._versions_since(records, since_ms)
-        names = {self.access.state.lists.name_of(repository).lower()}
+        names = {name}
         # The first pass finds every former name, and a second one their records.
         while True:
             tags = {listed, *self._tags_of(names)}
-            edits, known_from_ms = await self._edits(records, versions, tags)
-            state = {tag: found.oid for tag in tags if (found := records.refs.get(tag))}
-            values = await self._values(records, state, edits, ref, client)
+            edits, known_from_ms, reached = await self._edits(records, versions, tags)
+            if not is_former:
+                refs = records.register.refs
+                state = {tag: found.oid for tag in tags if (found := refs.get(tag))}
+                last = dict.fromkeys(state.items(), records.register.position.version)
+            elif reached == versions.start:
+                state = {tag: oid for edit in edits[::-1] for tag, oid in edit.new.items()}
+                last = {pair: edit.version for edit in edits for pair in edit.new.items()}
+            else:
+                return [Span(-inf, inf, Cover.UNKNOWN)]
+            values = await self._values(records, last, edits, ref, client)
             named = {each.name for (tag, _), each in values.items() if tag == listed}
             named = {name or repository for name in named} or {repository}
             if named <= names:
@@ -149,7 +203,13 @@ class RuleHistory:
             names |= named
 
         # A former name still leads here until another repository takes it.
-        own = [name for name in names if self.access.state.lists.id_of(name) == repository]
+        def leads_to(name: str) -> str:
+            if not is_former:
+                return self.access.state.lists.id_of(name)
+            tag = entry_tag(name)
+            return values.get((tag, state.get(tag, ZERO_OID)), _Facts()).leads_to
+
+        own = [name for name in names if leads_to(name) == repository]
         steps = []
         for edit in edits:
             steps.append(Span(edit.at_ms, inf, _cover(repository, own, state, values), edit.actor))
@@ -164,36 +224,39 @@ class RuleHistory:
             yield from map(tag_of, self.access.state.all_names(name.partition("/")[0]))
 
     async def _edits(
-        self, records: Register, versions: range, tags: Collection[RefName]
-    ) -> tuple[list[_Edit], float]:
-        """Returns the edits, newest first, and the time since which they are complete."""
+        self, records: _Records, versions: range, tags: Collection[RefName]
+    ) -> tuple[list[_Edit], float, int]:
+        """Returns the edits, newest first, and the time and the version since which they are
+        complete."""
         edits = []
         known_from_ms = inf
         reached = versions.stop
-        async with aclosing(self._backward(records, versions)) as requests:
+        async with aclosing(_backward(records.history, records.register, versions)) as requests:
             async for reached, _, request in requests:
                 known_from_ms = request.at_ms
-                old = {each.ref: each.old for each in request.updates if each.ref in tags}
-                if old:
-                    edits.append(_Edit(reached, request.at_ms, request.actor, old))
-        is_whole = reached == versions.start > records.deleted_at_version + 1
-        return edits, -inf if is_whole else known_from_ms
+                if updates := [each for each in request.updates if each.ref in tags]:
+                    old = {each.ref: each.old for each in updates}
+                    new = {each.ref: each.new for each in updates}
+                    edits.append(_Edit(reached, request.at_ms, request.actor, old, new))
+        is_whole = reached == versions.start > records.register.deleted_at_version + 1
+        return edits, -inf if is_whole else known_from_ms, reached
 
     async def _values(
         self,
-        records: Register,
-        present: Mapping[RefName, Oid],
+        records: _Records,
+        last: Mapping[tuple[RefName, Oid], int],
         edits: Sequence[_Edit],
         ref: RefName,
         client: str,
     ) -> _Values:
-        versions = dict.fromkeys(present.items(), records.position.version)
+        """``last`` has the values from which the search starts, each with its version."""
+        versions = dict(last)
         versions |= {pair: edit.version for edit in edits for pair in edit.old.items()}
         pairs = [pair for pair in versions if pair[1] != ZERO_OID]
         values: dict[tuple[RefName, Oid], _Facts] = {}
         for batch in batched(pairs, BLOBS_AT_ONCE, strict=False):
             wanted = {oid: versions[tag, oid] for tag, oid in batch}
-            blobs = await self.old_records.blobs(records, wanted, client)
+            blobs = await records.blobs.blobs(records.register, wanted, client)
             values |= await asyncio.to_thread(_decoded, batch, blobs, ref)
         return values
 
@@ -209,7 +272,7 @@ class RuleHistory:
         first = (await self._versions_since(register, since_ms)).start
         steps: list[Span] = []
         known_from_ms = inf
-        async with aclosing(self._backward(register, all_versions(register))) as requests:
+        async with aclosing(_backward(self.history, register, all_versions(register))) as requests:
             async for version, kind, request in requests:
                 if version < first and not steps:
                     return [Span(-inf, inf, cover(register.head))]
@@ -225,24 +288,25 @@ class RuleHistory:
         found = await versions_of(self.history, register, Period(since_ms))
         return range(found.start, register.position.version + 1)
 
-    async def _backward(
-        self, register: Register, versions: range
-    ) -> AsyncGenerator[tuple[int, ChangeKind, Request]]:
-        """Yields the requests, newest first. It ends early at a gap, and at ``CHANGES_MAX``."""
-        found = self.history.backward(register, versions[-CHANGES_MAX:], PAGE_MAX)
-        with suppress(HistorySkipped):
-            async with aclosing(found) as entries:
-                async for entry in entries:
-                    change = entry.change
-                    for request in reversed(change.requests):
-                        yield change.base.version + 1, change.kind, request
+
+async def _backward(
+    history: History, register: Register, versions: range
+) -> AsyncGenerator[tuple[int, ChangeKind, Request]]:
+    """Yields the requests, newest first. It ends early at a gap, and at ``CHANGES_MAX``."""
+    found = history.backward(register, versions[-CHANGES_MAX:], PAGE_MAX)
+    with suppress(HistorySkipped):
+        async with aclosing(found) as entries:
+            async for entry in entries:
+                change = entry.change
+                for request in reversed(change.requests):
+                    yield change.base.version + 1, change.kind, request
 
 
 def all_versions(register: Register) -> range:
     return range(register.deleted_at_version + 1, register.position.version + 1)
 
 
-async def versions_of(history: HistoryReader, register: Register, period: Period) -> range:
+async def versions_of(history: History, register: Register, period: Period) -> range:
     """Returns one range with the period's changes and their neighbors. It has all versions if the
     search cannot be sure."""
     versions = all_versions(register)

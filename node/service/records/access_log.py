@@ -9,7 +9,7 @@ from itertools import pairwise
 
 from cachetools import FIFOCache
 
-from node.cluster.replica.history import HistoryReader, PeriodSearch
+from node.cluster.replica.history import History, PeriodSearch
 from node.cluster.replica.old_records import OldRecords
 from node.common.period import ALWAYS, Period, latest_ms, union, with_neighbors
 from node.common.ports.errors import HistorySkipped, RepositoryAbsent
@@ -18,7 +18,9 @@ from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.records.access.log import RecordChange, blobs_of, changes_of, updates_of
 from node.records.access.records import ACCESS_REPOSITORY
+from node.service.read.eras import EraReader
 from node.service.read.reads import ReadConsistency, Reads
+from node.service.records.former_history import FormerClusters
 
 UPDATES_PER_PAGE = 100
 """A page ends once its changes contain this many ref updates in total.
@@ -44,12 +46,19 @@ class AccessLogPage:
 
 
 class AccessLogReader:
-    def __init__(self, history: HistoryReader, old_records: OldRecords, reads: Reads) -> None:
-        self._history = history
-        self._old_records = old_records
+    """The caller decides who may see what. Methods raise ``NodeError``."""
+
+    def __init__(
+        self, history: History, old_records: OldRecords, reads: Reads, former: FormerClusters
+    ) -> None:
+        self._own = _Log(history, old_records)
         self._reads = reads
-        self._searches = FIFOCache[Period, PeriodSearch](SEARCHES_MAX)
-        """The searches of first pages, which the following pages reuse."""
+        self._former = former
+
+    @property
+    def former_count(self) -> int:
+        """How many restores have brought back a former log. The latest has the number 1."""
+        return len(self._former.indexes)
 
     async def page(
         self,
@@ -62,16 +71,65 @@ class AccessLogReader:
         client: str,
     ) -> AccessLogPage:
         """Returns the changes that ``AccessEdits`` made after version ``since`` of the access
-        register, covering at most ``limit`` versions. They are filtered only by ``period``: the
-        caller decides who may see what.
-
-        Raises:
-            ReadUnavailable, VersionNotReached, Busy.
-        """
+        register, covering at most ``limit`` versions. They are filtered only by ``period``."""
         try:
             register = await self._reads.read(ACCESS_REPOSITORY, consistency, at_least)
         except RepositoryAbsent:
             return AccessLogPage((), None)
+        return await self._own.forward(register, since, limit, period, client)
+
+    async def backward(
+        self, register: Register, until: int, period: Period = ALWAYS, *, client: str
+    ) -> AccessLogPage:
+        """Like ``page``, but returns the last changes up to version ``until``.
+        The page's ``next`` is the ``until`` of the page before it."""
+        return await self._own.backward(register, until, period, client)
+
+    async def former_page(
+        self, number: int, since: int, limit: int, period: Period, *, client: str
+    ) -> AccessLogPage:
+        """Like ``page``, for a former log."""
+        era = await self._era(number)
+        if era is None:
+            return AccessLogPage((), None)
+        since = max(since, era.register.deleted_at_version)
+        try:
+            return await _Log(era, era).forward(era.register, since, limit, period, client)
+        except HistorySkipped as gap:
+            last = era.after_gap(gap.version) - 1
+            return _gap(last if last < era.register.position.version else None)
+
+    async def former_backward(
+        self, number: int, until: int, period: Period, *, client: str
+    ) -> AccessLogPage:
+        """Like ``backward``, for a former log. ``until`` may be 0 for its last version."""
+        era = await self._era(number)
+        if era is None:
+            return AccessLogPage((), None)
+        try:
+            until = until or era.register.position.version
+            return await _Log(era, era).backward(era.register, until, period, client)
+        except HistorySkipped as gap:
+            last = era.before_gap(gap.version)
+            return _gap(last if last > era.register.deleted_at_version else None)
+
+    async def _era(self, number: int) -> EraReader | None:
+        indexes = self._former.indexes
+        return await self._former.access_era(indexes[-number]) if number <= len(indexes) else None
+
+
+class _Log:
+    """Pages of one history of the access records."""
+
+    def __init__(self, history: History, old_records: OldRecords | EraReader) -> None:
+        self._history = history
+        self._old_records = old_records
+        self._searches = FIFOCache[Period, PeriodSearch](SEARCHES_MAX)
+        """The searches of first pages, which the following pages reuse."""
+
+    async def forward(
+        self, register: Register, since: int, limit: int, period: Period, client: str
+    ) -> AccessLogPage:
         spans, notes = await self._spans(register, period, anew=not since)
         span = next((each for each in spans if each[-1] > since), None)
         if span is None:
@@ -91,14 +149,8 @@ class AccessLogReader:
         return _page(records, last if last < spans[-1][-1] else None, [*notes, *warnings])
 
     async def backward(
-        self, register: Register, until: int, period: Period = ALWAYS, *, client: str
+        self, register: Register, until: int, period: Period, client: str
     ) -> AccessLogPage:
-        """Like ``page``, but returns the last changes up to version ``until``.
-        The page's ``next`` is the ``until`` of the page before it.
-
-        Raises:
-            HistorySkipped, ReadUnavailable, Busy.
-        """
         spans, notes = await self._spans(register, period, anew=until == register.position.version)
         span = next((each for each in reversed(spans) if each.start <= until), None)
         if span is None:
@@ -181,6 +233,10 @@ def _page(
     if any(each.problem or each.repository_id == "" for each in records):
         return AccessLogPage(records, following, (*notes, LOST_RECORDS), is_complete=False)
     return AccessLogPage(records, following, tuple(notes))
+
+
+def _gap(following: int | None) -> AccessLogPage:
+    return AccessLogPage((), following, (LOST_RECORDS,), is_complete=False)
 
 
 def _decoded(changes: Iterable[Change], blobs: Mapping[Oid, bytes]) -> tuple[RecordChange, ...]:

@@ -37,6 +37,7 @@ from node.protocol.recovery.hash_tree import fingerprint
 from node.protocol.recovery.snapshot import Snapshot
 from node.protocol.repack import size_of
 from node.records.access.records import ACCESS_REPOSITORY
+from node.records.catalog.former_history import Block, with_history
 from node.records.catalog.repositories import stays_on_disk
 from node.service.read.directory import just_before
 from node.service.read.reads import Consistency, Reads
@@ -72,6 +73,7 @@ class NodeSnapshots:
         replicas: Replicas,
         reads: Reads,
         make_provable: Callable[[Register], Awaitable[bool]],
+        tail_of: Callable[[Register], Awaitable[Block | None]],
     ) -> None:
         """``make_provable`` returns true if it has written a new version to that end."""
         self._env = env
@@ -81,6 +83,7 @@ class NodeSnapshots:
         self._replicas = replicas
         self._reads = reads
         self._make_provable = make_provable
+        self._tail_of = tail_of
 
     @property
     def signers(self) -> Signers:
@@ -219,7 +222,7 @@ class NodeSnapshots:
     async def _small(self, snapshot: Snapshot, saved: Position) -> Small | None:
         register = snapshot.register
         page = snapshot.page(0)
-        encoded = msgspec.json.encode(page)
+        encoded = with_history(msgspec.json.encode(page), await self._tail_of(register))
         if page.more or len(encoded) > SMALL_BYTES_MAX:
             return None
         last = snapshot.entry.change

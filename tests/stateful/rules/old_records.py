@@ -64,8 +64,9 @@ def accept_a_lost_archive(s):
 
 
 def _problems(s):
+    """A restore keeps the losses of the cluster that was backed up."""
     changes = s.cluster.operate("audit", "--json").json["changes"]
-    return [each for each in changes if each["problem"]]
+    return [each for each in changes if each["problem"] and "former" not in each]
 
 
 def _has_accepted_loss(s):

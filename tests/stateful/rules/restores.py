@@ -11,6 +11,8 @@ from tests.stateful.scenario import NoEffect, require, require_equal
 from tests.support.interruptions import killed_before
 
 LIVE_MAX = 4
+FORMER_BYTES = 600
+"""The history of one write, with the maintenance that it causes."""
 LEFT_OUT_AS = {
     "about": "description",
     "topics": "topics",
@@ -174,6 +176,10 @@ def _restore(s, arguments):
             model.live[name] = replace(
                 deepcopy(saved), number=next(s.numbers), parent=0, unreferenced={}, settings=shown
             )
+            if saved.pulls:
+                former_bytes = FORMER_BYTES * (len(saved.writes) + 2)
+                model.live[name].former_bytes += former_bytes
+                model.live[name].allow(former_bytes)
             model.unfinished.pop(name, None)
             s.counts[RESTORED] += 1
         else:

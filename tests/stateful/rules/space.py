@@ -78,7 +78,7 @@ def content_bytes(repository):
     commits = {*repository.commits, *pulls.kept_commits(repository)}
     size_bytes = sum(len(commit.content) + refs.COMMIT_BYTES for commit in commits)
     size_bytes += sum(each.size_bytes for each in repository.statuses.values())
-    size_bytes += sum(map(len, repository.orphans))
+    size_bytes += sum(map(len, repository.orphans)) + repository.former_bytes
     size_bytes += sum(map(pulls.size_of, repository.pulls.values()))
     for release in repository.releases.values():
         size_bytes += len(release.fields["body"]) + releases.OVERHEAD_BYTES

@@ -213,6 +213,7 @@ class FakeService:
         lambda self: self
     )
     names = forks = edits = access_log = repeats = status
+    former_count = 0
 
     last_uses = sweeps = status
     backups = FakeBackups()

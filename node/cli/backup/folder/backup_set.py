@@ -6,6 +6,7 @@ module does not communicate with nodes.
     backups/000005.given-up      a file in place of a protected backup that an operator has removed
     files/3f/3f9a….snapshot      a repository's value, last change and certificate
     files/c0/c04e….pack, .idx    as git reads them
+    files/7a/7a02….history       from format 8, a range of a repository's changes (``history.py``)
     files/9d/9d41….lfs           a large file
     files/52/52b7….table         from format 3, the snapshots or the names of a backup with many
                                  repositories; from format 8, one page of a table (``tables.py``)
@@ -44,6 +45,7 @@ from node.cli.backup.folder.bundles import Bundled, BundledFiles
 from node.cli.backup.folder.concurrency import TOMBSTONE, Concurrency, Overtaken
 from node.cli.backup.folder.damage import DamageNotes
 from node.cli.backup.folder.files import file_of as file_of
+from node.cli.backup.folder.history import SavedHistory
 from node.cli.backup.folder.records import Damaged as Damaged
 from node.cli.backup.folder.records import Records, reading_errors
 from node.cli.backup.folder.tables import Edited, Page, Table, starting_with
@@ -125,7 +127,7 @@ class Outline:
 
 
 def large_files_of(register: Register) -> list[LargeFile]:
-    """A backup has no history, so it omits the archives of old access records (K11)."""
+    """Omits the archives of old access records (K11), because the saved history has them."""
     if register.repository == ACCESS_REPOSITORY.key:
         return []
     return [each.file for each in register.files.values()]
@@ -173,11 +175,14 @@ class Saved:
     bundled: Bundled | None = None
     tags: Tags | None = None
     """Only ``gitquorum/access`` can have them."""
+    history: SavedHistory | None = None
+    """``None`` before format 8."""
 
     @property
     def files(self) -> dict[str, int | None]:
         """The entry's own files, with their sizes if known. ``Outline`` has the snapshot's."""
-        return {file_of(self.snapshot, "snapshot"): None}
+        history = self.history.files if self.history else ()
+        return dict.fromkeys((file_of(self.snapshot, "snapshot"), *history))
 
 
 Reason = Literal["behind", "diverged", "missing", "unfinished", "large files", "unverified"]

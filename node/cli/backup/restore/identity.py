@@ -25,7 +25,7 @@ from node.cli.client.copies import all_copies
 from node.cli.client.disk_map import DiskMap
 from node.cli.client.errors import CommandError
 from node.protocol.model.ids import Position, RepoId
-from node.protocol.model.metadata_refs import is_metadata
+from node.protocol.model.metadata_refs import FORMER_PREFIX, is_metadata
 from node.protocol.model.names import HIDDEN_PREFIX, RESTORE_KEY_PREFIX, TEMPORARY_PREFIXES
 from node.protocol.model.register import Register
 from node.protocol.model.reserved_refs import for_copy
@@ -310,4 +310,6 @@ class _Content:
 
 
 def _is_content(ref: str) -> bool:
+    if ref.startswith(FORMER_PREFIX):
+        return False
     return is_metadata(ref) or not ref.startswith((HIDDEN_PREFIX, *TEMPORARY_PREFIXES))

@@ -1,10 +1,10 @@
 """Restores the repositories of one backup: creates those that the cluster lacks, pushes their refs,
 and uploads their large files. Branch protection is restored after each repository.
 
-Each repository starts a new history. It is created with an ``Idempotency-Key`` that names the
-snapshot, so a retry recognizes it, also after a rename (``restored.py``).
-A retry adds only refs that have not been modified in the
-meantime. It never moves a ref or recreates a deleted ref.
+Each repository starts a new history, and ``history.py`` brings back the former one. It is created
+with an ``Idempotency-Key`` that names the snapshot, so a retry recognizes it, also after a rename
+(``restored.py``). A retry adds only refs and locks that have not been modified in the meantime. It
+never moves a ref or recreates a deleted ref.
 
 A repository that needs several requests has temporary refs until the last one
 (``client/sending/pieces.py``). While they exist, the nodes refuse to let clients fetch it.
@@ -32,6 +32,7 @@ from node.cli.backup.folder.backup_set import (
 from node.cli.backup.folder.objects import lists_in, objects_of
 from node.cli.backup.folder.proof import value_of
 from node.cli.backup.prune.retention import complete_copy
+from node.cli.backup.restore.history import due_former_ref, write_former_commits
 from node.cli.backup.restore.identity import CONTINUING, Origin, Relation
 from node.cli.backup.restore.omissions import relations
 from node.cli.backup.restore.protection import other_run, unfinished_restore
@@ -50,6 +51,7 @@ from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Progress, Reporter
 from node.cli.client.repositories import format_field
 from node.cli.client.rest import NodeAnswer, NodeSilent, has_quorum
+from node.cli.client.restoration import restore_lock
 from node.cli.client.sending.pieces import Sender
 from node.cli.client.sending.uploads import absent_from, upload_all
 from node.cli.client.writes import Ask, settled, write
@@ -58,7 +60,7 @@ from node.common.ports.errors import BucketFailed, BucketUnavailable
 from node.common.text.sizes import decimal_size
 from node.common.text.wording import counted
 from node.protocol.model.ids import RepoId
-from node.protocol.model.lfs import LargeFile
+from node.protocol.model.lfs import LargeFile, Lock
 from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
@@ -462,7 +464,7 @@ class Rebuild:
             return True
         if not (found or self._order.new_name):
             self._announce_renames(key, name)
-        self._send(key, name, wanted, rest, created=found is None)
+        self._send(key, name, wanted, rest, found)
         return True
 
     def _send_later(self, key: RepoId, name: RepoId, wanted: Register, rest: Remainder) -> bool:
@@ -500,8 +502,8 @@ class Rebuild:
         intruder = other_run(record, digest)
         if intruder and rest.refs:
             raise _left_by_another_run(name, COMMANDS[intruder["kind"]])
-        if rest.files:
-            return True  # even those that the folder lacks, so that they are reported
+        if rest.files or rest.locks:
+            return True  # even files that the folder lacks, so that they are reported
         earlier = unfinished_restore(digest, rest, self._folder, record)
         if earlier is None:
             return False
@@ -532,8 +534,6 @@ class Rebuild:
                 f"{name}: conflicts and pushes that were not home; "
                 f"merge {counted(recovered, 'ref')} in {RECOVERED_PREFIX}"
             )
-        for lock in wanted.locks.values():
-            yield f"{name}: lock on {lock.path} ({lock.holder})"
 
         command = unfinished_command(wanted)
         if command:
@@ -555,11 +555,12 @@ class Rebuild:
             )
 
     def _send(
-        self, key: RepoId, name: RepoId, wanted: Register, rest: Remainder, *, created: bool
+        self, key: RepoId, name: RepoId, wanted: Register, rest: Remainder, found: Register | None
     ) -> None:
         with ExitStack() as exemption:
-            sender = self._send_refs(key, name, wanted, rest, exemption, created=created)
+            sender = self._send_refs(key, name, wanted, rest, exemption, found)
             self._upload(name, rest.files)
+            self._lock(name, rest.locks)
             sender.delete(temporary(sender.refs, wanted))
         self._rights.protections.finish(name, self._saved_digest(key))
 
@@ -570,16 +571,21 @@ class Rebuild:
         wanted: Register,
         rest: Remainder,
         exemption: ExitStack,
-        *,
-        created: bool,
+        found: Register | None,
     ) -> Sender:
         """Adds the exemption from the interim rules to ``exemption``."""
+        created = found is None
         size = wanted.pack_bytes
         if size >= LARGE_BYTES:
             self._reporter.progress(f"{name}: checking and sending {decimal_size(size)}")
         metadata = {ref: oid for ref, oid in rest.refs.items() if is_metadata(ref)}
         with objects_of(self._folder, wanted) as objects:
             unreached = unreached_commits(objects, wanted)
+            if rest.refs and (former := due_former_ref(self._backup, wanted, found)):
+                on_damage = partial(self._report.lose_history, name)
+                metadata[former] = write_former_commits(
+                    self._folder, self._backup, wanted, objects.path, on_damage
+                )
             if created:
                 self._create(key, wanted)
             digest = self._saved_digest(key)
@@ -611,6 +617,16 @@ class Rebuild:
     def _upload(self, name: RepoId, files: Sequence[LargeFile]) -> None:
         due = {str(each.sha256): partial(self._intact, name, each.sha256) for each in files}
         upload_all(self._source.url, name, due, self._reporter, restores=True)
+
+    def _lock(self, name: RepoId, locks: Sequence[Lock]) -> None:
+        if not locks:
+            return
+        found = self._source.named(name)
+        if found is None:
+            raise CommandError("it was renamed or deleted before its locks were restored")
+        for lock in locks:
+            if refusal := restore_lock(self._source.url, found.repository, lock):
+                self._report.left_out.append(f"{name}: lock on {lock.path}, because {refusal}")
 
     def _intact(self, name: RepoId, sha256: str) -> Path | None:
         try:

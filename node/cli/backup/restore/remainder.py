@@ -9,7 +9,7 @@ from node.cli.backup.folder.proof import value_of
 from node.cli.backup.restore.outposts import merged
 from node.cli.backup.source import Source
 from node.protocol.model.ids import RepoId
-from node.protocol.model.lfs import LargeFile
+from node.protocol.model.lfs import LargeFile, Lock
 from node.protocol.model.names import INCOMPLETE_PREFIXES
 from node.protocol.model.register import Register
 
@@ -22,6 +22,8 @@ class Remainder:
     refs: dict[str, str]
     files: list[LargeFile]
     temporary: list[str]
+    locks: list[Lock]
+    """Earlier releases restored no locks, so these do not make a restore unfinished."""
 
     def can_be_written(self, folder: BackupSet) -> bool:
         """Whether another attempt would write anything.
@@ -52,7 +54,12 @@ def remainder(source: Source, wanted: Register, found: Register | None) -> Remai
         for name, each in wanted.files.items()
         if found is None or name not in found.files
     }
-    if found and (refs or files):
+    locks = {
+        lock.id: lock
+        for path, lock in wanted.locks.items()
+        if found is None or path not in found.locks
+    }
+    if found and (refs or files or locks):
         for change in source.changes(
             found.repository, found.deleted_at_version, found.position.version
         ):
@@ -61,9 +68,12 @@ def remainder(source: Source, wanted: Register, found: Register | None) -> Remai
                     refs.pop(update.ref, None)
                 for file in request.lfs.adds if request.lfs else ():
                     files.pop(file.sha256, None)
-            if not (refs or files):
+                if request.lfs and request.lfs.locks:
+                    locks.pop(request.lfs.locks.id, None)
+            if not (refs or files or locks):
                 break
-    return Remainder(refs, list(files.values()), temporary(found.refs, wanted) if found else [])
+    leftovers = temporary(found.refs, wanted) if found else []
+    return Remainder(refs, list(files.values()), leftovers, list(locks.values()))
 
 
 def temporary(refs: Iterable[str], wanted: Register) -> list[str]:

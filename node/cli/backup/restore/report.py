@@ -76,6 +76,8 @@ class Report:
     left_out: list[str] = field(default_factory=list)
     lacking: int = 0
     """The number of large files that are missing or damaged in the folder."""
+    damaged_history: set[str] = field(default_factory=set)
+    """Why some history was left out."""
     incomplete: list[str] = field(default_factory=list)
     """The restored repositories that were incomplete at the backup."""
     unconfirmed_rights: set[str] = field(default_factory=set)
@@ -94,6 +96,10 @@ class Report:
     has_outage: bool = False
     """Whether a repository has failed because something was unavailable."""
     restoration: RestorationState | None = None
+
+    def lose_history(self, whose: str, damage: object) -> None:
+        self.damaged_history.add(str(damage))
+        self.left_out.append(f"{whose}: a part of its history, because {damage}")
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -194,6 +200,11 @@ class Report:
             raise CommandError(
                 f"the backup lacks {counted(self.lacking, 'large file')}; "
                 "see: gitquorum manual use/large-files#lost-files"
+            )
+        if self.damaged_history:
+            raise CommandError(
+                f"some history is not restored, because {min(self.damaged_history)}; "
+                "to find a backup that has it, see: gitquorum backup verify"
             )
         if self.incomplete:
             advice = "to use what has arrived, see: gitquorum manual run/backup#large-repositories"

@@ -20,6 +20,7 @@ from node.cli.backup.folder.choice import number_at
 from node.cli.backup.folder.notes import Notes
 from node.cli.backup.folder.opening import reading
 from node.cli.backup.restore import progress
+from node.cli.backup.restore.history import ClusterHistory
 from node.cli.backup.restore.identity import CONTINUING, RepositoryMatcher, is_from
 from node.cli.backup.restore.later_backups import LaterBackups
 from node.cli.backup.restore.owners import Owners
@@ -190,6 +191,9 @@ class RestoreRun:
         if self._any_backup and self._is_whole and backup.lineage:
             self._finish_rights(replace(order, number=backup.lineage.restored), wanted)
 
+        if not (order.only or self.report.has_outage):
+            self._restore_history(rights)
+
         for number in resumed:
             self._list_omissions(replace(order, number=number))
         if not order.only:
@@ -198,6 +202,18 @@ class RestoreRun:
                 self.report.surplus = rights.surplus()
             if self._any_backup:
                 self.report.left_out += self._only_in_earlier(order, backup, rights.owners)
+
+    def _restore_history(self, rights: Rights) -> None:
+        """Only a cluster that replaces the saved one gets its history. The saved cluster itself
+        gets back any files of its own former history that it has lost."""
+        state = self.report.restoration
+        history = ClusterHistory(self._source.url, self._folder, rights.backup, self._reporter)
+        if state and progress.is_recorded(state, self.report.number, rights.backup):
+            history.restore(may_replace=state["awaits_takeover"])
+        elif rights.same_cluster:
+            history.send_former()
+        for problem in history.damage:
+            self.report.lose_history("the cluster", problem)
 
     def mention_newer(self, order: Order) -> None:
         """Says that the run has finished an earlier backup than the last one."""

@@ -53,12 +53,13 @@ from node.cli.backup.folder.concurrency import Overtaken
 from node.cli.backup.folder.keys import save_keys
 from node.cli.backup.folder.objects import PointerSearch, lists_in, reached_files
 from node.cli.backup.folder.opening import writing
-from node.cli.backup.folder.proof import saved_value
+from node.cli.backup.folder.proof import lines_of, saved_value
 from node.cli.backup.folder.tables import Edited, Table
 from node.cli.backup.prune.prune import Pruned, notices, remove_old
 from node.cli.backup.prune.retention import Keep, Protected
 from node.cli.backup.save.batches import Batches
 from node.cli.backup.save.feeds import Feeds
+from node.cli.backup.save.history import HistorySaver
 from node.cli.backup.save.losses import Losses
 from node.cli.backup.save.outcome import BackupOutcome, Copied, LackingFile, WhyLacking
 from node.cli.backup.save.succession import Succession, succession_in
@@ -303,6 +304,7 @@ class BackupRun:
             self._feeds = Feeds(source, folder, records, reporter)
         self._batches = Batches(source, folder, self._feeds, self._saved)
         self._access = AccessSnapshots(source, folder)
+        self._history = HistorySaver(source, folder, reporter)
         self._examined: DiskMap[RepoId, bool] = disk_set()
         """The IDs whose entries this run may have to change."""
         self._pending: DiskMap[RepoId, bool] = disk_set()
@@ -635,9 +637,18 @@ class BackupRun:
 
         if before and not lines:
             saved = before
+            first_page = b""
         else:
-            saved = Saved(register.position, self._folder.stored.put(lines, "snapshot"), tags=tags)
+            pages = iter(lines)
+            first_page = next(pages)
+            snapshot = self._folder.stored.put(chain([first_page], pages), "snapshot")
+            saved = Saved(register.position, snapshot, tags=tags)
             self._trusts_tags |= bool(tags)
+        if self._lacks_history(saved):
+            first_page = first_page or next(lines_of(self._folder, saved))
+            saved = replace(saved, history=self._history.save(register, first_page, before))
+        if self._lacks_history(saved):
+            self._pending[name] = True
         searched = previous if before and before.pointers_listed else None
         pointers_listed, never_uploaded = self._search_pointers(register, searched, copy.search)
         outline = replace(Outline.of(register), never_uploaded=never_uploaded)
@@ -651,11 +662,15 @@ class BackupRun:
             bundled=bundled,
         )
 
+    def _lacks_history(self, saved: Saved) -> bool:
+        is_served = self._source.format > UNPAGED_FORMAT
+        return is_served and (saved.history is None or saved.history.has_gaps)
+
     def _keep_unchanged(self, name: RepoId, before: Saved) -> bool:
         """Keeps a repository's entry without reading from the folder, if its outline allows that.
         Returns whether it did."""
         outline = before.outline
-        if outline is None or outline.never_uploaded is None:
+        if outline is None or outline.never_uploaded is None or self._lacks_history(before):
             return False
         stored = self._folder.stored
         is_whole = all(stored.can_reuse(file, size) for file, size in outline.files.items())

@@ -3,10 +3,10 @@ It prints one line for each changed setting, while the pages arrive."""
 
 import json
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from itertools import batched
+from itertools import batched, chain
 from textwrap import indent
 from typing import Annotated
 from urllib.parse import urlencode
@@ -53,8 +53,8 @@ def show(
         "from": since and f"{since.isoformat()}Z",
         "before": until and f"{until.isoformat()}Z",
     }
-    query = urlencode({name: value for name, value in wanted.items() if value})
-    changes = _Changes(url, f"/access/log?{query}".removesuffix("?"), output)
+    query = {name: value for name, value in wanted.items() if value}
+    changes = _Changes(url, query, output)
     if output.as_json:
         _print_json(changes)
     else:
@@ -68,19 +68,21 @@ def show(
 
 @dataclass(slots=True)
 class _Changes:
-    """Iterates over the changes of all pages, and prints their notes."""
+    """Iterates over the changes of all pages, and prints their notes.
+    The logs from before restores come first."""
 
     url: str
-    first_path: str
+    query: Mapping[str, object]
     output: Output
     is_incomplete: bool = False
 
     def __iter__(self) -> Iterator[AccessChange]:
         told: list[str] = []
-        path: str | None = self.first_path
-        while path is not None:
-            answer = get(self.url, path)
-            page = answer.require("cannot read the access log", AccessLog)
+        own = self._pages(self.query)
+        first = next(own)
+        numbers = range(first.get("former_logs", 0), 0, -1)
+        former = (self._pages({**self.query, "former": number}) for number in numbers)
+        for page in chain(*former, [first], own):
             notes = page.get("notes", [])
             for note in notes:
                 if note not in told:
@@ -88,6 +90,12 @@ class _Changes:
             told = notes
             self.is_incomplete |= page.get("incomplete", False)
             yield from page["changes"]
+
+    def _pages(self, query: Mapping[str, object]) -> Iterator[AccessLog]:
+        path: str | None = f"/access/log?{urlencode(query)}".removesuffix("?")
+        while path is not None:
+            answer = get(self.url, path)
+            yield answer.require("cannot read the access log", AccessLog)
             path = next_page(answer.link)
 
 

@@ -2,6 +2,7 @@
 
 import sqlite3
 from datetime import datetime
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -13,6 +14,7 @@ from node.cli.command.options import OwnedHome
 from node.cli.command.output import Output
 from node.cli.deploy.local.home import ClusterNode, Home
 from node.cli.diagnose.audit.audit import AuditFilter, patiently, proofs_for, records_of, write
+from node.cli.diagnose.audit.former import file_in
 from node.cli.diagnose.audit.lines import Writer
 from node.cli.diagnose.journals import reading
 from node.common.period import Period
@@ -93,6 +95,7 @@ def audit(
                 writer,
                 disk,
                 output,
+                partial(file_in, config.data_dir),
             )
     except (OSError, StorageError, sqlite3.Error) as error:
         raise CommandError(

@@ -29,6 +29,8 @@ class Text:
         repository = (
             f"{line['name']} (ID {line['repository']})" if "name" in line else line["repository"]
         )
+        if "former" in line:
+            repository += " (before the restore)"
         columns = (
             f"{line['time'][:19].replace('T', ' ')}  {line['who']:<20}  {line['node']:<8}  "
             f"{repository:<20}"

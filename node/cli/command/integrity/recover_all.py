@@ -28,6 +28,7 @@ from node.protocol.model.lfs import LargeFile
 from node.protocol.model.quorum import majority
 from node.protocol.model.register import Register
 from node.records.access.records import ACCESS_REPOSITORY
+from node.records.catalog.former_history import Block
 from node.records.catalog.references import reference
 from node.service.quorum_loss.reports import Stored
 from node.service.repositories.snapshot_reports import Copy
@@ -283,9 +284,7 @@ def _text(
     )
     lines += (f"{name}: {line}" for name, each in named for line in each.get("consequences", ()))
     if result["folder"]:
-        lines.append(
-            "lost: every push with a higher version, the record of past pushes, and LFS locks"
-        )
+        lines.append("lost: every push with a higher version, and the reflog")
         lines += (f"not in the backup: {name}" for name in result["left_out"])
     folder = backups.quoted if backups else "FOLDER"
     if result["state"] == "planned":
@@ -341,5 +340,10 @@ class Survivors(Source):
     def copy(self, repository: RepoId, pack: PackRef, folder: BackupSet) -> bool:
         return self._of(repository).copy(repository, pack, folder)
 
-    def copy_file(self, repository: RepoId, file: LargeFile, folder: BackupSet) -> bool:
-        return self._of(repository).copy_file(repository, file, folder)
+    def block(self, repository: RepoId, since: int, until: int) -> Block | None:
+        return self._of(repository).block(repository, since, until)
+
+    def copy_file(
+        self, repository: RepoId, file: LargeFile, folder: BackupSet, kind: str = "lfs"
+    ) -> bool:
+        return self._of(repository).copy_file(repository, file, folder, kind)

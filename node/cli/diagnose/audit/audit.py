@@ -7,7 +7,7 @@ falsify the answer.
 
 import tempfile
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
@@ -27,6 +27,7 @@ from node.cli.diagnose.audit.cluster import (
     settings_changed,
 )
 from node.cli.diagnose.audit.coverage import Coverage
+from node.cli.diagnose.audit.former import ReadFile, former_changes
 from node.cli.diagnose.audit.governing import Governing, governing
 from node.cli.diagnose.audit.history import AuditedHistory
 from node.cli.diagnose.audit.lines import Line, Writer
@@ -48,8 +49,9 @@ from node.records.access.log import (
     holder_of,
 )
 from node.records.access.records import ACCESS_REPOSITORY, for_logs
+from node.records.catalog.former_history import Block
 from node.records.catalog.nodes import NodeList
-from node.records.catalog.repositories import Event
+from node.records.catalog.repositories import Event, Lists
 from node.storage.archived_records import archived_blobs
 from node.storage.git.process import Git, GitLimits
 from node.storage.git.read.blobs import read_blobs
@@ -122,8 +124,10 @@ def write(
     writer: Writer,
     disk: Line,
     reporter: Reporter,
+    read_file: ReadFile = lambda _: None,
 ) -> int:
-    """Writes the audit, and returns the number of entries that failed verification."""
+    """Writes the audit, and returns the number of entries that failed verification.
+    ``read_file`` reads the former history of a restored cluster."""
     rights = Rights()
     history = AuditedHistory(journal, wanted.period if wanted.quick else ALWAYS)
     if history.period != wanted.period and history.total >= LONG_HISTORY:
@@ -147,6 +151,9 @@ def write(
     absent = disk_set(
         each for each in elsewhere(journal, proofs.lists) if not ids or each in ids
     ).keys()
+    for line in _former_lines(proofs.lists, read_file, wanted):
+        coverage.failed += bool(line["problem"])
+        writer.line(line)
     unlisted = (_unreadable(tag, version) for tag, version in proofs.unreadable.items())
     rows = chain(proofs.changes(history), gaps(history), unreadable, unlisted)
     for page in batched(rows, PAGE, strict=False):
@@ -193,6 +200,35 @@ def write(
             "gitquorum repo where"
         )
     return coverage.failed
+
+
+def _former_lines(lists: Lists, read_file: ReadFile, wanted: AuditFilter) -> Iterator[Line]:
+    """A signed change of this cluster names the checksums of its former history. That proves what
+    was restored, but not who had written it."""
+    ids = set(wanted.selected.ids)
+    owners = {each.partition("/")[0] for each in ids}
+    governs = Governing(owners, is_whole=False) if wanted.repository else None
+    wanted = replace(wanted, selected=wanted.selected._replace(ids=ids), governing=governs)
+
+    def is_wanted(block: Block) -> bool:
+        if block.name.lower() in ids:
+            ids.add(block.repository)  # the access records follow, and name it by its ID
+        is_selected = not wanted.repository or block.repository in (*ids, ACCESS_REPOSITORY.key)
+        period = wanted.period
+        return (
+            is_selected and block.since_ms < period.until_ms and block.until_ms >= period.since_ms
+        )
+
+    for cluster_id, found in former_changes(lists, read_file, is_wanted):
+        if isinstance(found, Checked):
+            lines: Iterable[Line] = [_flawed(found)]
+        elif _changes_rights(found.change):
+            changes = changes_of(found.change, found.blobs)
+            records = [_of_record(each) for each in changes if each.problem or wanted.record(each)]
+            lines = chain(records, _of_cluster(found.change, found.blobs, wanted))
+        else:
+            lines = _of_change(found.change, found.name, wanted)
+        yield from ({**line, "former": cluster_id} for line in lines)
 
 
 def _read_access(

@@ -125,7 +125,7 @@ async def test_the_search_ends_soon_after_a_pull_request_was_closed(t, monkeypat
 
 
 @pytest.mark.long
-async def test_a_restore_is_no_push_and_the_page_says_what_it_has_lost(t, tmp_path, capsys):
+async def test_a_restore_is_no_push_and_keeps_the_events(t, tmp_path, capsys):
     await set_state(t, "closed", "open")
     async with terminal(t.site, capsys) as shell:
         await shell.run(f"backup {tmp_path / 'saved'}")
@@ -134,6 +134,7 @@ async def test_a_restore_is_no_push_and_the_page_says_what_it_has_lost(t, tmp_pa
         restored = Team(here, t.tokens)
         await set_state(restored, "closed")
         assert await events(await browser(restored, "bob")) == [
-            "Early events, such as force-pushes, are no longer known.",
+            "carol closed this pull request",
+            "carol reopened this pull request",
             "carol closed this pull request",
         ]

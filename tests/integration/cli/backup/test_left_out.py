@@ -21,7 +21,7 @@ NODES = "the nodes, the regions"
 RESTORED = None
 
 REGISTER = {
-    **dict.fromkeys(("exists", "head", "refs", "files", "chosen_format"), RESTORED),
+    **dict.fromkeys(("exists", "head", "refs", "files", "locks", "chosen_format"), RESTORED),
     **dict.fromkeys(
         (
             "repository",
@@ -36,7 +36,6 @@ REGISTER = {
         HISTORY,
     ),
     "voters": NODES,
-    "locks": "acme/shop: lock on logo.psd",
 }
 LISTING = {
     "name": RESTORED,
@@ -82,7 +81,8 @@ async def test_a_restore_into_another_cluster_restores_or_lists_everything(
     async def shop(op):
         name = op.site.service.access.state.lists.resolve(RepositoryName.parse("acme/shop"))
         register = await op.site.service.reads.read(name, Consistency.LINEARIZABLE)
-        return replace(register, refs=dict(register.refs), files=set(register.files)), str(name)
+        tables = {"refs": dict(register.refs), "files": set(register.files)}
+        return replace(register, **tables, locks=dict(register.locks)), str(name)
 
     def in_a_region(*arguments):
         """Adds what only a cluster with two regions could have saved."""

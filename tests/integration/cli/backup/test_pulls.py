@@ -98,7 +98,8 @@ async def test_requests_survive_a_rename_the_trash_and_a_restore(
     async with site(tmp_path / "new") as here, terminal(here, capsys) as shell:
         await shell.run(f"restore {saved} --trust-names")
         assert await said(shell) == texts
-        check_kept_evidence(rows, await proof(shell), "restore")
+        after = await proof(shell)
+        assert [row for row in rows if row not in after] == []
         t = Team(here, t.tokens)
         await t.merge(2)
         assert await t.propose("three") == 3

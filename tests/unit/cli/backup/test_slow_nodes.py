@@ -66,7 +66,7 @@ async def test_a_node_without_the_last_certificate_fetches_it_from_a_peer() -> N
     other = Mock(entries=(snapshot(at_ms=1).entry,))
     parts.peers.request = AsyncMock(side_effect=[away, Mock(entries=(made.entry,)), away, other])
     is_rewritten = AsyncMock(return_value=False)
-    snapshots = NodeSnapshots(parts, parts, parts, Mock(), Mock(), Mock(), is_rewritten)
+    snapshots = NodeSnapshots(parts, parts, parts, Mock(), Mock(), Mock(), is_rewritten, Mock())
     assert (await snapshots.proof(register)).entry == made.entry
     with pytest.raises(ReadUnavailable, match="certificate of version 1"):
         await snapshots.proof(register)
@@ -78,7 +78,7 @@ async def test_an_unreadable_pack_does_not_stop_the_backup_of_other_repositories
     parts.journal.inline_pack = AsyncMock(return_value=None)
     parts.store.reader.open_pack = AsyncMock(side_effect=StorageError("EIO"))
     stream = await NodeSnapshots(
-        parts, parts, parts, Mock(), Mock(get=AsyncMock(return_value=Mock())), Mock(), Mock()
+        parts, parts, parts, Mock(), Mock(get=AsyncMock(return_value=Mock())), *[Mock()] * 3
     ).pack(Mock(), "pack-1")
     assert stream is not None
     assert [chunk async for chunk in stream] == []
