@@ -31,7 +31,9 @@ class Namesakes:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         """Held during a scan, so that the result cannot lack a folder that has been reported."""
-        self._large = TTLCache[Path, _Capitalized](NAMES_MAX, REMEMBERED_S, getsizeof=_size)
+        self._large: TTLCache[Path, _Capitalized] = TTLCache(
+            NAMES_MAX, REMEMBERED_S, getsizeof=_size
+        )
 
     def find(self, folder: Path, lower: str) -> list[str]:
         """Returns the subfolders of ``folder`` whose name equals ``lower``, ignoring case."""
