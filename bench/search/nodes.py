@@ -18,6 +18,7 @@ import urllib3
 
 from bench.real.meter import tree_s
 from bench.search.corpus import OWNER, Query, repositories
+from node.cli.client.rest import request
 from node.cli.deploy.local import processes
 from node.cli.diagnose.drill.push import ZERO, Fate, commit
 from node.config import Config
@@ -27,6 +28,7 @@ from tests.support.cluster.gitea import Gitea
 from tests.support.cluster.harness import git
 from tests.support.cluster.idle_repositories import Idlers, list_idlers, seed
 from tests.support.cluster.lab import Lab, lab
+from tests.support.waiting import wait
 
 WITHOUT_INDEX = {"GITQUORUM_SEARCH_INDEX": "false"}
 MAIN = "refs/heads/main"
@@ -204,6 +206,7 @@ def _restart(cluster: Lab, environment: dict[str, str]) -> None:
         for node in cluster.nodes:
             processes.start(node)
     cluster.wait_well(300)
+    wait(lambda: request(cluster.node(1).url, "GET", "/-/trash").ok, 300, "the node has its lists")
 
 
 def _process(cluster: Lab) -> psutil.Process:

@@ -229,7 +229,7 @@ class IndexFollower:
             self.rebuilds += 1
         progress = await self.index.open()
         self._note(progress)
-        self._cursor = progress.cursor
+        self._cursor = FeedCursor(*progress.cursor)
         self._versions.clear()
         if await self._read_feed():
             listed = await self.index.repositories()
@@ -360,7 +360,7 @@ class IndexFollower:
 
     def _note(self, progress: Progress) -> None:
         self.size_bytes = progress.size_bytes
-        self._stored_cursor = progress.cursor
+        self._stored_cursor = FeedCursor(*progress.cursor)
         if not (progress.has_remains or progress.is_compacting):
             self._remains_since = None
             self._compacting_s = 0.0

@@ -5,7 +5,6 @@ from typing import Protocol
 import msgspec
 
 from node.common.ports.errors import StorageError
-from node.common.ports.journal import FeedCursor
 from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.search_queries import (
@@ -16,6 +15,9 @@ from node.protocol.search_queries import (
     Matches,
     MatchQuery,
 )
+
+type StoredCursor = tuple[str, int, int]
+"""The fields of a ``FeedCursor``, whose module the indexer would be slow to import."""
 
 
 class IndexDamaged(StorageError):
@@ -40,7 +42,7 @@ class Update(msgspec.Struct, frozen=True, tag=True):
 
     targets: tuple[Target, ...]
     removed: tuple[RepoId, ...]
-    cursor: FeedCursor | None
+    cursor: StoredCursor | None
     """Is stored if all targets are finished."""
 
 
@@ -49,7 +51,7 @@ class Progress(msgspec.Struct, frozen=True):
 
     identity: str = ""
     """Tells this index from any that has been in its place."""
-    cursor: FeedCursor = msgspec.field(default_factory=FeedCursor)
+    cursor: StoredCursor = ("", 0, 0)
     size_bytes: int = 0
     has_remains: bool = False
     """Whether the index still has trigrams of removed files. A compaction drops them."""

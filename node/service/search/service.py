@@ -99,6 +99,7 @@ class CodeSearch:
         async with self._limiter.turn(who.holder, who.holder):
             query, matcher = await asyncio.to_thread(_compiled, request.text)
             has_all_names = await self._refresh()
+            self._cluster.catalog.require_complete()
             who = await access.require(by, Right.READ, SELF)
             scope = Scope(access, self._directory, by, who, query, matcher)
             page = _Page(self._cluster, self.local, scope, await self._listed(scope), request)
@@ -115,7 +116,6 @@ class CodeSearch:
 
     async def _refresh(self) -> bool:
         """Returns whether this node now knows every repository that existed before the call."""
-        self._cluster.catalog.require_complete()
         try:
             async with asyncio.timeout(REFRESH_S):
                 await self._access.refresh_for_write()

@@ -145,10 +145,10 @@ class IndexProcesses:
 
 
 async def _ended(process: Process, patience_s: float) -> None:
-    """Closes the indexer's input, and then kills it together with its git processes."""
+    """Asks the indexer to exit, and then kills it together with its git processes."""
     with suppress(TimeoutError):
         async with asyncio.timeout(patience_s):
-            await process.communicate(b"")
+            await process.communicate(indexer.framed(indexer.Close()))
     if process.returncode is None:
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)

@@ -7,6 +7,8 @@ in the order of results will fill a page, so each is looked up when its turn com
 import sqlite3
 from functools import cache
 
+from cachetools import LRUCache
+
 from node.common.search.query import And, Or, Query, Text
 from node.service.workers.index.database import PARTS_MAX
 from node.service.workers.index.trigrams import required_by
@@ -21,6 +23,9 @@ _BLOBS = """
     SELECT (SELECT max(id) FROM blob WHERE id <= part.rowid) FROM part
     WHERE part MATCH ? AND rowid BETWEEN ? AND ? LIMIT ?"""
 
+_latest = LRUCache[tuple[object, ...], set[int] | None](4)
+"""The steps of a search, and its pages, mostly come to the same worker."""
+
 
 class CandidateBlobs:
     def __init__(self, db: sqlite3.Connection, query: Query) -> None:
@@ -30,7 +35,10 @@ class CandidateBlobs:
         self._query = query
         self._required_by = cache(required_by)
         self._blocks = dict[int, set[int] | None]()
-        self.few = self._select(query, 0, highest + PARTS_MAX, self.few_max)
+        key = query, *db.execute("SELECT identity, updates FROM state").fetchone()
+        if key not in _latest:
+            _latest[key] = self._select(query, 0, highest + PARTS_MAX, self.few_max)
+        self.few = _latest[key]
         """All candidates, or ``None`` if there are many."""
 
     def __contains__(self, blob: int) -> bool:

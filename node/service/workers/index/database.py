@@ -14,7 +14,7 @@ from pathlib import Path
 
 FOLDER = ".search"
 FILE = "index.sqlite"
-FORMAT = 1
+FORMAT = 3
 """An index of any other format is built again. That includes a change of ``searchable``."""
 PART_BYTES = 16 * 1024
 PARTS_MAX = 64
@@ -33,7 +33,8 @@ class Kind(IntEnum):
 
 SCHEMA = f"""
 CREATE TABLE state (
-    identity TEXT, timeline TEXT, horizon INT, sequence INT, has_remains INT, is_compacting INT
+    identity TEXT, timeline TEXT, horizon INT, sequence INT, has_remains INT, is_compacting INT,
+    updates INT
 );
 CREATE TABLE repository (
     id INTEGER PRIMARY KEY, key TEXT UNIQUE, family TEXT, version INT, voters TEXT, tip TEXT,
@@ -82,14 +83,15 @@ def part_count(size: int) -> int:
 
 
 def parts_of(text: bytes, size: int) -> list[str]:
-    """Cuts the text of a blob of ``size`` bytes into at most ``part_count`` parts."""
+    """Cuts the text of a blob of ``size`` bytes into at most ``part_count`` parts. Each has its
+    words only once, which halves the work of FTS5. So a trigram with white space means nothing."""
     whole = folded(text.decode())
     length = len(whole) // part_count(size) + 1
     parts = []
     start = 0
     while start < len(whole):
         end = whole.find("\n", start + length) + 1 or len(whole)
-        parts.append(whole[start:end])
+        parts.append(" ".join(dict.fromkeys(whole[start:end].split())))
         start = end
     return parts
 

@@ -1,5 +1,5 @@
 """The process that writes the index. It answers one request at a time, and exits after an error or
-when the node closes its input. It imports little, because it starts again after each long pause."""
+with the node. It imports little, because it starts again after each long pause."""
 
 import os
 import resource
@@ -30,6 +30,10 @@ class Compact(msgspec.Struct, tag=True):
     pass
 
 
+class Close(msgspec.Struct, tag=True):
+    """Gets no answer."""
+
+
 class Failure(msgspec.Struct):
     reason: str
     is_damage: bool
@@ -43,7 +47,7 @@ class Answer(msgspec.Struct):
 Request = Open | ListRepositories | Compact | Update
 
 
-def framed(message: Request | Answer) -> bytes:
+def framed(message: Request | Close | Answer) -> bytes:
     encoded = msgspec.msgpack.encode(message)
     return len(encoded).to_bytes(HEAD_BYTES) + encoded
 
@@ -60,8 +64,8 @@ def main(folder: Path) -> None:
 
     try:
         with closing(Writer(folder)) as writer:
-            while frame := sys.stdin.buffer.read(int.from_bytes(sys.stdin.buffer.read(HEAD_BYTES))):
-                _send(Answer(_answer(writer, msgspec.msgpack.decode(frame, type=Request))))
+            while not isinstance(request := _receive(), Close):
+                _send(Answer(_answer(writer, request)))
     except Exception as error:
         if not (is_damage(error) or isinstance(error, sqlite3.Error | OSError | MemoryError)):
             raise
@@ -78,6 +82,15 @@ def _answer(writer: Writer, request: Request) -> Progress:
             return writer.compact()
         case Update():
             return writer.update(request)
+
+
+def _receive() -> Request | Close:
+    """If the node has died, the files stay as they are, because others may be copying them."""
+    frame = sys.stdin.buffer.read(int.from_bytes(sys.stdin.buffer.read(HEAD_BYTES)))
+    if not frame:
+        os._exit(0)
+    request: Request | Close = msgspec.msgpack.decode(frame, type=Request | Close)
+    return request
 
 
 def _send(answer: Answer) -> None:

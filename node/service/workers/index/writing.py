@@ -16,7 +16,6 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from node.common.ports.journal import FeedCursor
 from node.protocol.model.ids import RepoId
 from node.service.search.index import Progress, Target, Update
 from node.service.workers.index.blobs import Blobs
@@ -65,7 +64,9 @@ class Writer:
         if not found:
             with self._transaction():
                 db.executescript(SCHEMA)
-                db.execute("INSERT INTO state VALUES (?, '', 0, 0, 0, 0)", (secrets.token_hex(8),))
+                db.execute(
+                    "INSERT INTO state VALUES (?, '', 0, 0, 0, 0, 0)", (secrets.token_hex(8),)
+                )
                 db.execute(
                     "INSERT INTO part (part, rank) VALUES ('hashsize', ?)", (_PENDING_BYTES,)
                 )
@@ -81,12 +82,12 @@ class Writer:
         state = self._db.execute("SELECT * FROM state").fetchone()
         if state is None:
             raise Damaged("the index has no identity")
-        identity, timeline, horizon, sequence, has_remains, is_compacting = state
+        identity, timeline, horizon, sequence, has_remains, is_compacting, _ = state
         (pages,) = self._db.execute("PRAGMA page_count").fetchone()
         (page_bytes,) = self._db.execute("PRAGMA page_size").fetchone()
         return Progress(
             identity=identity,
-            cursor=FeedCursor(timeline, horizon, sequence),
+            cursor=(timeline, horizon, sequence),
             size_bytes=pages * page_bytes,
             has_remains=bool(has_remains),
             is_compacting=bool(is_compacting),
@@ -100,6 +101,7 @@ class Writer:
         with self._transaction(), ExitStack() as processes:
             step = _Step(self._db, processes)
             step.run(update.targets, update.removed)
+            self._db.execute("UPDATE state SET updates = updates + 1")
             if update.cursor and not (step.unfinished or step.failed):
                 store = "UPDATE state SET timeline = ?, horizon = ?, sequence = ?"
                 self._db.execute(store, update.cursor)
