@@ -93,7 +93,8 @@ async def first_matches(
 ) -> tuple[list[tuple[str, str]], bool]:
     """Returns the names and descriptions of the first repositories that ``index`` would list, and
     whether it may list more."""
-    found, has_older = await _readable(req, _test(req, "", RepositoryFilter.parse(text)), count + 1)
+    fits = _test(req, "", RepositoryFilter.parse(text))
+    found, has_older = await _readable(req, "", fits, count + 1)
     state = req.service.access.state
     rows = [(each.name, state.repository(each.repository).about) for each in found[:count]]
     return rows, has_older or len(found) > count
