@@ -289,6 +289,6 @@ class SearchResult(TypedDict):
     commit: Annotated[str, "The commit that was searched."]
     matches: list[SearchMatch]
     complete: Annotated[
-        bool, "False if a limit on matches or time ended the search early, or a file was too large."
+        bool, "False if the search has ended early, or has left out a text above 32 MiB."
     ]
     skipped: NotRequired[SkippedFiles]

@@ -53,7 +53,7 @@ class RevisionSearch:
         for row in _ROW.finditer(self._listing):
             yield text_of(row[3]), "" if row[1] == b"160000" else row[2].decode()
 
-    def files(self, matcher: Matcher, detail: Detail, start: int = 0) -> Generator[FoundFile]:
+    def files(self, matcher: Matcher, shown: Detail, start: int = 0) -> Generator[FoundFile]:
         """Yields the matching files, while ``position`` is that of the yielded file.
         The caller must close the generator."""
         budget = self._git.budget
@@ -66,7 +66,7 @@ class RevisionSearch:
                 text = self._text(raw)
                 if text is None:
                     continue
-                excerpt = matcher.match(self._repository, path, text, detail)
+                excerpt = matcher.match(self._repository, path, text, shown)
                 if excerpt is not None:
                     yield {
                         "repository": self._repository,
