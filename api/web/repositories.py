@@ -92,9 +92,9 @@ async def first_matches(
     req: PageRequest, text: str, count: int
 ) -> tuple[list[tuple[str, str]], bool]:
     """Returns the names and descriptions of the first repositories that ``index`` would list, and
-    whether it may list more."""
+    whether it may list more. It examines only a few, because a code search waits for it."""
     fits = _test(req, "", RepositoryFilter.parse(text))
-    found, has_older = await _readable(req, "", fits, count + 1)
+    found, has_older = await _readable(req, "", fits, count + 1, 2 * FEW)
     state = req.service.access.state
     rows = [(each.name, state.repository(each.repository).about) for each in found[:count]]
     return rows, has_older or len(found) > count
@@ -111,10 +111,10 @@ def _test(req: PageRequest, owner: str, search: RepositoryFilter) -> Callable[[s
 
 
 async def _readable(
-    req: PageRequest, owner: str, fits: Callable[[str], bool], count: int
+    req: PageRequest, owner: str, fits: Callable[[str], bool], count: int, recent_max: int = 0
 ) -> tuple[list[Changed], bool]:
     """Returns the first ``count`` matches that the viewer may read, and whether the search stopped
-    at ``RECENT_MAX``.
+    at ``recent_max``, or by default at ``RECENT_MAX``.
 
     Pages are numbered, because a cursor would reveal activity in hidden repositories. Permission is
     checked before ``fits`` is called, because the running time of ``fits`` could reveal their
@@ -124,7 +124,7 @@ async def _readable(
     async with aclosing(req.service.contents.latest()) as rows:
         async for row in rows:
             examined += 1
-            if examined > RECENT_MAX:
+            if examined > (recent_max or RECENT_MAX):
                 return found, True
             if examined == FEW + 1 and (few := await _all_if_few(req, owner)) is not None:
                 return [each for each in few if fits(each.name.lower())][:count], False
