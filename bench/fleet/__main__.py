@@ -23,6 +23,7 @@ from pathlib import Path
 from tempfile import mkdtemp
 
 from bench.fleet import backups, contents, costs, faults
+from bench.fleet.cluster import python_of
 from bench.fleet.fleet import Effort, Fleet
 from tests.support.cluster.lab import machine, tell
 
@@ -133,8 +134,8 @@ def _options() -> argparse.Namespace:
         parser.error("give at most two sizes, or one size with --before")
     if min(*options.repositories, options.sample, options.rounds) < 1:
         parser.error("sizes, --sample and --rounds must be at least 1")
-    if options.before and not (options.before / "node/__main__.py").is_file():
-        parser.error(f"{options.before} is not a checkout of gitquorum")
+    if options.before and not python_of(options.before).is_file():
+        parser.error(f"{options.before} must be a checkout in which make setup has run")
 
     options.steps = {step for name in options.steps for step in GROUPS.get(name, [name])}
     earlier = {AFTER[step] for step in options.steps & AFTER.keys()}

@@ -13,7 +13,7 @@ from bench.fleet.clients import Api
 from bench.real.meter import tree_s
 from node.cli.client.rest import acting_with
 from node.cli.deploy.local import git_credentials, processes
-from node.cli.deploy.local.home import Home
+from node.cli.deploy.local.home import ClusterNode, Home
 from tests.support.cluster.harness import Ran, free_port_range, git_environment, run
 from tests.support.cluster.lab import Lab, peak_mib
 
@@ -27,12 +27,21 @@ MB_PER_MIB = 1.048576
 _RESET_PEAK = "5"
 
 
+def python_of(checkout: Path) -> Path:
+    """``PYTHONPATH`` would not do, because a node does not pass it on to its workers."""
+    return checkout / ".venv/bin/python"
+
+
 class Cluster:
     def __init__(self, folder: Path, checkout: Path | None) -> None:
         self.home = Home(folder)
         self._environment = git_environment(GITQUORUM_HOME=str(folder), HOME=str(folder.parent))
-        if checkout:
-            self._environment["PYTHONPATH"] = str(checkout)
+        self._program = [
+            str(python_of(checkout)) if checkout else sys.executable,
+            "-P",
+            "-m",
+            "node",
+        ]
         self._killed_cpu_s = 0.0
         self._peaks_mb = dict[str, float]()
 
@@ -47,7 +56,7 @@ class Cluster:
 
     def command(self, *words: str | Path, **variables: str) -> Ran:
         """Runs ``gitquorum``, which must succeed."""
-        command = [sys.executable, "-P", "-m", "node", *map(str, words)]
+        command = [*self._program, *map(str, words)]
         return run(command, self._environment | variables, self.home.folder.parent, PATIENCE_S)
 
     @contextmanager
@@ -58,15 +67,19 @@ class Cluster:
             port = str(free_port_range(NODES_MAX))
             self.command("up", "--broker", "direct", "--admin", ADMIN, "--base-port", port)
         for node in self.lab.nodes:
-            processes.start(node, environ=self._environment)
+            self._start(node)
         with acting_with(self.api()):
             self.lab.wait_well(PATIENCE_S)
             yield
 
     def start(self, number: int) -> None:
         """Returns once all nodes can write, and trust each other."""
-        processes.start(self.lab.node(number), environ=self._environment)
+        self._start(self.lab.node(number))
         self.lab.wait_well(PATIENCE_S)
+
+    def _start(self, node: ClusterNode) -> None:
+        command = [*self._program, "serve", "--config", str(node.config), "--log", str(node.log)]
+        processes.start(node, command, self._environment)
 
     def kill(self, number: int) -> None:
         process = processes.running(self.lab.node(number))
