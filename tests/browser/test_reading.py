@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from node.service.workers.html.diffs.reading import BATCH_FILES, BATCH_LINES
+from node.service.workers.html.diffs.reading import BATCH_FILES, BATCH_LINES, LATER_BATCH_FILES
 from tests.browser import reading_story
 from tests.browser.chromium import tab
 from tests.browser.colleagues import REPOSITORY, colleagues
@@ -40,7 +40,7 @@ def test_a_real_change_is_read_in_two_rounds(browser, scene, tmp_path):
 
 
 def test_a_large_diff_loads_itself_and_keeps_threads_and_drafts_at_their_lines(team):
-    files = {f"f{number:03}": "1\n2\n" for number in range(2 * BATCH_FILES + 1)}
+    files = {f"f{number:03}": "1\n2\n" for number in range(BATCH_FILES + LATER_BATCH_FILES + 1)}
     last = max(files)
     number, pull = team.propose("batches", files | {"long": "x\n" * (BATCH_LINES + 1)})
     comment = {"path": last, "line": 1, "body": "At the end."}

@@ -98,6 +98,7 @@ OF_A_REPOSITORY = (
     *(
         "/commit/main",
         "/commit/main.patch",
+        "/lines/main:drill.txt?file=1&gaps=1.1.1&expand=1.1-1",
         "/compare/main...main",
         "/refs",
         "/pushes",

@@ -30,6 +30,7 @@ def choices_of(req: PageRequest, expand: str = "") -> Choices:
         file=req.number("file", 0, PAGES_MAX),
         page=req.number("page", 1, PAGES_MAX),
         start=req.number("start", 0, PAGES_MAX),
+        is_bare=req.query("bare") == "1",
         expanded=spans_in(req.query("expanded"), req.query("expand"), expand),
         filter=req.query("filter").strip()[:QUERY_LENGTH_MAX],
         is_split=layout == "split",

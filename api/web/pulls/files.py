@@ -59,7 +59,8 @@ async def show(
         result = await diff_view.rendered(req, shown, lines)
     changes = result.changes
     # A part of the diff does not show what a push has changed elsewhere.
-    if changes and not (shown.file or shown.start or shown.commit) and shown.page == 1:
+    is_part = shown.file or shown.start or shown.commit or shown.is_bare
+    if changes and not is_part and shown.page == 1:
         await note_reading(req, req.name, pull, shown.diff)
 
     threads = await _threads(req, view, shown, lines, changes, fields)

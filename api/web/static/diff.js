@@ -21,7 +21,7 @@ function on(type, selector, handle) {
 /** Tells of a failure, until something succeeds. */
 function report(text = "") {
   const notice = one("#diff-notice");
-  notice.textContent = text && `! ${text}`;
+  if (text || notice.textContent) notice.textContent = text && `! ${text}`;
 }
 
 /** Returns the HTML at this address, or null. */
@@ -48,7 +48,7 @@ const readsHeights = CSS.supports("order", "attr(data-height type(<integer>))");
 
 function estimateHeights(root) {
   if (readsHeights) return;
-  for (const block of all("pre[data-height]", root)) block.style.setProperty("--height", block.dataset.height);
+  for (const block of root ? [root, ...all("[data-height]", root)] : []) block.style.setProperty("--height", block.dataset.height ?? "");
 }
 
 estimateHeights(diff);
@@ -155,7 +155,9 @@ function load(file) {
     const link = one(".deferred > *", file);
     if (!link) return true;
     file.setAttribute("aria-busy", "true");
-    const html = await fetched(link.href ?? link.formAction);
+    const address = new URL(link.href ?? link.formAction);
+    address.searchParams.set("bare", 1);
+    const html = await fetched(address);
     file.removeAttribute("aria-busy");
     const batch = html && new DOMParser().parseFromString(html, "text/html").querySelector("#diff");
     if (batch?.dataset.diff === diff.dataset.diff) all(".change", batch).forEach(adopt);
@@ -182,7 +184,8 @@ function adopt(loaded) {
   one(".tools", file).prepend(...all(".whole", loaded));
   if (file.contains(focused)) focused.focus({ preventScroll: true });
   else if (!focused.isConnected) one("summary", file).focus({ preventScroll: true });
-  for (const block of all("pre[data-height]", file)) loadedLines += Number(block.dataset.height);
+  file.dataset.height = loaded.dataset.height;
+  loadedLines += Number(file.dataset.height);
   addedRows(file);
 }
 
@@ -286,7 +289,7 @@ on("click", ".move", async (link, event) => {
 });
 
 on("click", ".layouts a", (link) => {
-  if (diff.getBoundingClientRect().top < 0) link.hash = currentFile()?.id ?? "";
+  if (files.length && diff.getBoundingClientRect().top < 0) link.hash = currentFile()?.id ?? "";
 });
 
 // ---- the tree, and its filter

@@ -54,6 +54,9 @@ class Catalog:
         self.lists = Lists()
         self.version = 0
         """The version of ``gitquorum/access`` that the view reflects."""
+        self.rights_version = 0
+        """Like ``version``, but it skips those that only mark files as viewed. They are frequent,
+        and outdate nothing that was derived from names and rights."""
         self.loaded = False
         """Whether the view has caught up with the journal's state at startup."""
         self.enabled = self.complete = False
@@ -303,13 +306,21 @@ class Catalog:
         return listing is not None and listing.state == "live" and listing.key != name.asked.key
 
     def advance(
-        self, lists: Lists, version: int, changed: Collection[RefName], index: Index
+        self,
+        lists: Lists,
+        version: int,
+        changed: Collection[RefName],
+        index: Index,
+        *,
+        only_marks: bool = False,
     ) -> None:
         """Switches to a newer version of the lists, and tells the subscribers what has changed."""
         replaced = index is not self.index
         self.index = index
         self.lists = lists
         self.version = version
+        if replaced or not only_marks:
+            self.rights_version = version
         self.enabled = lists.enabled
         self.complete = lists.complete
         self.loaded = True

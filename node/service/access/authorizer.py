@@ -78,6 +78,7 @@ from node.records.catalog.repositories import (
     requested_name,
 )
 from node.records.catalog.repository_edits import DAY_MS
+from node.records.pulls import viewed_files
 from node.service.access.age import AccessAge
 from node.service.access.issuers import Issuers
 from node.service.access.list_follower import ListFollower
@@ -114,6 +115,8 @@ EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
 
 shown_exemption = ContextVar("shown_exemption", default="")
 """The digest of the secret that the current request has sent (``protection/exemptions.py``)."""
+
+_MARKS_PREFIX = CLUSTER_PREFIX + viewed_files.PREFIX
 
 log = structlog.get_logger()
 
@@ -736,7 +739,8 @@ class Access:
             self._loaded = (incarnation, version)
             read = {**cluster_records, **followed.changed}
             listed = [tag for tag in read if tag.startswith(LIST_PREFIXES)]
-            self._catalog.advance(lists, version, listed, followed.index)
+            only_marks = bool(read) and all(tag.startswith(_MARKS_PREFIX) for tag in read)
+            self._catalog.advance(lists, version, listed, followed.index, only_marks=only_marks)
 
             self._note_unreadable(read)
             for tag, blob in islice(read.items(), SHARED_MAX):

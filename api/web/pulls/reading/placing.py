@@ -17,6 +17,8 @@ from node.service.workers.html.diffs.page import Block, Comments, DiffPage
 
 CONTEXT_LINES = 3
 """A comment on an unchanged line is shown with this many lines above and below."""
+RANGE_LINES_MAX = 20
+"""Of a longer range, only so many lines are expanded, because every viewer gets them."""
 
 NO_CHANGES = Changes(0, 0, 0, [], 1, has_next_page=False, hurried=False)
 
@@ -60,7 +62,9 @@ class Remarks:
                 continue
             for gap in (line for line in file.lines if line.hidden):
                 shift = gap.new - gap.old if remark.side == "LEFT" else 0
-                first = max(remark.first + shift, gap.new)
+                first = max(
+                    remark.first + shift, remark.last + shift - RANGE_LINES_MAX + 1, gap.new
+                )
                 last = min(remark.last + shift, gap.new + gap.hidden - 1)
                 if first <= last:
                     yield Span(file.number, first - CONTEXT_LINES, last + CONTEXT_LINES)

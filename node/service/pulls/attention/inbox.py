@@ -70,7 +70,7 @@ class OfOwner:
 class _Counted(NamedTuple):
     number: int
     counted_at: float
-    access_version: int
+    rights_version: int
 
 
 class Inbox:
@@ -143,13 +143,14 @@ class Inbox:
     def known_count(self, who: Who, age_s_max: float = COUNT_SHOWN_S) -> int | None:
         """Returns a recent count without any waiting. A change of rights voids it."""
         counted = self._counts.get(who)
-        if counted is None or counted.access_version != self._catalog.version:
+        if counted is None or counted.rights_version != self._catalog.rights_version:
             return None
         age_s = asyncio.get_running_loop().time() - counted.counted_at
         return counted.number if age_s < age_s_max else None
 
     async def _search(self, who: Who, author: str, reviewer: str) -> Found:
         began_at = asyncio.get_running_loop().time()
+        rights_version = self._catalog.rights_version
         query = PullQuery(who.holder, author, reviewer, self._catalog.version)
         reports = await self._ask(query)
         copies = _newest(_copies_in(reports))
@@ -174,7 +175,7 @@ class Inbox:
         if reviewer == people.login_of(who):
             self._counts.discard(who)
             if is_complete:
-                self._counts.put(who, _Counted(found.count, began_at, query.access_version))
+                self._counts.put(who, _Counted(found.count, began_at, rights_version))
         return found
 
     def _matches(self, who: Who, query: PullQuery, copies: Mapping[RepoId, CopyPulls]) -> Matches:

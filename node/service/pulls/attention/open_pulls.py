@@ -218,7 +218,7 @@ class OpenPulls:
         read = self._kept.get(row.repository)
         if not (read and row.voters and read.position == row.position):
             return None
-        has_same_rules = read.access_version == self._catalog.version
+        has_same_rules = read.access_version == self._catalog.rights_version
         return read if has_same_rules or names.isdisjoint(read.ruled) else None
 
     def _may_read(self, query: PullQuery, repository: RepoId) -> bool:
@@ -230,7 +230,7 @@ class OpenPulls:
         found = []
         examined = 0
         for repository, read in current.items():
-            version = self._catalog.version
+            version = self._catalog.rights_version
             if version not in read.abandoned:
                 read.abandoned.clear()
                 read.abandoned[version] = self._of_former_writers(repository, read)
@@ -336,7 +336,7 @@ class OpenPulls:
         return read
 
     async def _derive(self, register: Register, earlier: _Read | None) -> _Read:
-        access_version = self._catalog.version
+        access_version = self._catalog.rights_version
         before = earlier.pulls if earlier else {}
         has_same_rules = earlier is not None and earlier.access_version == access_version
         pulls = {}

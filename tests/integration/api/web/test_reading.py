@@ -41,7 +41,7 @@ async def test_every_page_with_a_diff_expands_filters_and_remembers_its_layout(t
         assert "line 39 line 40" in (await page.press("Expand all")).words
 
         page = await FormPage.open(page.visitor, f"{address}?filter=DOCS")
-        assert re.findall(r'data-file="([^"]+)" hidden', page.html) == ["text"]
+        assert re.findall(r'data-file="([^"]+)"[^>]* hidden', page.html) == ["text"]
 
         answer = await page.visitor.get(f"{address}?w=1&layout=split")
         assert answer.headers["location"] == f"{address}?w=1"
@@ -98,6 +98,13 @@ async def test_a_reviewer_steps_through_the_commits_and_comments_there(t):
     assert "Why not five?" not in page.words
     assert "line 4 five Old line 5 carol" in (await page.press("Next commit")).words
     assert "not among the newest" in (await visit(t, "bob", f"{FILES}?commit={'1' * 40}")).words
+
+
+async def test_a_comment_on_a_long_range_expands_only_its_end(t):
+    await propose(t, {"text": text(l1="one")})
+    comment = {"path": "text", "start_line": 1, "line": 40, "body": "All of it."}
+    await t.carol("POST", "pulls/1/comments", comment)
+    assert "line 4 13 unchanged lines line 18" in (await visit(t, "bob", FILES)).words
 
 
 async def test_an_image_is_shown_before_and_after(t):

@@ -7,6 +7,7 @@ from node.protocol.model.names import RepositoryName
 from node.records.pulls import viewed_files
 from node.service.read.reads import Consistency
 from tests.support.github import WEB
+from tests.support.in_process.runtime import A
 from tests.support.page_forms import FormPage, visit
 from tests.support.pulls import team, text
 
@@ -65,7 +66,9 @@ async def test_nobody_else_learns_of_a_mark_and_a_restore_finds_none(t):
         )
         # A restore writes only what this export has.
         exported = (await t.ada.get("/access"))["records"]
-        return register.position, exported, (await visit(t, "ada", "/-/admin/log")).words
+        log = (await visit(t, "ada", "/-/admin/log")).words
+        rights_version = t.site.cluster[A].runtime.cluster.catalog.rights_version
+        return register.position, exported, log, rights_version
 
     await visit(t, "carol", FILES)
     before = await traces()

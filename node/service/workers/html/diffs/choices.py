@@ -31,6 +31,8 @@ class Choices:
     page: int = 1
     start: int = 0
     """If not all lines fit on one page, the number of the first file that must have its lines."""
+    is_bare: bool = False
+    """Whether the deferred files and the tree are left out, because a script has them."""
     expanded: tuple[Span, ...] = ()
     filter: str = ""
     """Files whose paths lack this text are hidden."""

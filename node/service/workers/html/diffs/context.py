@@ -7,7 +7,7 @@ version of the file is enough to expand it.
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from node.service.workers.charsets import decode, diff_charset
+from node.service.workers.charsets import SNIFF_BYTES, UTF_8, decode, diff_charset
 from node.service.workers.git import Git, batches
 from node.service.workers.html.diffs.choices import Span
 from node.service.workers.html.rows import Row
@@ -71,8 +71,9 @@ class Expander:
 
 
 def lines_of(blob: bytes) -> list[str]:
-    """Splits a file as git does, which is only at line feeds."""
-    text = decode(blob, diff_charset(blob))
+    """Splits a file as git does, which is only at line feeds.
+    If git takes it for text, it is no UTF-16, whatever its first bytes say."""
+    text = decode(blob, diff_charset(blob) if b"\0" in blob[:SNIFF_BYTES] else UTF_8)
     return text.removesuffix("\n").split("\n") if text else []
 
 

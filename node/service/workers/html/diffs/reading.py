@@ -31,6 +31,8 @@ from node.service.workers.jobs import IMAGES
 FOLDED_ABOVE = 400
 """A file with more changed lines than this is shown collapsed."""
 BATCH_FILES = 40
+LATER_BATCH_FILES = 100
+"""Only the first batch keeps a reader waiting."""
 BATCH_LINES = 2500
 BYTES_MAX = 1024**2
 """The size of the patch of a batch, or of a single file."""
@@ -160,6 +162,7 @@ def _batch(shown: Sequence[File], start: int) -> list[File]:
     """A file that is longer than a batch is left out, unless it is the one that was asked for."""
     if not any(file.number == start for file in shown):
         start = 0
+    files_max = LATER_BATCH_FILES if start else BATCH_FILES
     batch: list[File] = []
     lines = 0
     for file in shown:
@@ -167,7 +170,7 @@ def _batch(shown: Sequence[File], start: int) -> list[File]:
         if not file.is_deferred or file.number < start or (is_long and file.number != start):
             continue
         lines += file.changed
-        if batch and (lines > BATCH_LINES or len(batch) == BATCH_FILES):
+        if batch and (lines > BATCH_LINES or len(batch) == files_max):
             break
         batch.append(file)
     return batch
