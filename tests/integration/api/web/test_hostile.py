@@ -60,7 +60,7 @@ async def test_undisplayable_content_is_not_a_node_error(tmp_path: Path) -> None
         await here.push(WEB)
         wanted = {
             "files/digits:": {200},
-            "commit/long?file=1": {404 if refuses_long else 422},
+            "commit/long?file=1": {404 if refuses_long else 200},
             # git may send the first entry before it fails.
             "archive/long.zip": {404} if refuses_long else {200, 422},
             "archive/attribute.tar.gz": {422},
