@@ -3,6 +3,7 @@
     unshare --net sh -c 'ip link set lo up && python -m tests.browser.firefox'
 
 It needs the package ``firefox-esr``. Firefox calls public hosts, so give it only loopback.
+Playwright 1.66 sends a command that Firefox 153 lacks, so put Playwright 1.61 in ``PYTHONPATH``.
 """
 
 import shutil

@@ -150,6 +150,9 @@ document.addEventListener("click", (event) => {
   } else if (isRaised() && !event.composedPath().some((each) => each === verdict || each.popover)) raise(false);
 });
 
+// It must not cover what has the focus.
+document.addEventListener("focusin", ({ target }) => isRaised() && target !== finish && !verdict.contains(target) && raise(false));
+
 document.addEventListener("keydown", (event) => {
   if (event.key !== "Escape" || event.defaultPrevented || !isRaised()) return;
   raise(false);
