@@ -218,6 +218,7 @@ class FakeService:
     last_uses = sweeps = status
     backups = FakeBackups()
     owners = FakeOwners()
+    search = SimpleNamespace(local=SimpleNamespace(follower=SimpleNamespace(report=lambda: None)))
     pulls = SimpleNamespace(report=FakeReviewReport(), queue=SimpleNamespace(unreported=list))
     offboarding = FakeOffboarding()
 

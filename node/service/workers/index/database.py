@@ -14,7 +14,7 @@ from pathlib import Path
 
 FOLDER = ".search"
 FILE = "index.sqlite"
-FORMAT = 3
+FORMAT = 4
 """An index of any other format is built again. That includes a change of ``searchable``."""
 PART_BYTES = 16 * 1024
 PARTS_MAX = 64
@@ -83,15 +83,14 @@ def part_count(size: int) -> int:
 
 
 def parts_of(text: bytes, size: int) -> list[str]:
-    """Cuts the text of a blob of ``size`` bytes into at most ``part_count`` parts. Each has its
-    words only once, which halves the work of FTS5. So a trigram with white space means nothing."""
+    """Cuts the text of a blob of ``size`` bytes into at most ``part_count`` parts."""
     whole = folded(text.decode())
     length = len(whole) // part_count(size) + 1
     parts = []
     start = 0
     while start < len(whole):
         end = whole.find("\n", start + length) + 1 or len(whole)
-        parts.append(" ".join(dict.fromkeys(whole[start:end].split())))
+        parts.append(whole[start:end])
         start = end
     return parts
 

@@ -102,9 +102,9 @@ def _sequence(atoms: list[str]) -> str:
 
 
 def _of_literal(literal: str) -> str:
-    words = folded(literal).split()
-    every = (word[at : at + 3] for word in words for at in range(len(word) - 2))
-    trigrams = list(dict.fromkeys(every))
+    text = folded(literal)
+    trigrams = list(dict.fromkeys(text[at : at + 3] for at in range(len(text) - 2)))
+    trigrams = [each for each in trigrams if "\n" not in each]
     if len(trigrams) > TRIGRAMS_MAX:
         last = len(trigrams) - 1
         trigrams = [trigrams[each * last // (TRIGRAMS_MAX - 1)] for each in range(TRIGRAMS_MAX)]

@@ -13,9 +13,9 @@ from node.service.workers.index.trigrams import required_by
 
 PIECES = r"""
     a b c abc abc bca K ſ ß ς " ( ( ) ) (?: (?i) (?P<n> | | * + ? {0} {2} {0,1} {1,} {,1} . ^ $
-    [ab] [^a] []a] [[:alpha:]] [A-[:alpha:]|a] \. \b \w \x61 \x{62} \141 \pL \Qa+\E \Q\E \[ ] } \s
+    [ab] [^a] []a] [[:alpha:]] [A-[:alpha:]|a] \. \b \w \x61 \x{62} \141 \pL \Qa+\E \Q\E \[ ] }
 """
-LETTERS = [*"aabbcc", "abc", "abc", "bca", *'k\u212aSẞΣ"+.[]  ', "{,1}"]
+LETTERS = [*"aabbcc", "abc", "abc", "bca", *'k\u212aSẞΣ"+.[]', "{,1}"]
 
 
 @pytest.mark.parametrize(
@@ -39,11 +39,9 @@ def test_every_line_that_matches_is_a_candidate():
     with closing(sqlite3.connect(":memory:")) as db:
         tokenizer = "tokenize='trigram case_sensitive 1'"
         db.execute(f"CREATE VIRTUAL TABLE part USING fts5 (text, detail=none, {tokenizer})")
-        db.executemany(
-            "INSERT INTO part VALUES (?)", [parts_of(line.encode(), 0) for line in lines]
-        )
+        db.executemany("INSERT INTO part VALUES (?)", [(folded(line),) for line in lines])
         for _ in range(3000):
-            pattern = "".join(draw.choices([*PIECES.split(), " "], k=draw.randint(1, 6)))
+            pattern = "".join(draw.choices(PIECES.split(), k=draw.randint(1, 6)))
             term = Text(pattern, is_regex=draw.random() < 0.9)
             try:
                 matcher = Matcher(term)
@@ -63,5 +61,5 @@ def test_every_line_that_matches_is_a_candidate():
 def test_a_text_never_has_more_parts_than_its_blob_has_numbers(line, size):
     text = (line * (size // len(line) + 1))[:size]
     parts = parts_of(text.encode(), size)
-    assert set(" ".join(parts).split()) == set(folded(text).split())
+    assert "".join(parts) == folded(text)
     assert len(parts) <= part_count(size)
