@@ -294,7 +294,7 @@ def test_later_backups_copy_only_the_missing_packs(
     work.git("push", site.address("acme/r0"), "HEAD:refs/heads/trunk")
     assert backup(site.url, path, None, output)["packs_copied"] == 1
     assert re.search(
-        r'"what": ?"GET /snapshots/[^"]*".*"repository": ?"acme/web"', site.cluster.log(1)
+        r'"what": ?"POST /-/snapshots".*"repository": ?"acme/web"', site.cluster.log(1)
     )
 
     pack, index = files_of(saved(path, "acme/r0").needs(0).packs[-1])

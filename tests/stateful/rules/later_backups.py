@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from node.cli.backup import BackupSet, Destination, Source
 from node.cli.backup.folder.proof import value_of
-from node.protocol.messages import Commit
+from node.protocol.messages import Claim, Commit
 from node.storage.journal.feed import JournalFeed
 from node.storage.journal.journal import SqliteJournal
 from tests.stateful.cluster import NODES, SETTLE_S
@@ -18,7 +18,6 @@ from tests.support.fakes.fakes import LATENCY_S
 
 FOLLOWED = situation("a backup follows the feeds", "back_up_through_faults")
 COMPARED = situation("a backup compares every repository", "omit_from_the_feeds")
-IN_DOUBT = situation("a backup begins while a change is in doubt", "back_up_a_change_in_doubt")
 MISMATCH = "does not match its hash tree"
 
 
@@ -70,15 +69,24 @@ def back_up_a_change_in_doubt(s):
     _begin(s)
     refs.with_commits(s)
     _back_up_and_compare(s)
-    s.entry_node = coordinator = s.pick(NODES)
+    coordinator = s.pick(NODES)
+    in_doubt = SqliteJournal.in_doubt
+    doubts = []
+    is_cut_off = False
 
-    def without_commits(sender, to, message):
-        return None if isinstance(message, Commit) else LATENCY_S
+    def delay_s(sender, to, message):
+        """Until the backup has asked, the others neither learn the outcome nor settle it."""
+        nonlocal is_cut_off
+        is_cut_off |= sender == coordinator and isinstance(message, Commit)
+        is_held_back = coordinator in (sender, to) or isinstance(message, Claim)
+        return None if is_cut_off and is_held_back and not doubts else LATENCY_S
 
-    with (
-        s.cluster.delaying(without_commits),
-        patch.object(SqliteJournal, "in_doubt", autospec=True, side_effect=_noting_doubts(s)),
-    ):
+    async def noting(journal):
+        doubts.append(await in_doubt(journal))
+        return doubts[-1]
+
+    with s.cluster.delaying(delay_s), patch.object(SqliteJournal, "in_doubt", noting):
+        s.entry_node = coordinator
         try:
             refs.push_commit(s)
         finally:
@@ -86,19 +94,11 @@ def back_up_a_change_in_doubt(s):
         s.cluster.must("kill", coordinator)
         s.cluster.stopped = coordinator
         _back_up_and_compare(s)
+    s.cluster.record(f"the nodes had these changes in doubt: {doubts}")
     s.cluster.start_node()
     s.doubt()
-
-
-def _noting_doubts(s):
-    in_doubt = SqliteJournal.in_doubt
-
-    async def noting(journal):
-        found = await in_doubt(journal)
-        s.counts[IN_DOUBT] += bool(found)
-        return found
-
-    return noting
+    if not any(doubts):
+        raise NoEffect
 
 
 def _begin(s):
@@ -119,6 +119,7 @@ def _back_up_and_compare(s):
         result = backups.back_up(s, s.pick((1, 2, 30)))
     require(not result.code, f"the later backup has failed: {result.err}")
     s.counts[COMPARED if listing.called else FOLLOWED] += 1
+    s.cluster.record(COMPARED if listing.called else FOLLOWED)
 
     full = s.cluster.folder / f"full-{next(s.numbers)}"
     require(not s.cluster.operate("backup", full).code, "the full backup has failed")

@@ -83,8 +83,8 @@ def back_up_by_hand_beside_the_schedule(s):
     """Sometimes all manifests are like those of 0.9.0, which do not say who has made them."""
     add = BackupSet.add
 
-    def add_unmarked(folder, backup):
-        return add(folder, replace(backup, scheduled=None, with_keys=True))
+    def add_unmarked(folder, backup, *rest, **options):
+        return add(folder, replace(backup, scheduled=None, with_keys=True), *rest, **options)
 
     with patch.object(BackupSet, "add", s.pick((add, add_unmarked))):
         _schedule_with_runs(s, keep=1, runs=0)
