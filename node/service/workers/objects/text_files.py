@@ -77,6 +77,10 @@ class TextFile:
         result += self._stored[done:]
         return self._mark + b"".join(self._joined(result))
 
+    def check(self, edit: Edit) -> None:
+        """Raises ``Refused`` if the encoding lacks a character. It reads only the edit's lines."""
+        list(self._replacement(edit))
+
     def _replacement(self, edit: Edit) -> Iterator[_Line]:
         start = edit.first - 1
         matcher = SequenceMatcher(None, self.lines[start : edit.last], edit.lines)

@@ -52,7 +52,7 @@ def _answer(git: Git, job: PullJob) -> PullResult:
     if job.operation == "descendants":
         return descendants(git, job)
     if job.operation == "suggestions":
-        return PullResult(suggestions=suggestions.shown(git, job.suggestions))
+        return suggestions.shown(git, job.suggestions)
     if job.operation == "quote":
         assert job.quoted is not None
         return PullResult(quoted=suggestions.quoted(git, job.quoted))

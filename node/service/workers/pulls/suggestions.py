@@ -6,6 +6,8 @@ from contextlib import contextmanager
 from difflib import SequenceMatcher
 from functools import cache, partial
 from importlib import import_module
+from math import inf
+from time import process_time
 from typing import Literal
 
 from node.records.pulls.commits import CommitOptions
@@ -13,7 +15,9 @@ from node.records.pulls.suggestions import Applied, Chosen, Lines, Suggestion, d
 from node.service.workers.git import Git, Unreadable, is_plain
 from node.service.workers.git_output import LINK, Entry
 from node.service.workers.html.diffs.words import marked
+from node.service.workers.html.highlighting import OutOfTime, in_time
 from node.service.workers.html.rows import Row, row_html
+from node.service.workers.jobs import PARTIAL_CACHE_S
 from node.service.workers.objects.builder import Builder, TreeEditor
 from node.service.workers.objects.calls import Authored, Refused
 from node.service.workers.objects.checkout import check_content
@@ -21,45 +25,61 @@ from node.service.workers.objects.lookup import types_of
 from node.service.workers.objects.operations import PACK_BYTES_MAX
 from node.service.workers.objects.text_files import BYTE_ORDER_MARK, Edit, TextFile, edited
 from node.service.workers.pulls import lines as anchors
-from node.service.workers.pulls.jobs import ShownSuggestion
+from node.service.workers.pulls.jobs import PullResult, ShownSuggestion
 
 FILE_BYTES_MAX = 4 * 1024**2
 SHOWN_BYTES_MAX = 256 * 1024
 """The room for the diffs of one page. The smallest get it first."""
+SHOWN_LINES_MAX = 1000
+"""A suggestion that replaces or has more lines than this gets no diff."""
+SHOWN_S_MAX = 1.0
+"""The time for the diffs of one page. Any reader can write lines that are slow to compare."""
 
 _POINTER = b"version https://git-lfs.github.com/spec/"
 
 
-def shown(git: Git, suggestions: Sequence[Suggestion]) -> tuple[ShownSuggestion, ...]:
-    """A suggestion has no diff if its commit is gone, or if there is no room."""
+def shown(git: Git, suggestions: Sequence[Suggestion]) -> PullResult:
+    """A suggestion has no diff if its commit is gone, or if there is no room or time."""
     present = types_of(git, {each.lines.commit for each in suggestions})
     file_of = cache(partial(_text_file, git))
     found = {}
     left_bytes = SHOWN_BYTES_MAX
-    for each in sorted(suggestions, key=_size):
+    cache_s = inf
+    ends_at = process_time() + SHOWN_S_MAX
+    for each in sorted(filter(_is_short, suggestions), key=_size):
         lines = each.lines
-        if present.get(lines.commit) != "commit" or left_bytes < 0:
+        if left_bytes < 0 or process_time() > ends_at:
+            break
+        if present.get(lines.commit) != "commit":
             continue
         html = ""
         obstacle = ""
         try:
             file = file_of(lines.commit, lines.path)
             edit = _edit(lines.first, lines.last, each.text)
-            html = _html(_old_lines(file, lines), edit)
-            file.edited([edit])
+            with in_time(SHOWN_S_MAX):
+                html = _html(_old_lines(file, lines), edit)
+                file.check(edit)
+        except OutOfTime:
+            cache_s = PARTIAL_CACHE_S
+            break
         except Refused as refused:
             obstacle = str(refused)
         except Unreadable:  # a collection can remove a commit's files before the commit
             continue
         left_bytes -= len(html)
         found[each] = ShownSuggestion(html if left_bytes >= 0 else "", obstacle)
-    return tuple(found.get(each, ShownSuggestion()) for each in suggestions)
+    diffs = tuple(found.get(each, ShownSuggestion()) for each in suggestions)
+    return PullResult(suggestions=diffs, cache_s=cache_s)
 
 
 def quoted(git: Git, lines: Lines) -> str:
     """Returns the text with which a suggestion would change nothing. Raises ``Refused``."""
     with _naming(lines.path):
         old = _old_lines(_text_file(git, lines.commit, lines.path), lines)
+        for number, line in enumerate(old, lines.first):
+            if "\r" in line:  # a comment would take it for the end of a line
+                raise Refused(f"line {number} contains a carriage return")
     return "".join(f"{line}\n" for line in old)
 
 
@@ -163,6 +183,11 @@ def _naming(path: str) -> Iterator[None]:
         yield
     except Refused as refused:
         raise Refused(f"{path} cannot be changed here, because {refused}") from None
+
+
+def _is_short(suggestion: Suggestion) -> bool:
+    replaced = suggestion.lines.last - suggestion.lines.first + 1
+    return max(replaced, suggestion.text.count("\n")) <= SHOWN_LINES_MAX
 
 
 def _size(suggestion: Suggestion) -> int:

@@ -215,6 +215,15 @@ async def test_only_a_block_that_is_shown_on_the_branchs_lines_can_be_applied(t)
     assert r"</details></div>" in page.html.partition(r"a\u202eb\u200b")[0]
 
 
+async def test_a_line_with_a_carriage_return_is_not_quoted_as_two(t):
+    await propose(t, {"text": text(l5="one\rline")})
+    page = await (await visit(t, "carol", FILES)).press("Comment on line 5")
+    page.type("body:", "Shorter?")
+    page = await page.press("Suggest a change")
+    assert "line 5 contains a carriage return" in page.words
+    assert "Shorter?" in page.fields.values()
+
+
 async def test_a_guest_gets_no_lines_of_a_commit_that_was_removed(t):
     await t.site.edit({WEB: {"public": True}})
     await propose(t, {"text": text(l5="SECRET")})
