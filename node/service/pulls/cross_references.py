@@ -2,12 +2,13 @@
 
 Nothing is stored, so an edit or a deletion ends a mention. The numbers that a record's texts may
 name are kept under its commit, which never changes. So a page reads only what is new, and parses
-only the texts that have its number.
+only the texts that have its number, each of them once.
 """
 
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
+from hashlib import sha256
 from itertools import batched
 from typing import NamedTuple
 
@@ -64,6 +65,8 @@ class CrossReferences:
         self._tasks = tasks
         self._of_records = LruCache[Oid, frozenset[int]](CACHED_MAX)
         self._of_comments = LruCache[Oid, frozenset[int]](CACHED_MAX)
+        self._parsed = LruCache[bytes, set[tuple[str, int]]](CACHED_MAX)
+        """What each text mentions, by its digest."""
         self._confirmed = LruCache[tuple[RepoId, Oid, int], tuple[CrossReference, ...]](CACHED_MAX)
         self._running: dict[tuple[RepoId, int, int], asyncio.Task[Found]] = {}
 
@@ -155,10 +158,15 @@ class CrossReferences:
         return self._confirmed.put(key, found, CONFIRMED_WEIGHT)
 
     async def _mentions(self, register: Register, number: int, text: str) -> bool:
+        digest = sha256(text.encode(errors="surrogatepass")).digest()
+        found = self._parsed.get(digest)
+        if found is None:
+            found = await asyncio.to_thread(mentioned_pulls, text)
+            self._parsed.put(digest, found, 1 + len(found))
         lists = self._access.state.lists
         return any(
             not name or lists.id_of(name) == register.repository
-            for name, mentioned in await asyncio.to_thread(mentioned_pulls, text)
+            for name, mentioned in found
             if mentioned == number
         )
 
