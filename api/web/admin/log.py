@@ -29,6 +29,8 @@ FIELDS = ("account", "record", "q", "from", "to")
 FIELD_LENGTH_MAX = 200
 READS_MAX = 16
 """One page reads at most this many pages of ``AccessLogReader``."""
+PASSING_S = 1.0
+"""For this long, those without any entry do not count. Each mark of a viewed file is a version."""
 LINES_SHOWN = 10
 """The lines of one entry that are shown. An import can change thousands of grants at once."""
 DAY_MS = 86_400_000
@@ -131,13 +133,20 @@ async def _search(
     else:
         read = partial(log.backward, register)
         until = req.number("until", 0, register.position.version) or register.position.version
-    for count in range(READS_MAX):
+    now = asyncio.get_running_loop().time
+    passes_until = now() + PASSING_S
+    is_first = True
+    reads = 0
+    while reads < READS_MAX:
         try:
             page = await read(until, wanted.period, client=req.client)
         except HistorySkipped:
-            if count:  # the next page explains the gap
-                break
-            raise
+            if is_first:
+                raise
+            break  # the next page explains the gap
+        is_first = False
+        if page.changes or now() > passes_until:
+            reads += 1
         notes += page.notes
         visible = await visible_changes(req.service, req.who, page.changes)
         for entry in await asyncio.to_thread(list, wanted.entries(reversed(visible))):

@@ -483,8 +483,8 @@ class Access:
 
     @property
     def revision(self) -> tuple[int, int]:
-        """A value that changes whenever the records do."""
-        return self._loaded
+        """A value that changes whenever the records do, unless a file was only marked as viewed."""
+        return self._loaded[0], self._catalog.rights_version
 
     @property
     def known(self) -> bool:
@@ -736,10 +736,13 @@ class Access:
                 # Skip the pause, so that a client who just lost access is refused at once.
                 self._skip_pause.set()
             self.refs = refs
+            # Versions that were skipped may have undone each other.
+            is_next = self._loaded == (incarnation, version - 1)
             self._loaded = (incarnation, version)
             read = {**cluster_records, **followed.changed}
             listed = [tag for tag in read if tag.startswith(LIST_PREFIXES)]
-            only_marks = bool(read) and all(tag.startswith(_MARKS_PREFIX) for tag in read)
+            are_marks = bool(read) and all(tag.startswith(_MARKS_PREFIX) for tag in read)
+            only_marks = is_next and are_marks
             self._catalog.advance(lists, version, listed, followed.index, only_marks=only_marks)
 
             self._note_unreadable(read)

@@ -19,9 +19,10 @@ from node.records.pulls.viewed_files import Marks
 from node.service.access.authorizer import Access
 from node.service.records.writer import RecordWriter
 
-BURST = 300
-INTERVAL_S = 2.0
-"""After so many writes at once, an account gets one in each interval on a node."""
+BURST = viewed_files.FILES_MAX
+INTERVAL_S = 60.0
+"""After so many writes at once, an account gets one in each interval on a node. Every node keeps
+each write for good, and the readers of the access log must pass over it."""
 WAIT_S_MAX = 10.0
 
 Unchanged = Callable[[Diff, Diff], Awaitable[Collection[str]]]
@@ -70,6 +71,12 @@ class ViewedFiles:
         await self._wait_for_turn(account)
         await access.refresh()
         earlier = viewed_files.marks_of(access.state, account, key)
+        if earlier and earlier.diff.head == pull.head_oid != diff.head:
+            # A tab from before the last push must not end the marks of the present diff.
+            same = frozenset(await unchanged(diff, earlier.diff))
+            viewed = [each for each in viewed if each in same]
+            unviewed = same.intersection(unviewed)
+            diff = earlier.diff
         kept = dict[Diff, Collection[str]]()
         if earlier and earlier.diff != diff:
             kept[earlier.diff] = frozenset(await unchanged(earlier.diff, diff))
@@ -90,6 +97,9 @@ class ViewedFiles:
     async def _wait_for_turn(self, account: str) -> None:
         wait_s = self._pacing.wait_s(account)
         if wait_s > WAIT_S_MAX:
-            raise Busy("this account has marked too many files: try again in a minute")
+            raise Busy(
+                f"this account has used up its {BURST:,} marks, and regains one each minute: "
+                "try again then"
+            )
         self._pacing.charge(account, INTERVAL_S)
         await asyncio.sleep(wait_s)

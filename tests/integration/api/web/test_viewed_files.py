@@ -59,6 +59,15 @@ async def test_a_mark_survives_a_clean_rebase_and_goes_when_the_change_is_differ
     assert marks(await visit(t, "carol", FILES)) == [False, False, False]
 
 
+async def test_a_tab_from_before_a_push_leaves_the_newer_marks(t):
+    old = await visit(t, "carol", FILES)
+    await t.site.commit(WEB, {"a": "one\n", "b": "two\n"}, branch="topic")
+    await (await visit(t, "carol", FILES)).press("Viewed", 0)
+    for index in (1, 2):
+        await old.press("Viewed", index)
+    assert marks(await visit(t, "carol", FILES)) == [True, False, True]
+
+
 async def test_nobody_else_learns_of_a_mark_and_a_restore_finds_none(t):
     async def traces():
         register = await t.site.service.reads.read(
