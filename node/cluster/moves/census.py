@@ -71,7 +71,7 @@ class View:
         self._voters = nodes.replicas
         self._copies = nodes.copies
         self._gone = Counter(map(nodes.region_of, nodes.current.having("gone")))
-        self._home_of = cluster.catalog.home_of
+        self._catalog = cluster.catalog
 
     def is_like(self, other: View) -> bool:
         """Whether both views give every repository the same counts and jobs."""
@@ -81,7 +81,7 @@ class View:
         """Returns how many voters the repository needs.
         A gone node lowers that number only if enough voters remain."""
         floor = COPIES_MIN if repository == ACCESS_REPOSITORY.key else self._voters or COPIES_MIN
-        return max(1, wanted, min(floor, wanted + self._gone[self._home_of(repository)]))
+        return max(1, wanted, min(floor, wanted + self._gone[self._catalog.home_of(repository)]))
 
     def are_at_risk(self, voters: VoterSet) -> bool:
         """Whether there are too few voters, or any voter is leaving or has left the cluster."""

@@ -53,7 +53,7 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             "AddressFinder._probe",  # calls an adapter
             "Attention._commits",  # calls an adapter
             "Catalog._subscribers",
-            "Combiner._run",  # a generic part that calls its owner
+            *["Combiner._run"] * 3,  # a generic part that calls its owner
             *["ConcurrencyLimiter._advances"] * 2,  # the same, for reads and for writes
             "FeedSubscribers._on_changes",
             "FeedSubscribers._on_resets",
