@@ -35,7 +35,7 @@ def main():
             context = browser.new_context(base_url=url, viewport={"width": 1280, "height": 800})
             context.add_cookies([{"name": "gitquorum", "value": person.cookie(), "url": url}])
             page = context.new_page()
-            page.on("pageerror", errors.append)
+            page.on("pageerror", lambda error: errors.append(f"{page.url} throws {error}"))
             return page
 
         def examine(page):
