@@ -39,11 +39,12 @@ def test_text_placeholders_and_form_fields_have_enough_contrast(scheme: int) -> 
     colours = dict(
         re.findall(r"--(\w+): #(\w{6});", re.findall(r":root \{(.*?)\}", STYLE, re.DOTALL)[scheme])
     )
-    assert set(colours) == {*TEXTS, *GROUNDS, "came", "went", "line", "field", "hint"}
+    assert set(colours) == {*TEXTS, *GROUNDS, "came", "went", "found", "line", "field", "hint"}
     least = {
         **dict.fromkeys(product(TEXTS, GROUNDS), 5),
         ("ink", "came"): 5,
         ("ink", "went"): 5,
+        ("ink", "found"): 5,
         ("ink", "line"): 5,
         ("hint", "paper"): 4.5,
         ("field", "paper"): 3,
