@@ -50,6 +50,12 @@ _FIXES = (
         rewritten(Feeds, "_take", ("== report.checksum", "is not None")),
     ),
     _of_backups(
+        "feeds-in-doubt",
+        "back_up_a_change_in_doubt",
+        "A backup reads the repositories that have a change in doubt.",
+        rewritten(Feeds, "_take", ("update(report.in_doubt)", "update(())")),
+    ),
+    _of_backups(
         "takeover-accepted",
         "take_over_repeatedly",
         "What a takeover has left behind is no loss.",

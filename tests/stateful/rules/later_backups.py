@@ -112,7 +112,8 @@ def _begin(s):
 
 
 def _back_up_and_compare(s):
-    """The full backup comes second, because its reads settle what is in doubt."""
+    """The full backup uses no feeds, and reads each repository from a majority.
+    It comes second, because those reads settle what is in doubt."""
     began_at_ms = time.time() * 1000
     listed = Source.repositories
     with patch.object(Source, "repositories", autospec=True, side_effect=listed) as listing:
@@ -122,7 +123,8 @@ def _back_up_and_compare(s):
     s.cluster.record(COMPARED if listing.called else FOLLOWED)
 
     full = s.cluster.folder / f"full-{next(s.numbers)}"
-    require(not s.cluster.operate("backup", full).code, "the full backup has failed")
+    with patch.object(Source, "has_feeds", False):
+        require(not s.cluster.operate("backup", full).code, "the full backup has failed")
     expected = _last_in(full)
     found = _last_in(_destination(s))
     require(
