@@ -14,7 +14,7 @@ from pathlib import Path
 from playwright.sync_api import expect, sync_playwright
 
 from tests.browser import reading_story
-from tests.browser.chromium import WAIT_MS
+from tests.browser.chromium import NOTE_ARRIVAL, WAIT_MS
 from tests.browser.examination import SIDEWAYS
 from tests.support.cluster.lab import lab
 
@@ -34,6 +34,7 @@ def main():
         def tab(person):
             context = browser.new_context(base_url=url, viewport={"width": 1280, "height": 800})
             context.add_cookies([{"name": "gitquorum", "value": person.cookie(), "url": url}])
+            context.add_init_script(NOTE_ARRIVAL)
             page = context.new_page()
             page.on("pageerror", lambda error: errors.append(f"{page.url} throws {error}"))
             return page

@@ -98,14 +98,20 @@ def prepare(cluster, folder):
 
 
 def tell(story):
+    """In Firefox, only the tab in front has the focus."""
+    story.author.bring_to_front()
     _petra_proposes(story)
+    story.reviewer.bring_to_front()
     _rolf_finds_his_way(story)
     _rolf_expands_and_comments(story)
     _rolf_suggests(story)
     _rolf_steps_through_the_commits(story)
     _rolf_marks_files_and_objects(story)
+    story.author.bring_to_front()
     _petra_rebases_and_goes_on(story)
+    story.reviewer.bring_to_front()
     _rolf_reads_what_is_new_and_approves(story)
+    story.author.bring_to_front()
     _petra_follows_the_history(story)
 
 
