@@ -42,7 +42,7 @@ class IndexedCopy:
     """A repository as a node's search index has it."""
 
     repository: RepoId
-    family: RepoId
+    family: str
     """The same for a repository and all of its forks."""
     version: int
     voters: VoterSet

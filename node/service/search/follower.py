@@ -32,6 +32,7 @@ from node.protocol.model.register import Register
 from node.records.access.records import ACCESS_REPOSITORY
 from node.service.health.disk import Disk
 from node.service.search.backlog import Backlog
+from node.service.search.cursor import family_of
 from node.service.search.index import CodeIndex, IndexDamaged, Progress, Target, Update
 
 GATHER_S = 10.0
@@ -77,6 +78,7 @@ class IndexFollower:
         self.clock = env.clock
         self._storage = storage
         self._journal = storage.journal
+        self._cluster = cluster
         self._catalog = cluster.catalog
         self._replicas = replicas
         self._adapter = index
@@ -308,7 +310,7 @@ class IndexFollower:
         tip = register.refs.get(register.head)
         return Target(
             repository=repository,
-            family=self._catalog.placement_id(repository),
+            family=family_of(self._cluster, repository),
             version=register.position.version,
             voters=register.voters,
             commit=tip.oid if tip else "",

@@ -28,7 +28,7 @@ class Target(msgspec.Struct, frozen=True):
     """The state that the index should have of one repository."""
 
     repository: RepoId
-    family: RepoId
+    family: str
     """The same for a repository and all of its forks."""
     version: int
     voters: VoterSet

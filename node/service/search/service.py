@@ -35,7 +35,7 @@ from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.ports.errors import Busy, NodeError, ReadUnavailable
 from node.common.search.matcher import Detail, Matcher
 from node.common.search.parser import parse
-from node.common.search.query import InvalidQuery, Query
+from node.common.search.query import Query
 from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.queries import LOCATIONS_MAX
@@ -52,7 +52,7 @@ from node.records.access.rules import SELF, Credential, Right, Who
 from node.records.catalog.index import Kind
 from node.service.access.authorizer import Access
 from node.service.read.directory import Directory
-from node.service.search.cursor import START, Cursor, end_of
+from node.service.search.cursor import cursor_at, end_of, key_at
 from node.service.search.local import LocalSearch
 from node.service.search.scope import Listed, Places, Scope
 from node.service.search.survey import Survey
@@ -153,16 +153,16 @@ class _Page:
         self._began_at = self._now()
         self._files = list[FoundFile]()
         self._size = 0
-        self._cursor: Cursor | None = None
+        self._cursor: FileKey | None = None
         """How far this page has come, as far as the client may know."""
-        self._last_file: Cursor | None = None
+        self._last_file: FileKey | None = None
         self._has_more = False
         """A full page ends only when a further file is found. Otherwise its cursor would tell that
         repositories which the client may not read have the query's trigrams."""
         self._uncovered = dict[RepoId, UncoveredReason]()
 
     async def fill(self) -> CodeResults:
-        after: FileKey | None = self._start()
+        after: FileKey | None = key_at(self._request.after)
         skipped = None
         await self._note_outposts()
         while after is not None and not self._is_finished():
@@ -183,8 +183,8 @@ class _Page:
         assert skipped is not None
         names = sorted((self._scope.name_of(key), why) for key, why in self._uncovered.items())
         return {
-            "files": self._files,
-            "next": None if after is None else str(self._cursor),
+            "files": sorted(self._files, key=lambda file: file["repository"].lower()),
+            "next": cursor_at(self._cursor) if after and self._cursor else None,
             "skipped": skipped,
             "uncovered": [
                 {"repository": name, "reason": reason} for name, reason in names[:UNCOVERED_MAX]
@@ -203,17 +203,6 @@ class _Page:
                 report = self._cluster.outposts.report(outpost.id)
                 if (report is None or report.unsent) and repository in self._scope:
                     self._uncovered[repository] = "indexing" if report else "unavailable"
-
-    def _start(self) -> FileKey:
-        if not self._request.after:
-            return START
-        name, path, blob = Cursor.parse(self._request.after)
-        catalog = self._cluster.catalog
-        repository = catalog.id_of(name)
-        if not self._scope.may_read(repository):
-            raise InvalidQuery("The repository of the cursor is gone. Search again without it.")
-        family = catalog.placement_id(repository)
-        return FileKey(family, path, blob) if path else end_of(family)
 
     def _is_finished(self) -> bool:
         """Raises ``Busy``."""
@@ -270,10 +259,9 @@ class _Page:
             self._add(list(same))
 
         if reached is not None:
-            member = next(each for each, family in families.items() if family == reached.family)
-            self._cursor = Cursor(self._scope.name_of(member), reached.path, reached.blob)
+            self._cursor = reached
         elif families:
-            self._cursor = Cursor(self._scope.name_of(max(families, key=families.__getitem__)))
+            self._cursor = end_of(max(families.values()))
         return reached or end
 
     async def _permitted(self, repositories: Collection[RepoId]) -> list[RepoId]:
@@ -351,8 +339,9 @@ class _Page:
         """Lists a file under the family's first repository, if the client may read that."""
         key = same[0].key
         path = key.path.decode(errors="replace")
+        first_of = self._cluster.catalog.placement_id
         holders = sorted(
-            (repository != key.family, self._scope.name_of(repository), commit)
+            (repository != first_of(repository), self._scope.name_of(repository), commit)
             for file in same
             for repository, commit in file.holders
         )
@@ -362,7 +351,7 @@ class _Page:
         excerpt = msgspec.msgpack.decode(same[0].excerpt, type=Excerpt)
         self._files.append({**places[0], **excerpt, "blob": key.blob, "copies": places[1:]})
         self._size += len(same[0].excerpt)
-        self._last_file = Cursor(places[0]["repository"], key.path, key.blob)
+        self._last_file = key
 
 
 def _key_of(file: MatchedFile) -> FileKey:

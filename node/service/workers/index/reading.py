@@ -58,7 +58,7 @@ type _File = tuple[bytes, int, int]
 class _Repository(NamedTuple):
     number: int
     key: RepoId
-    family: RepoId
+    family: str
     commit: str
     name: str
 
@@ -121,7 +121,7 @@ def _copies(db: sqlite3.Connection, repositories: Iterable[RepoId]) -> tuple[Ind
     return tuple(map(_copy_of, db.execute(f"{_COPIES} AND key {_AMONG}", (_json(repositories),))))
 
 
-def _copy_of(row: tuple[RepoId, RepoId, int, str, str]) -> IndexedCopy:
+def _copy_of(row: tuple[RepoId, str, int, str, str]) -> IndexedCopy:
     repository, family, version, voters, commit = row
     return IndexedCopy(repository, family, version, _voters_of(voters), commit)
 
@@ -176,7 +176,7 @@ def _paths(
     blobs: CandidateBlobs,
     repositories: Mapping[int, _Repository],
     after: FileKey,
-) -> Iterator[tuple[RepoId, bytes, Iterator[_File]]]:
+) -> Iterator[tuple[str, bytes, Iterator[_File]]]:
     """Yields the files of each family and path, in order. Not all of them are candidates."""
     listed: dict[int, list[_File]] | None = None
     if blobs.few is not None:

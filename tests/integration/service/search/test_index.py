@@ -82,7 +82,7 @@ async def test_no_answer_depends_on_a_repository_that_the_client_cannot_read(tmp
             with pytest.raises(InvalidQuery, match=f"no repository {name}, or you may not"):
                 await here.page(f"needle repo:{name}", eve)
         with pytest.raises(InvalidQuery, match="cursor"):
-            await here.page("needle", eve, after=(await here.page("needle", limit=1))["next"])
+            await here.page("needle", eve, after="nonsense")
         with pytest.raises(AccessRefused):
             await here.page("needle", Credential())
 
@@ -91,6 +91,27 @@ async def test_no_answer_depends_on_a_repository_that_the_client_cannot_read(tmp
         await here.edit({"ada/wiki": {"internal": False}})
         assert paths(await here.search("needle", eve, limit=1)) == seen[1:]
         assert (await here.page("needle", eve))["has_partial_counts"]
+
+
+@pytest.mark.long
+async def test_pages_do_not_follow_the_names_and_outlast_a_deleted_repository(tmp_path):
+    """A fork's place in an alphabetical order would reveal the name of its parent."""
+    async with searched(tmp_path) as here:
+        names = [f"ada/r{number:02}" for number in range(12)]
+        for name in names:
+            await here.create(name, {"a": "needle"})
+        assert here.cluster[A].service.search._cluster.peers.identity.founders
+        assert [each["repository"] for each in (await here.page("needle"))["files"]] == names
+
+        order = []
+        after = ""
+        while after is not None:
+            page = await here.page("needle", after=after, limit=1)
+            order += [each["repository"] for each in page["files"]]
+            after = page["next"]
+            if len(order) == 1:
+                await here.delete(order[0])
+        assert sorted(order) == names != order
 
 
 @pytest.mark.long
