@@ -101,9 +101,14 @@ class CodeSearch:
             has_all_names = await self._refresh()
             self._cluster.catalog.require_complete()
             who = await access.require(by, Right.READ, SELF)
+            revision = access.revision
             scope = Scope(access, self._directory, by, who, query, matcher)
             page = _Page(self._cluster, self.local, scope, await self._listed(scope), request)
             results = await page.fill()
+            # A credential that ended meanwhile has made every later repository look unreadable.
+            await access.require(by, Right.READ, SELF)
+            if access.revision != revision and not all(map(scope.may_read, page.repositories)):
+                raise Busy("a repository or your rights have changed during the search; try again")
 
         if not has_all_names:
             if not results["uncovered"]:
@@ -152,6 +157,7 @@ class _Page:
         self._now = asyncio.get_running_loop().time
         self._began_at = self._now()
         self._files = list[FoundFile]()
+        self._shown = set[RepoId]()
         self._size = 0
         self._cursor: FileKey | None = None
         """How far this page has come, as far as the client may know."""
@@ -160,6 +166,11 @@ class _Page:
         """A full page ends only when a further file is found. Otherwise its cursor would tell that
         repositories which the client may not read have the query's trigrams."""
         self._uncovered = dict[RepoId, UncoveredReason]()
+
+    @property
+    def repositories(self) -> set[RepoId]:
+        """Those that the page names."""
+        return self._shown.union(self._uncovered)
 
     async def fill(self) -> CodeResults:
         after: FileKey | None = key_at(self._request.after)
@@ -350,6 +361,7 @@ class _Page:
         ]
         excerpt = msgspec.msgpack.decode(same[0].excerpt, type=Excerpt)
         self._files.append({**places[0], **excerpt, "blob": key.blob, "copies": places[1:]})
+        self._shown.update(repository for file in same for repository, _ in file.holders)
         self._size += len(same[0].excerpt)
         self._last_file = key
 

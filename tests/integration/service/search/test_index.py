@@ -3,9 +3,11 @@
 import shutil
 import sqlite3
 from contextlib import closing
+from unittest.mock import patch
 
 import pytest
 
+from node.common.ports.errors import Busy
 from node.common.search.query import InvalidQuery
 from node.records.access.rules import AccessRefused, Credential
 from node.service.checks.search import indexes_current
@@ -112,6 +114,30 @@ async def test_pages_do_not_follow_the_names_and_outlast_a_deleted_repository(tm
             if len(order) == 1:
                 await here.delete(order[0])
         assert sorted(order) == names != order
+
+
+@pytest.mark.long
+async def test_rights_that_end_during_a_search_end_it_with_an_error(tmp_path):
+    async with searched(tmp_path, access="tokens") as here:
+        await here.edit({"ada": user("ada"), "eve": user("eve")})
+        await here.create("ada/app", {"a": "needle"})
+        await here.edit({"ada/app": {"internal": True}})
+        local = here.client.service.search.local
+
+        def after_edit(step, edit):
+            answer = getattr(local, step)
+
+            async def late(query):
+                await here.edit(edit)
+                return await answer(query)
+
+            return patch.object(local, step, late)
+
+        with after_edit("matches", {"ada/app": {"internal": False}}), pytest.raises(Busy):
+            await here.page("needle", shows("eve-read"))
+        revocation = {"ada": {"tokens": {"read": None}}}
+        with after_edit("candidates", revocation), pytest.raises(AccessRefused):
+            await here.page("needle", shows("ada-read"))
 
 
 @pytest.mark.long
