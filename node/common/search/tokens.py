@@ -5,9 +5,10 @@ Code is full of punctuation, so a character is syntax only where it can hardly b
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
+from itertools import starmap
 
 from node.common.search.query import InvalidQuery
 
@@ -27,6 +28,7 @@ QUALIFIERS = (
 UNSUPPORTED = ("fork", "is", "size", "symbol")
 """GitHub's other qualifiers. If they were taken as text, a search would silently find nothing."""
 
+_PLACES = ("org", "owner", "repo", "user")
 _QUALIFIER = re.compile(rf"(-?)({'|'.join(QUALIFIERS + UNSUPPORTED)}):(?!:)")
 _QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"')
 _REGEX = re.compile(r"/((?:[^/\\]|\\.)+)/(?=\)*(?:\s|$))|/(\S+)/(?=\)*(?:\s|$))")
@@ -54,6 +56,26 @@ type Token = Term | str
 
 def tokens_of(text: str) -> Iterator[Token]:
     """Raises ``InvalidQuery``."""
+    return (token for token, _ in _scanned(text))
+
+
+def with_names(text: str, names: Mapping[str, str]) -> str:
+    """Replaces the names of repositories and owners in a valid query. Keys are in lower case."""
+
+    def rewritten(token: Token, source: str) -> str:
+        if not isinstance(token, Term) or token.qualifier not in _PLACES:
+            return source
+        name = names.get(token.value.lower())
+        if name is None:
+            return source
+        sign = "-" if token.is_negated else ""
+        return f'{sign}{token.qualifier}:"{name}"{source.removeprefix(source.rstrip())}'
+
+    return "".join(starmap(rewritten, _scanned(text)))
+
+
+def _scanned(text: str) -> Iterator[tuple[Token, str]]:
+    """Yields each token with its text, which includes the white space after it."""
     depth = 0
     rest = text.strip()
     while rest:
@@ -68,8 +90,9 @@ def tokens_of(text: str) -> Iterator[Token]:
             token, length = operator[0], operator.end()
         else:
             token, length = _term(rest, depth)
-        yield token
-        rest = rest[length:].lstrip()
+        following = rest[length:].lstrip()
+        yield token, rest[: len(rest) - len(following)]
+        rest = following
 
 
 def _term(text: str, depth: int) -> tuple[Term, int]:

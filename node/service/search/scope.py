@@ -6,7 +6,7 @@ from contextlib import aclosing
 from dataclasses import dataclass
 
 from node.common.search.matcher import Matcher
-from node.common.search.query import And, InvalidQuery, Or, Owner, Query, Repository
+from node.common.search.query import And, InvalidQuery, Or, Owner, Query, Repository, terms
 from node.protocol.model.ids import RepoId
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.access.rules import Credential, Right, Who
@@ -44,6 +44,7 @@ class Scope:
         self._access = access
         self._directory = directory
         self._by = by
+        self._query = query
         self._matcher = matcher
 
     def __contains__(self, repository: RepoId) -> bool:
@@ -61,43 +62,67 @@ class Scope:
     def name_of(self, repository: RepoId) -> str:
         return self._access.state.lists.name_of(repository)
 
+    async def present_names(self) -> dict[str, str]:
+        """Maps the former names in the query to the present ones. Raises ``InvalidQuery``, because
+        a mistyped name must not look like a place without matches."""
+        names = dict[str, str]()
+        for place, is_wanted in terms(self._query):
+            match place:
+                case Repository(name):
+                    present = self._present_repository(name)
+                    problem = f"There is no repository {name}, or you may not read it."
+                case Owner(name):
+                    present = await self._present_owner(name)
+                    problem = f"{name} has no repository that you may read."
+                case _:
+                    continue
+            if is_wanted and not present:
+                raise InvalidQuery(problem)
+            if present and present != name:
+                names[name] = present
+        return names
+
     async def first(self) -> Listed:
-        """Depends only on the client, the places and the access records, so it can be cached.
-        Raises ``InvalidQuery``."""
+        """Depends only on the client, the places and the access records, so it can be cached."""
         found = list[RepoId]()
         async with aclosing(self.readable()) as repositories:
             async for repository in repositories:
                 if len(found) == LISTED_MAX:
                     return Listed(tuple(found), is_whole=False)
                 found.append(repository)
-        if self.places and not found:
-            owner = min(place.name for place in self.places)
-            raise InvalidQuery(f"{owner} has no repository that you may read.")
         return Listed(tuple(found), is_whole=True)
 
     async def readable(self) -> AsyncGenerator[RepoId]:
-        """Yields the readable repositories of the places. Raises ``InvalidQuery``."""
+        """Yields the readable repositories of the places."""
         places = self.places or frozenset()
         owners = {place.name for place in places if isinstance(place, Owner)}
         for name in sorted(place.name for place in places if isinstance(place, Repository)):
-            repository = self._named(name)
-            if name.partition("/")[0] not in owners:
+            repository = self._access.state.lists.holder(name)
+            if repository and self.may_read(repository) and name.partition("/")[0] not in owners:
                 yield repository
 
-        reach = await self._directory.reach(self._access.state, self.who)
         for prefix in [f"{owner}/" for owner in sorted(owners)] if places else [""]:
-            async with aclosing(self._directory.names(prefix, reach)) as pages:
-                async for page in pages:
-                    for _, repository in page:
-                        if self.may_read(repository):
-                            yield repository
+            async with aclosing(self._below(prefix)) as repositories:
+                async for repository in repositories:
+                    yield repository
 
-    def _named(self, name: str) -> RepoId:
-        """A mistyped name must not look like a repository without matches."""
-        repository = self._access.state.lists.holder(name)
-        if repository is None or not self.may_read(repository):
-            raise InvalidQuery(f"There is no repository {name}, or you may not read it.")
-        return repository
+    async def _below(self, prefix: str) -> AsyncGenerator[RepoId]:
+        reach = await self._directory.reach(self._access.state, self.who)
+        async with aclosing(self._directory.names(prefix, reach)) as pages:
+            async for page in pages:
+                for _, repository in page:
+                    if self.may_read(repository):
+                        yield repository
+
+    def _present_repository(self, name: str) -> str | None:
+        state = self._access.state
+        repository = state.lists.id_of(state.detour(name) or name)
+        return self.name_of(repository).lower() if self.may_read(repository) else None
+
+    async def _present_owner(self, name: str) -> str | None:
+        owner = self._access.state.present_owner(name)
+        async with aclosing(self._below(f"{owner}/")) as repositories:
+            return owner if await anext(repositories, None) else None
 
 
 def _places_of(query: Query) -> Places | None:

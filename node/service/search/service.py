@@ -14,7 +14,7 @@ import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import groupby
 
@@ -36,6 +36,7 @@ from node.common.ports.errors import Busy, NodeError, ReadUnavailable
 from node.common.search.matcher import Detail, Matcher
 from node.common.search.parser import parse
 from node.common.search.query import Query
+from node.common.search.tokens import with_names
 from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.queries import LOCATIONS_MAX
@@ -103,6 +104,10 @@ class CodeSearch:
             who = await access.require(by, Right.READ, SELF)
             revision = access.revision
             scope = Scope(access, self._directory, by, who, query, matcher)
+            if names := await scope.present_names():
+                request = replace(request, text=with_names(request.text, names))
+                query, matcher = await asyncio.to_thread(_compiled, request.text)
+                scope = Scope(access, self._directory, by, who, query, matcher)
             page = _Page(self._cluster, self.local, scope, await self._listed(scope), request)
             results = await page.fill()
             # A credential that ended meanwhile has made every later repository look unreadable.

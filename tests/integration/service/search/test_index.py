@@ -140,6 +140,32 @@ async def test_rights_that_end_during_a_search_end_it_with_an_error(tmp_path):
             await here.page("needle", shows("ada-read"))
 
 
+async def test_a_query_follows_former_names_and_refuses_a_mistyped_one(tmp_path):
+    async with searched(tmp_path, access="tokens") as here:
+        await here.edit({"ada": user("ada"), "eve": user("eve")})
+        await here.create("ada/old", {"a": "needle"})
+        await here.create("eve/app", {"a": "needle repo:ada/old"})
+        await here.rename("ada/old", "ada/new")
+        await here.client.service.owners.rename("ada", "bea", by=OPERATOR)
+        renamed, other = ("bea/new", "a"), ("eve/app", "a")
+
+        for query, expected in {
+            "needle repo:Ada/Old": [renamed],
+            "needle org:ada org:eve": [renamed, other],
+            "nothing OR (needle repo:ada/new)": [renamed],
+            "-repo:ada/old needle": [other],
+            '"repo:ada/old" NOT repo:ada/old NOT org:nobody': [other],
+        }.items():
+            assert paths(await here.search(query)) == expected, query
+        for query in "needle org:eve org:adda", "nothing OR (needle repo:ada/odl)":
+            with pytest.raises(InvalidQuery, match="no repository"):
+                await here.page(query)
+        for query in "repo:ada/old", "org:ada":
+            with pytest.raises(InvalidQuery, match="no repository") as refusal:
+                await here.page(query, shows("eve-read"))
+            assert "bea" not in str(refusal.value)
+
+
 @pytest.mark.long
 async def test_many_repositories_and_a_common_word_are_paged_without_loss(tmp_path, monkeypatch):
     async with searched(tmp_path, access="tokens") as here:
