@@ -5,8 +5,8 @@ This module follows the same logic as ``rules.rights``, but grants nothing. The 
 the rights on every name.
 """
 
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from functools import partial
 from heapq import merge
 from itertools import groupby
@@ -53,6 +53,9 @@ class Reach:
     def having(cls, access: AccessState, kind: Term) -> Reach:
         """Collects the repositories with an index term, such as the public ones."""
         return cls(frozenset(), (partial(access.names, kind, ""),))
+
+    def including(self, names: Iterable[str]) -> Reach:
+        return replace(self, names=(*self.names, *(partial(_only, name) for name in names)))
 
     def parts(self, prefix: str, after: str) -> Iterator[tuple[str, bool]]:
         """Yields the set's names and owner prefixes as sorted (text, is_prefix) pairs. Each name

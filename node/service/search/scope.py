@@ -40,6 +40,7 @@ class Scope:
         matcher: Matcher,
     ) -> None:
         self.who = who
+        self.login = by.login
         self.places = _places_of(query)
         self._access = access
         self._directory = directory
@@ -107,7 +108,11 @@ class Scope:
                     yield repository
 
     async def _below(self, prefix: str) -> AsyncGenerator[RepoId]:
-        reach = await self._directory.reach(self._access.state, self.who)
+        state = self._access.state
+        reach = await self._directory.reach(state, self.who)
+        if login := self.login:  # a CI job can have several repositories, of which ``who`` is one
+            holders = state.subject_holders(login.issuer, login.subject)
+            reach = reach.including(name for name in holders if "/" in name)
         async with aclosing(self._directory.names(prefix, reach)) as pages:
             async for page in pages:
                 for _, repository in page:

@@ -49,13 +49,13 @@ from node.protocol.search_queries import (
     Matches,
     MatchQuery,
 )
-from node.records.access.rules import SELF, Credential, Right, Who
+from node.records.access.rules import SELF, Credential, Right
 from node.records.catalog.index import Kind
 from node.service.access.authorizer import Access
 from node.service.read.directory import Directory
 from node.service.search.cursor import cursor_at, end_of, key_at
 from node.service.search.local import LocalSearch
-from node.service.search.scope import Listed, Places, Scope
+from node.service.search.scope import Listed, Scope
 from node.service.search.survey import Survey
 
 SEARCH_S = 5.0
@@ -88,7 +88,7 @@ class CodeSearch:
         self._cluster = cluster
         self._access = access
         self._directory = directory
-        self._scopes = LRUCache[tuple[Who, Places | None, tuple[int, int]], Listed](SCOPES_MAX)
+        self._scopes = LRUCache[tuple[object, ...], Listed](SCOPES_MAX)
 
     async def find(self, by: Credential, request: SearchRequest) -> CodeResults:
         """Returns one page, which may be short or empty although another one follows.
@@ -134,7 +134,7 @@ class CodeSearch:
         return True
 
     async def _listed(self, scope: Scope) -> Listed:
-        key = scope.who, scope.places, self._access.revision
+        key = scope.who, scope.login, scope.places, self._access.revision
         listed = self._scopes.get(key)
         if listed is None:
             listed = self._scopes[key] = await scope.first()

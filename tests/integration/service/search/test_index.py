@@ -9,8 +9,9 @@ import pytest
 
 from node.common.ports.errors import Busy
 from node.common.search.query import InvalidQuery
-from node.records.access.rules import AccessRefused, Credential
+from node.records.access.rules import AccessRefused, Credential, Login
 from node.service.checks.search import indexes_current
+from node.service.records import access_edits
 from node.service.search import backlog, scope
 from node.service.workers.index.database import FILE, FOLDER
 from tests.support.in_process.git_node import git
@@ -164,6 +165,20 @@ async def test_a_query_follows_former_names_and_refuses_a_mistyped_one(tmp_path)
             with pytest.raises(InvalidQuery, match="no repository") as refusal:
                 await here.page(query, shows("eve-read"))
             assert "bea" not in str(refusal.value)
+
+
+@pytest.mark.long
+async def test_a_job_searches_every_repository_that_admits_it(tmp_path):
+    async with searched(tmp_path, access="tokens") as here:
+        await here.edit({"ada": user("ada")})
+        for name in "ada/api", "ada/other", "ada/web":
+            await here.create(name, {"a": "needle"})
+        jobs = {"jobs": {"scan": {"issuer": "ci", "sub": "scanner"}}}
+        with patch.object(access_edits, "check_issuers"):
+            await here.edit({"ada/api": jobs, "ada/web": jobs})
+
+        job = Credential(login=Login("ci", "scanner", frozenset()))
+        assert paths(await here.search("needle", job)) == [("ada/api", "a"), ("ada/web", "a")]
 
 
 @pytest.mark.long
