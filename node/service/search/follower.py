@@ -143,6 +143,8 @@ class IndexFollower:
         if effect is None or effect.snapshot or may_matter(effect.change, effect.register.head):
             version = effect.register.position.version if effect else 0
             self.backlog.add(repository, version, self.clock.now(), is_urgent=effect is not None)
+        if effect and effect.snapshot:  # it may stand for a sweep that this node has missed
+            self._is_swept = True
         if effect and effect.change.kind in _ERASING:
             self._is_swept = True
             self.job.wake()
@@ -206,6 +208,8 @@ class IndexFollower:
         batch = self.backlog.batch(BATCH, self.clock.now())
         if batch or (self._cursor != self._stored_cursor and not self.backlog):
             await self._update(batch)
+        if self._remains_since is None and not self.backlog:
+            self._is_swept = False
         if self._compaction_pause_s() <= 0 and not self.backlog.batch(1, self.clock.now()):
             await self._compact()
         return self._pause_s()
@@ -233,6 +237,7 @@ class IndexFollower:
         self._note(progress)
         self._cursor = FeedCursor(*progress.cursor)
         self._versions.clear()
+        self._is_swept = True  # the node may have stopped between a sweep and its compaction
         if await self._read_feed():
             listed = await self.index.repositories()
             for batch in batched(listed.repositories, PAGE, strict=False):

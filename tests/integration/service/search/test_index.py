@@ -3,6 +3,7 @@
 import shutil
 import sqlite3
 from contextlib import closing
+from math import inf
 from unittest.mock import patch
 
 import pytest
@@ -227,7 +228,8 @@ async def test_a_damaged_index_is_built_again_and_never_hides_a_match(tmp_path, 
         assert reading(here, "searches_total") == 2
 
 
-async def test_a_sweep_leaves_neither_the_text_nor_the_trigrams_of_a_secret(tmp_path):
+@pytest.mark.parametrize("is_killed", [False, pytest.param(True, marks=pytest.mark.long)])
+async def test_a_sweep_leaves_neither_the_text_nor_the_trigrams_of_a_secret(tmp_path, is_killed):
     def stored():
         return b"".join(each.read_bytes() for each in (tmp_path / "nodes" / A / FOLDER).iterdir())
 
@@ -239,7 +241,12 @@ async def test_a_sweep_leaves_neither_the_text_nor_the_trigrams_of_a_secret(tmp_
         assert "☄★".encode() in stored()
 
         name = await here.client.resolve("ada/app")
+        if is_killed:
+            here.follower(A)._compaction_pause_s = lambda: inf
         await here.client.service.writes.start_gc(name, by=OPERATOR, now=True)
+        if is_killed:
+            await here.kill(A)
+            await here.start(A)
         await here.indexed()
         assert "☄★".encode() not in stored()
         assert b"secret-name" not in stored()
