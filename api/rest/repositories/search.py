@@ -12,7 +12,7 @@ from api.incomplete import require_complete
 from api.problems import problem
 from api.rest.answers import answer, link_to_cursor, read_headers
 from api.rest.openapi import FRESHNESS_PROBLEMS, READ_HEADERS, READ_PROBLEMS, documented
-from api.rest.parameters import Cursor, Fresh, Limit, Name
+from api.rest.parameters import Fresh, Limit, Name
 from api.rest.router import ServiceRoutes, route
 from api.shared.jobs import QUERY_LENGTH_MAX
 from api.shared.revisions import rev_of
@@ -54,6 +54,13 @@ CodeQuery = Annotated[
     Query(
         description='Text, a "phrase" or a /regular expression/, with OR, NOT and qualifiers.',
         examples=["yaml.load( language:python"],
+    ),
+]
+Cursor = Annotated[
+    str | None,
+    Query(
+        max_length=2 * PATH_LENGTH_MAX,  # a cursor has a path
+        description="From ``next`` or the Link header of the page before.",
     ),
 ]
 Files = Annotated[int, Query(ge=1, le=FILES_MAX, description="The maximum number of files.")]

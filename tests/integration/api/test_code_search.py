@@ -145,6 +145,18 @@ async def test_both_apis_page_through_all_files(tmp_path, capsys, monkeypatch):
             assert "OR needs a term" in str(answer.body)
 
 
+@pytest.mark.long
+async def test_a_page_can_end_at_a_long_path(tmp_path, capsys):
+    async with site(tmp_path, search_index=True) as here, terminal(here, capsys) as shell:
+        await here.create("root/deep", {"/".join(["d" * 200] * 10): "needle", "z": "needle"})
+        await populate(here, shell)
+
+        address = "/-/search?q=needle+repo:root/deep&limit=1"
+        cursor = (await shell.rest("GET", address)).body["next"]
+        second = (await shell.rest("GET", f"{address}&cursor={cursor}")).body
+        assert [each["path"] for each in second["files"]] == ["z"]
+
+
 async def test_without_an_index_the_page_says_so_and_still_finds_repositories(tmp_path):
     async with site(tmp_path) as here:
         ada = await here.account("ada")
