@@ -21,7 +21,7 @@ from node.common.answers.search import (
     FilePlace,
     FoundFile,
 )
-from node.common.search.notices import UNCOVERED, skipped_sentence
+from node.common.search.notices import UNCOUNTED, UNCOVERED, skipped_sentence
 from node.common.text.printable import printable
 from node.common.text.wording import counted
 
@@ -90,6 +90,8 @@ def search(
 
     if sentence := skipped_sentence(found["skipped"], is_partial=found["has_partial_counts"]):
         output.progress(sentence)
+    if found["has_partial_counts"]:
+        output.progress(UNCOUNTED)
     if copies and not (every or output.as_json):
         output.progress(f"--all also lists {counted(copies, 'identical file')} in forks")
     if found["next"]:

@@ -8,6 +8,8 @@ UNCOVERED = {
     "unavailable": "cannot be searched now",
     "timeout": "took too long",
 }
+UNCOUNTED = "Binary and large files are left out, and not all of them have been counted."
+"""A count of 0 would otherwise read as if no file had been left out."""
 
 
 def skipped_sentence(skipped: SkippedFiles, bytes_max: int = 0, is_partial: bool = False) -> str:

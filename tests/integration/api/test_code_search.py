@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 import pytest
 
 from api.github import code_search
+from node.service.search import scope
 from tests.support.asgi import ask
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import HOST, site, words
@@ -155,6 +156,19 @@ async def test_a_page_can_end_at_a_long_path(tmp_path, capsys):
         cursor = (await shell.rest("GET", address)).body["next"]
         second = (await shell.rest("GET", f"{address}&cursor={cursor}")).body
         assert [each["path"] for each in second["files"]] == ["z"]
+
+
+@pytest.mark.long
+async def test_files_that_are_left_out_are_mentioned_even_if_none_was_counted(
+    tmp_path, capsys, monkeypatch
+):
+    monkeypatch.setattr(scope, "LISTED_MAX", 1)
+    async with site(tmp_path, search_index=True) as here, terminal(here, capsys) as shell:
+        await populate(here, shell)
+        ada = await here.account("ada", admin=True)
+
+        assert "not all of them have been counted" in (await shell.run("search yaml")).err
+        assert "not all of them have been counted" in await ada.reads("/-/search?q=yaml")
 
 
 async def test_without_an_index_the_page_says_so_and_still_finds_repositories(tmp_path):

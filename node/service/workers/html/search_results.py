@@ -14,7 +14,7 @@ from node.common.answers.search import (
     UncoveredRepository,
 )
 from node.common.search.matcher import Detail
-from node.common.search.notices import UNCOVERED, skipped_sentence
+from node.common.search.notices import UNCOUNTED, UNCOVERED, skipped_sentence
 from node.service.workers.charsets import revealed, visible
 from node.service.workers.links import Links, fits, manual_address
 
@@ -50,7 +50,10 @@ class ResultsView:
     def left_out(self) -> str:
         if self.skipped is None:
             return ""
-        return skipped_sentence(self.skipped, self.file_bytes_max, self.has_partial_counts)
+        sentence = skipped_sentence(self.skipped, self.file_bytes_max, self.has_partial_counts)
+        if self.has_partial_counts and self.names_repositories:
+            return f"{sentence} {UNCOUNTED}".lstrip()
+        return sentence
 
     def reason(self, uncovered: UncoveredRepository) -> str:
         return UNCOVERED[uncovered["reason"]]
