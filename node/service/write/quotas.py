@@ -185,6 +185,8 @@ class QuotaService:
         is_large = len(list(islice(self._pages(present), 2))) > 1
         is_kept = is_large and Feature.OWNER_USAGE.allowed_at(self._access.state.level)
         usage = OwnerUsage(names, await self._feed.heads() if is_kept else {}, {}, 0)
+        # The feeds will not name a repository again that an outdated list hides from this count.
+        is_kept = is_kept and await self._refresh_list()
         # A repository that moves meanwhile is counted, perhaps twice.
         for page in chain(*map(self._pages, (*former, present))):
             sizes = await self._sizes(page, exact=exact)

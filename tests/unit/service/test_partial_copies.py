@@ -252,3 +252,22 @@ async def test_a_large_owners_usage_costs_only_the_repositories_that_have_change
         await cluster.settle(3)
         with pytest.raises(ReadUnavailable, match="usage is unknown"):
             await quotas.count("bob", exact=True)
+
+
+@simulated
+async def test_a_count_with_an_outdated_list_is_not_remembered(monkeypatch):
+    monkeypatch.setattr("node.service.write.quotas.PAGE", 2)
+    async with Placed() as cluster:
+        await cluster.make(*(f"bob/r{number}" for number in range(3)), "ada/web")
+        await cluster.branch("ada/web", "main", 10_000)
+        await cluster.settle(2)
+        late = max(set(cluster.nodes) - set((await cluster.voters("ada/web")).nodes))
+        cluster.network.cut |= {frozenset((late, node)) for node in cluster.nodes}
+        await cluster.rename("ada/web", "bob/web")
+        cluster.network.cut.clear()
+        assert cluster[late].runtime.cluster.catalog.name_of("ada/web") == "ada/web"
+
+        quotas = cluster[late].service.quotas
+        await quotas.count("bob")
+        await cluster.settle(2)
+        assert (await quotas.usage("bob")).used_bytes >= 10_000
