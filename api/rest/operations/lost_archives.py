@@ -29,10 +29,11 @@ def _answer(losses: Iterable[Loss]) -> Response:
     archives = [
         LostArchive(
             sha256=each.sha256,
-            first_version=each.versions[0],
-            last_version=each.versions[-1],
+            first_version=each.versions.start,
+            last_version=max(each.versions.stop - 1, 0),
             records=each.records,
             records_lost=each.records_lost,
+            former=each.is_former,
         )
         for each in losses
     ]

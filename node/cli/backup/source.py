@@ -129,6 +129,11 @@ class Source:
         """Whether the nodes serve feeds and batches. Those need a majority."""
         return self.format > UNPAGED_FORMAT and not self._headers
 
+    @property
+    def restores_locks(self) -> bool:
+        """Below level 10, the request may reach a node of a release that lacks its route."""
+        return self.format > UNPAGED_FORMAT
+
     def feeds(self, wanted: FeedsWanted) -> FeedPages:
         return self._post("/-/feeds", wanted, FeedPages, "the changes cannot be listed")
 

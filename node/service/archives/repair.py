@@ -7,6 +7,9 @@ read those records. Nodes with different damage thus complete each other's work.
 
 An operator accepts a loss by dropping the archive's file. The tag stays, so that readers still know
 the range, and report the records that they cannot find.
+
+The other large files of ``gitquorum/access`` are former history (``catalog/former_history.py``).
+Only another restore brings one back, but its loss is accepted in the same way.
 """
 
 import asyncio
@@ -51,6 +54,12 @@ class Loss:
     """How many versions of records it had."""
     records_lost: int
     """How many of them this node cannot find anywhere."""
+    is_former: bool = False
+    """Whether it is a file of former history instead. Its versions and records are unknown."""
+
+    @staticmethod
+    def of_former(name: Digest) -> Loss:
+        return Loss(name, range(0), 0, 0, is_former=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,14 +175,18 @@ class ArchiveRepair:
             register = await self._reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
         except RepositoryAbsent:
             return []
-        return [
+        archives = list(Archives(register.refs.resident))
+        losses = [
             (await self._gather(register, archive)).loss
-            for archive in Archives(register.refs.resident)
-            if await self._is_lost(register, archive)
+            for archive in archives
+            if await self._is_lost(register, archive.sha256)
         ]
+        former = sorted(register.files.keys() - {archive.sha256 for archive in archives})
+        losses += [Loss.of_former(name) for name in former if await self._is_lost(register, name)]
+        return losses
 
-    async def _is_lost(self, register: Register, archive: Archive) -> bool:
-        listed = register.files.get(archive.sha256)
+    async def _is_lost(self, register: Register, name: Digest) -> bool:
+        listed = register.files.get(name)
         return listed is not None and await self._old_records.content(listed.file) is None
 
     async def accept(self, name: Digest, *, by: Credential) -> Loss | None:
@@ -183,9 +196,9 @@ class ArchiveRepair:
         register = await self._reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
         archives = Archives(register.refs.resident)
         archive = next((each for each in archives if each.sha256 == name), None)
-        if archive is None or not await self._is_lost(register, archive):
+        if not await self._is_lost(register, name):
             return None
-        loss = await self._repair(register, archive)
+        loss = await self._repair(register, archive) if archive else Loss.of_former(name)
         if loss:
             await self._drop(name, who.name, by)
             log.warning("archive loss accepted", file=name, lost=loss.records_lost, actor=who.name)

@@ -18,6 +18,7 @@ from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.records.access.log import RecordChange, blobs_of, changes_of, updates_of
 from node.records.access.records import ACCESS_REPOSITORY
+from node.records.catalog.former_history import Unreadable
 from node.service.read.eras import EraReader
 from node.service.read.reads import ReadConsistency, Reads
 from node.service.records.former_history import FormerClusters
@@ -90,8 +91,8 @@ class AccessLogReader:
     ) -> AccessLogPage:
         """Like ``page``, for a former log."""
         era = await self._era(number)
-        if era is None:
-            return AccessLogPage((), None)
+        if isinstance(era, AccessLogPage):
+            return era
         since = max(since, era.register.deleted_at_version)
         try:
             return await _Log(era, era).forward(era.register, since, limit, period, client)
@@ -104,8 +105,8 @@ class AccessLogReader:
     ) -> AccessLogPage:
         """Like ``backward``, for a former log. ``until`` may be 0 for its last version."""
         era = await self._era(number)
-        if era is None:
-            return AccessLogPage((), None)
+        if isinstance(era, AccessLogPage):
+            return era
         try:
             until = until or era.register.position.version
             return await _Log(era, era).backward(era.register, until, period, client)
@@ -113,9 +114,14 @@ class AccessLogReader:
             last = era.before_gap(gap.version)
             return _gap(last if last > era.register.deleted_at_version else None)
 
-    async def _era(self, number: int) -> EraReader | None:
+    async def _era(self, number: int) -> EraReader | AccessLogPage:
+        """Returns the only page instead if the log is absent or lost."""
         indexes = self._former.indexes
-        return await self._former.access_era(indexes[-number]) if number <= len(indexes) else None
+        try:
+            era = number <= len(indexes) and await self._former.access_era(indexes[-number])
+        except Unreadable:
+            return _gap(None)
+        return era or AccessLogPage((), None)
 
 
 class _Log:

@@ -12,7 +12,6 @@ from node.cluster.replica.parts import Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.cluster.replica.transfer.relay import Relays
 from node.common.lru_cache import LruCache
-from node.common.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature
 from node.protocol.model.change import ChangeKind, Request
@@ -60,14 +59,9 @@ class FormerClusters:
         return indexes_in(self._access.state.lists)
 
     async def access_era(self, index: Digest) -> EraReader | None:
-        """Returns ``None`` if that cluster had no access records."""
-        try:
-            era = decoded(await self._content(index) or b"", Index).access
-        except Unreadable as error:
-            raise ReadUnavailable(
-                "no node has the index of the history before the restore; "
-                "see: gitquorum manual reference/access#lost-records"
-            ) from error
+        """Returns ``None`` if that cluster had no access records.
+        Raises ``Unreadable`` if the index is lost."""
+        era = decoded(await self._content(index) or b"", Index).access
         if era is None:
             return None
         return EraReader(era, (await self._register()).voters, self._content, self._blocks)
@@ -77,7 +71,10 @@ class FormerClusters:
         else of another one of its cluster."""
         found = None
         for index in self.indexes:
-            reader = await self.access_era(index)
+            try:
+                reader = await self.access_era(index)
+            except Unreadable:
+                continue
             if reader and reader.era.cluster_id == era.cluster_id:
                 found = reader
                 if reader.era.backup_at >= era.backup_at:

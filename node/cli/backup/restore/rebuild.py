@@ -534,6 +534,8 @@ class Rebuild:
                 f"{name}: conflicts and pushes that were not home; "
                 f"merge {counted(recovered, 'ref')} in {RECOVERED_PREFIX}"
             )
+        for lock in () if self._source.restores_locks else wanted.locks.values():
+            yield f"{name}: lock on {lock.path} ({lock.holder})"
 
         command = unfinished_command(wanted)
         if command:

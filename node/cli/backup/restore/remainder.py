@@ -57,7 +57,7 @@ def remainder(source: Source, wanted: Register, found: Register | None) -> Remai
     locks = {
         lock.id: lock
         for path, lock in wanted.locks.items()
-        if found is None or path not in found.locks
+        if source.restores_locks and (found is None or path not in found.locks)
     }
     if found and (refs or files or locks):
         for change in source.changes(

@@ -35,18 +35,16 @@ def lost(
     if accept:
         with output.waiting("saving what is left …"):
             found = [loss for each in found for loss in _accept(url, each)]
-    rows = [
-        (
-            each["sha256"][:16],
-            f"{each['first_version']} to {each['last_version']}",
-            f"{each['records_lost']:,} of {each['records']:,}",
-        )
-        for each in found
-    ]
+    rows = list(map(_row, found))
     shown = table(("archive", "versions", "records lost"), rows)
     output.result(found, shown if found else "no archive is lost, apart from accepted losses")
     if found and accept:
         output.progress("the loss is accepted; 'audit' and 'access log' still name those records")
+    elif any(each.get("former") for each in found):
+        raise CommandError(
+            "history from before a restore is lost: restore again, from a backup that has it\n"
+            "otherwise an operator can run: gitquorum access lost --accept"
+        )
     elif found and not any(each["records_lost"] for each in found):
         raise CommandError(
             "archives are damaged, but no record is lost, and the nodes will rebuild them\n"
@@ -58,6 +56,14 @@ def lost(
             "see: gitquorum manual reference/access#lost-records\n"
             "otherwise an operator can run: gitquorum access lost --accept"
         )
+
+
+def _row(archive: LostArchive) -> tuple[str, str, str]:
+    name = archive["sha256"][:16]
+    if archive.get("former"):
+        return name, "before a restore", "all"
+    versions = f"{archive['first_version']} to {archive['last_version']}"
+    return name, versions, f"{archive['records_lost']:,} of {archive['records']:,}"
 
 
 def _accept(url: str, archive: LostArchive) -> list[LostArchive]:

@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from itertools import chain
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 
@@ -14,6 +15,7 @@ from node.cli.backup.source import Source
 from node.cli.diagnose.audit.audit import AuditFilter, _former_lines
 from node.cli.diagnose.audit.former import file_in
 from node.cluster.replica.history import HistoryReader
+from node.common.lru_cache import LruCache
 from node.common.ports.errors import HistorySkipped
 from node.records.access.log import Selection
 from node.records.catalog import former_history
@@ -21,7 +23,7 @@ from tests.integration.api.web.pull_helpers import browser
 from tests.integration.api.web.test_pull_events import events, set_state
 from tests.support.asgi import ask
 from tests.support.github import WEB
-from tests.support.in_process.runtime import A
+from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.pulls import Team, team
@@ -184,6 +186,50 @@ async def test_a_backup_asks_only_for_new_history_and_a_gap_is_never_hidden(
         assert WEB in report["restored"]
         assert any("a part of its history" in line for line in report["left_out"])
         assert "no longer known" in (await events(await browser(t, "bob")))[0]
+
+
+@pytest.mark.long
+async def test_a_lost_file_of_former_history_is_a_gap_that_an_operator_can_accept(tmp_path, capsys):
+    async with team(tmp_path / "old") as t, terminal(t.site, capsys) as shell:
+        await t.land(await t.propose("merged"))
+        await shell.run(f"backup {tmp_path / 'one'}")
+
+    async with restored(tmp_path / "new", tmp_path / "one", t.tokens, capsys) as (t, shell, _):
+        whole = await log_of(shell)
+        await shell.run("access lost")
+        files = list((t.site.folder / "nodes" / A / ".lfs").glob("??/*"))
+        for file in files:
+            file.unlink()
+        t.site.service.access_log._former._files = LruCache(1024**2)
+
+        assert await log_of(shell, code=1) == [each for each in whole if "former" not in each]
+        assert {"reviewed", "unknown"} <= {row["finding"] for row in await report_of(shell)}
+        listed = await shell.run("access lost", code=1)
+        assert all(file.name[:16] in listed.out for file in files)
+        assert "restore again" in listed.err
+
+        for file in files:
+            assert await t.site.service.archive_repair.accept(file.name, by=OPERATOR)
+        await shell.run("access lost")
+        await shell.run(f"backup {tmp_path / 'two'}")
+        await log_of(shell, code=1)
+
+        await shell.run(f"restore {tmp_path / 'one'} --trust-names")
+        assert of_former(await log_of(shell), 1) == of_former(whole, 1)
+
+
+async def test_below_level_10_a_restore_lists_the_locks_that_it_leaves_out(tmp_path, capsys):
+    async with team(tmp_path / "old") as t, terminal(t.site, capsys) as shell:
+        await locks(t, "POST", body={"path": "logo.psd"})
+        await shell.run(f"backup {tmp_path / 'one'}")
+        with (
+            patch("node.cli.backup.source.Feature") as features,
+            patch("node.cli.backup.restore.rebuild.restore_lock") as restore_lock,
+        ):
+            features.INCREMENTAL_BACKUPS.allowed_at.return_value = False
+            ran = await shell.run(f"restore {tmp_path / 'one'} --only {WEB} --as acme/copy")
+        assert "acme/copy: lock on logo.psd (bob)" in ran.out + ran.err
+        assert not restore_lock.called
 
 
 @pytest.mark.parametrize("erased_at", [0, 5, 300, 4096])
