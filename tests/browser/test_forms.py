@@ -189,7 +189,6 @@ def test_a_group_cannot_take_the_name_of_an_account(page, scene):
     page.locator("form[method=post] [name=name]").fill("ada")
     with page.expect_navigation():
         page.keyboard.press("Enter")
-    confirm(page, scene.ada)
     says(page, "ada exists already as an account")
 
 

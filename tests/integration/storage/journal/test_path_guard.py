@@ -18,7 +18,7 @@ from node.storage.journal.integrity import wal_guard
 from node.storage.journal.integrity.path_guard import PathGuard
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from node.storage.journal.startup import reopen
+from node.storage.journal.startup import last_run, reopen
 from node.storage.journal.startup.file_check import stamp_of
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import MAIN, NAME, A, packed
@@ -180,6 +180,8 @@ async def test_closing_a_journal_does_not_modify_files_that_replaced_its_own(
     journal, data, old = await lived(tmp_path)
     strike(data, old)
     before = contents(data) if data.exists() else {}
+    # Without this file, the next start checks the journal before it serves.
+    before.pop(f"{FOLDER_NAME}/{last_run.FILE_NAME}", None)
     await journal.close()
     assert (contents(data) if data.exists() else {}) == before
 
