@@ -38,7 +38,8 @@ def _patch(cluster: Lab, patch: Mapping[str, Any]) -> None:
 def _is_written(cluster: Lab, patch: Mapping[str, Any]) -> bool:
     """A large write may miss its deadline on a busy machine.
     The caller repeats it then, as an operator would an import."""
-    answer = request(cluster.node(1).url, "PATCH", "/access", body=patch, timeout_s=TIMEOUT_S)
+    path = "/access?reuse_name=true"
+    answer = request(cluster.node(1).url, "PATCH", path, body=patch, timeout_s=TIMEOUT_S)
     assert answer.status in (200, 202, 503), answer
     if answer.status != 200:
         sys.stderr.write(f"repeating a step of the set-up: {answer.reason}\n")

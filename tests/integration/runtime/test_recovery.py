@@ -113,7 +113,7 @@ async def test_a_node_can_restart_if_it_crashed_while_catching_up_on_a_deletion(
 
         async def write_one(op: object, **kwargs: object) -> object:
             nonlocal moves
-            moves += type(op).__name__ == "CommitOp"
+            moves += type(op).__name__ == "CommitOp" and op.repository == NAME.key
             if moves > 1:
                 raise StorageError("power cut")
             return await write(op, **kwargs)  # type: ignore[arg-type]

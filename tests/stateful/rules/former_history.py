@@ -34,7 +34,10 @@ def restore_history(s):
         _, *former = _access_logs(s)
         require(len(former) == len(logs), f"{len(former)} of {len(logs)} access logs are restored")
         for before, after in zip(logs, former, strict=True):
-            require_equal({version: after.get(version) for version in before}, before, "the log")
+            require(before.keys() <= after.keys(), "the log has lost versions")
+            # An earlier backup may have brought back a record that the cluster had lost.
+            intact = {key: entries for key, entries in before.items() if _are_intact(entries)}
+            require_equal({version: after[version] for version in intact}, intact, "the log")
         missing = pushes - _pushes(s)
         require(not missing, f"the audit has lost {len(missing)} pushes: {sorted(missing)[:3]}")
     if name in s.model.live:  # it may have been erased to stay within LIVE_MAX
@@ -61,6 +64,10 @@ def _access_logs(s):
             since = page["next"]
         logs.append(entries)
     return logs
+
+
+def _are_intact(entries):
+    return not any(each.get("problem") for each in entries)
 
 
 def _pushes(s):

@@ -114,7 +114,15 @@ OTHER_PARAMETERS = """
     action before branch commits cursor dry_run entries from hand_over ignore_case incomplete limit
     now path permanent q ref regex rev revoke role since until
 """
-BY_ID = ("/-/trash/", "/-/copies/", "/-/stored/", "/snapshots/", "/scrub/", "/repair/")
+BY_ID = (
+    "/-/trash/",
+    "/-/copies/",
+    "/-/stored/",
+    "/-/restoration/locks/",
+    "/snapshots/",
+    "/scrub/",
+    "/repair/",
+)
 
 
 @asynccontextmanager
