@@ -91,6 +91,7 @@ POOLS = {
     ("lists", "repository"): [in_one_repository],
     ("lists", "client"): [by_client],
     ("GraphQL queries", "client"): [by_client],
+    ("searches", "client"): [by_client],
     ("pages", "client"): [by_client],
     ("REST requests", "client"): [by_client],
     ("slow pages", "kind"): [in_one_repository, in_many_repositories],

@@ -85,13 +85,13 @@ async def test_search_terms_are_never_compared_with_private_names(
     readable = repositories._readable
 
     async def watched(
-        req: PageRequest, fits: Callable[[str], bool], count: int
+        req: PageRequest, owner: str, fits: Callable[[str], bool], count: int
     ) -> tuple[list[Changed], bool]:
         def noting(key: str) -> bool:
             compared.append(key)
             return fits(key)
 
-        return await readable(req, noting, count)
+        return await readable(req, owner, noting, count)
 
     monkeypatch.setattr(repositories, "_readable", watched)
     async with site(tmp_path) as here:
