@@ -175,7 +175,7 @@ _BUGS = (
         "update-moves-main",
         "update_main",
         "An update of a protected branch is no merge of a request.",
-        rewritten(merging.Merges, "_push", ("move.ref if move.is_merge else None", "move.ref")),
+        rewritten(merging.Merges, "push", ("move.ref if move.is_merge else None", "move.ref")),
     ),
     _bug(
         "rebase-lands-head",
