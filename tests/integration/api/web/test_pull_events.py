@@ -1,14 +1,12 @@
 """The conversation says who has closed, reopened, force-pushed or changed the base."""
 
-import re
-
 import pytest
 
 from node.cluster.replica.history import HistoryReader
 from node.common.ports.errors import HistorySkipped
 from node.records.pulls import events as timelines
 from node.service.pulls import events as searches
-from tests.integration.api.web.pull_helpers import PULL, browser
+from tests.integration.api.web.pull_helpers import browser, events, set_state
 from tests.support.github import WEB
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
@@ -22,17 +20,6 @@ async def t(tmp_path):
     async with team(tmp_path) as made:
         await made.propose("topic")
         yield made
-
-
-async def events(visitor, address=PULL):
-    html = (await visitor.get(address)).body.decode()
-    found = re.findall(r'<div class="comment event">(.*?)(?:<time|</div>)', html, re.DOTALL)
-    return [" ".join(re.sub("<[^>]*>", " ", each).split()).replace(" ,", ",") for each in found]
-
-
-async def set_state(t, *states):
-    for state in states:
-        await t.carol("PATCH", "pulls/1", {"state": state})
 
 
 async def test_events_follow_a_renamed_account_and_a_guest_learns_no_pusher(t):

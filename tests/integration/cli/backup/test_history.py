@@ -19,8 +19,7 @@ from node.common.lru_cache import LruCache
 from node.common.ports.errors import HistorySkipped
 from node.records.access.log import Selection
 from node.records.catalog import former_history
-from tests.integration.api.web.pull_helpers import browser
-from tests.integration.api.web.test_pull_events import events, set_state
+from tests.integration.api.web.pull_helpers import browser, events, set_state
 from tests.support.asgi import ask
 from tests.support.github import WEB
 from tests.support.in_process.runtime import OPERATOR, A
