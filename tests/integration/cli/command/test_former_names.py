@@ -111,8 +111,8 @@ PARAMETERS = {
 }
 """The query parameters of REST that take a name."""
 OTHER_PARAMETERS = """
-    action before branch commits cursor dry_run entries from hand_over ignore_case incomplete limit
-    now path permanent q ref regex rev revoke role since until
+    action before branch commits context cursor dry_run entries former from hand_over ignore_case
+    incomplete limit lines now path permanent q ref regex rev revoke role since until
 """
 BY_ID = (
     "/-/trash/",
