@@ -169,6 +169,8 @@ async def test_names_and_rights_can_be_written_during_and_after_a_collection(tmp
         register = await newest(box)
         current = {ref.oid for ref in register.refs.values()}
         assert first in current
+        # The newest pack reaches the disk some time after its change is acknowledged.
+        assert await replica.write_out(register.position.version, patient=True)
         # This fails unless the listed packs have every blob.
         await box.store.repacker.reach(register.name, register.needs(0).packs, current)
 
