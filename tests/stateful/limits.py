@@ -39,7 +39,7 @@ _BACKUP_CONSTANTS = {
     "node.cli.backup.folder.tables.PAGE_BYTES": 1024,
     "node.cli.backup.folder.tables.ROOT_BYTES": 256,
     "node.cli.backup.restore.rebuild.REPOSITORIES_MIN": 2,
-    "node.cli.backup.save.backup.RECHECKED": 0,  # the rotation would hide an omission
+    "node.cli.backup.save.run.RECHECKED": 0,  # the rotation would hide an omission
     "node.cli.backup.save.batches.BUNDLED_MIN": 2,
     "node.cli.backup.save.feeds.INLINE_BYTES": 128,
     "node.cli.backup.save.tags.IN_SNAPSHOT_MAX": 3,

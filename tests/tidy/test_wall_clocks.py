@@ -22,7 +22,7 @@ EXCEPTIONS = {
         "api/server/server.py api/web/frame.py api/web/streaming.py "
         "broker/codec.py node/common/logs.py "
         "node/service/health/machine.py node/service/workers/html/formatting.py "
-        "node/cli/diagnose/audit/audit.py node/cli/backup/save/backup.py "
+        "node/cli/diagnose/audit/audit.py node/cli/backup/save/run.py "
         "node/cli/diagnose/doctor/machine.py "
         "node/cli/command/schedule/schedule.py node/storage/journal/tables/epochs.py"
     ),

@@ -24,8 +24,9 @@ from node.cli.backup.prune.plan_change import deleted_by
 from node.cli.backup.prune.prune import prune_backups
 from node.cli.backup.prune.retention import Keep
 from node.cli.backup.restore.restore import restoring
-from node.cli.backup.save.backup import BackupRun, check_destination, make_backup
+from node.cli.backup.save.backup import check_destination, make_backup
 from node.cli.backup.save.outcome import BackupOutcome
+from node.cli.backup.save.run import BackupRun
 from node.cli.backup.secrets import destination_with, secrets_of
 from node.cli.backup.source import Source
 from node.cli.backup.stores.encryption import new_secret, secret_in

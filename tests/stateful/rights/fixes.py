@@ -4,7 +4,7 @@
 from api.rest.access import records as access_routes
 from node.cli.backup.restore.owners import Owners
 from node.cli.backup.restore.rights import Rights
-from node.cli.backup.save import backup
+from node.cli.backup.save import run as backup_run
 from node.cli.client import records
 from node.cli.command.access import groups, transfer, users
 from node.cli.command.access import protect as protect_command
@@ -257,7 +257,7 @@ _FIXES = (
         "busy-backup",
         "restore_a_busy_cluster",
         "A backup has the rights of a repository that keeps changing.",
-        replaced(backup, "_was_erased", lambda *_, **__: True),
+        replaced(backup_run, "_was_erased", lambda *_, **__: True),
     ),
     _fix(
         "unconfirmed-protection",

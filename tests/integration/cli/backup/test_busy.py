@@ -9,7 +9,7 @@ import pytest
 
 from node.cli.backup import BackupRun, BackupSet, Destination, make_backup, verify_backups, writing
 from node.cli.backup.folder.proof import value_of
-from node.cli.backup.save.backup import ROUNDS_MAX
+from node.cli.backup.save.run import ROUNDS_MAX
 from node.cli.client.errors import CommandError
 from node.cli.command.backup.backup import backup
 from node.cli.command.backup.restore import restore

@@ -177,7 +177,7 @@ def test_the_rotation_finds_a_missing_file_without_a_verification(node, tmp_path
     fill(node, range(4))
     back_up(node, where)
     next(where.glob("files/*/*.bundle")).unlink()
-    with patch("node.cli.backup.save.backup.RECHECKED", 2):
+    with patch("node.cli.backup.save.run.RECHECKED", 2):
         copied = [back_up(node, where).copied.packs for _ in range(3)]
     assert copied == [2, 2, 0]
     assert not verify_backups(where, Recorder()).damages

@@ -32,7 +32,7 @@ def folders(tmp_path_factory):
     top = tmp_path_factory.mktemp("original")
     with (
         operated(top / "node", hook_targets=(TARGET,)) as node,
-        patch("node.cli.backup.save.backup.datetime", wraps=datetime) as clock,
+        patch("node.cli.backup.save.run.datetime", wraps=datetime) as clock,
         patch("node.service.offboarding.cleanup.cleanups", return_value=()),
     ):
         clock.now.return_value = datetime.now(UTC)
