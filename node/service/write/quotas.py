@@ -7,7 +7,7 @@ through several nodes can exceed a quota. A node always recounts before it refus
 count some repository, it refuses the write, unless that goes to an outpost.
 
 Methods take a repository's ID or an owner's name. Quotas apply to current names, and the trash
-counts toward its owner's quota. Of a large owner, a node recounts only the repositories that have
+counts toward its owner's quota. For a large owner, a node recounts only the repositories that have
 changed (``owner_usage.py``).
 """
 

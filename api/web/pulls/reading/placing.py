@@ -18,7 +18,7 @@ from node.service.workers.html.diffs.page import Block, Comments, DiffPage
 CONTEXT_LINES = 3
 """A comment on an unchanged line is shown with this many lines above and below."""
 RANGE_LINES_MAX = 20
-"""Of a longer range, only so many lines are expanded, because every viewer gets them."""
+"""At most this many lines of a range are expanded, because every viewer gets them."""
 
 NO_CHANGES = Changes(0, 0, 0, [], 1, has_next_page=False, hurried=False)
 

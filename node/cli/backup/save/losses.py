@@ -107,8 +107,8 @@ class Losses:
         yield from self._folder.newest_first(base or None)
 
     def _entries(self, backup: Backup) -> Iterable[tuple[RepoId, Saved]]:
-        """Of the new backup and the previous one, this skips the entries that are the same in both,
-        unless they have outposts."""
+        """Yields a backup's entries. For the new backup and the previous one, it skips those that
+        are the same in both, unless they have outposts."""
         if self._changed is None or not (backup is self._made or backup is self._succession.latest):
             return backup.repositories.items()
         homes = (home for home, _ in backup.outposts.values())
@@ -125,7 +125,7 @@ class Losses:
         self, number: int, backup: Backup, *, is_previous: bool
     ) -> Iterator[OnlyCopy]:
         """Yields the repositories that the new backup does not have in the same version, and those
-        with outposts. Of an older backup, it skips the versions that precede an only copy, and
+        with outposts. In an older backup, it skips the versions that precede an only copy, and
         those whose history has ended with a recovery."""
         homes = self._homes(number)
         lost = {
