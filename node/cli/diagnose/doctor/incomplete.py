@@ -15,7 +15,8 @@ from node.cli.client.rest import NodeSilent, at_once, get, get_pages
 from node.cli.deploy.local.home import ClusterNode
 from node.cli.diagnose.doctor.statuses import NODES_AT_ONCE, Statuses
 from node.common.answers.repositories import IncompletePage, Repository
-from node.service.checks.check import Check, listed
+from node.protocol.levels import HIGHEST
+from node.service.checks.check import Check, NodeStatus, listed
 
 CHECK = "incomplete"
 REPOSITORIES_SHOWN = 50
@@ -41,12 +42,23 @@ def repositories_complete(statuses: Statuses, *, every: bool = False) -> list[Ch
         detail = "more repositories are half restored or half imported"
         found.append(Check(CHECK, "note", detail, "gitquorum doctor --all"))
     silent = [node.id for node, answer in zip(nodes, answers, strict=True) if answer is None]
+    older = [node.id for node in nodes if node.id in silent and _is_older(statuses[node])]
+    if older:
+        detail = f"the release on {listed(older)} cannot list half restored or half imported copies"
+        fix = "upgrade all nodes; see: gitquorum manual run/upgrading"
+        found.append(Check(CHECK, "note", detail, fix))
+    silent = [node for node in silent if node not in older]
     if None in commands:
         silent = silent or [next(iter(statuses)).id]
     if silent:
         detail = f"{listed(silent)} could not tell what is half restored or half imported"
         found.append(Check(CHECK, "note", detail, "run gitquorum doctor again"))
     return found
+
+
+def _is_older(state: NodeStatus) -> bool:
+    health = state["health"]
+    return health is not None and health.get("supported_level", HIGHEST) < HIGHEST
 
 
 def _named_by(shown_max: int | None, node: ClusterNode) -> list[str] | None:
