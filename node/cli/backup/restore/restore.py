@@ -15,7 +15,14 @@ from itertools import islice
 from pathlib import Path
 
 from node.cli.backup.destination import Destination
-from node.cli.backup.folder.backup_set import Backup, BackupSet, Damaged, OnlyCopy, is_system
+from node.cli.backup.folder.backup_set import (
+    UNPAGED_FORMAT,
+    Backup,
+    BackupSet,
+    Damaged,
+    OnlyCopy,
+    is_system,
+)
 from node.cli.backup.folder.choice import number_at
 from node.cli.backup.folder.notes import Notes
 from node.cli.backup.folder.opening import reading
@@ -41,6 +48,8 @@ from node.cli.client.restoration import restoration_at
 from node.cli.client.times import GivenTime
 from node.cli.client.writes import Ask
 from node.common.ports.errors import BucketFailed
+from node.protocol.features import Feature
+from node.protocol.levels import LOWEST
 from node.protocol.model.ids import RepoId
 from node.records.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.records.access.removals import Removal, Review
@@ -378,6 +387,7 @@ class RestoreRun:
         moved = (order.only[0], order.new_name.lower()) if order.new_name else None
         try:
             backup = self._folder.backup(order.number)
+            self._check_level(order.number, backup)
             closed = self._later.closed(order, backup) if self._later else None
             return Rights(
                 self._source,
@@ -394,6 +404,11 @@ class RestoreRun:
             raise CommandError(
                 f"backup {order.number} is not restored: {error}; choose another one with --number"
             ) from error
+
+    def _check_level(self, number: int, backup: Backup) -> None:
+        """A backup of format 8 may have refs and records that the previous release misreads."""
+        if backup.roots and self._source.format == UNPAGED_FORMAT:
+            raise CommandError(Feature.INCREMENTAL_BACKUPS.refusal(f"backup {number}", LOWEST))
 
     def _from(self, order: Order, skip: Iterable[str] = ()) -> Rights:
         rights = self._open(order)

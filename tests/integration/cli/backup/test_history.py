@@ -17,6 +17,7 @@ from node.cli.diagnose.audit.former import file_in
 from node.cluster.replica.history import HistoryReader
 from node.common.lru_cache import LruCache
 from node.common.ports.errors import HistorySkipped
+from node.protocol.levels import INITIAL
 from node.records.access.log import Selection
 from node.records.catalog import former_history
 from tests.integration.api.web.pull_helpers import browser, events, set_state
@@ -220,15 +221,32 @@ async def test_a_lost_file_of_former_history_is_a_gap_that_an_operator_can_accep
 async def test_below_level_10_a_restore_lists_the_locks_that_it_leaves_out(tmp_path, capsys):
     async with team(tmp_path / "old") as t, terminal(t.site, capsys) as shell:
         await locks(t, "POST", body={"path": "logo.psd"})
-        await shell.run(f"backup {tmp_path / 'one'}")
         with (
             patch("node.cli.backup.source.Feature") as features,
             patch("node.cli.backup.restore.rebuild.restore_lock") as restore_lock,
         ):
             features.INCREMENTAL_BACKUPS.allowed_at.return_value = False
+            await shell.run(f"backup {tmp_path / 'one'}")
             ran = await shell.run(f"restore {tmp_path / 'one'} --only {WEB} --as acme/copy")
         assert "acme/copy: lock on logo.psd (bob)" in ran.out + ran.err
         assert not restore_lock.called
+
+
+@pytest.mark.long
+async def test_a_backup_from_level_10_is_not_restored_below_that_level(tmp_path, capsys):
+    async with team(tmp_path / "first") as t, terminal(t.site, capsys) as shell:
+        await t.propose("topic")
+        await shell.run(f"backup {tmp_path / 'one'}")
+
+    command = f"restore {tmp_path / 'one'} --trust-names"
+    async with site(tmp_path / "second") as here, terminal(here, capsys) as shell:
+        levels = here.cluster.boxes[A].journal.levels
+        with patch.object(levels, "current", INITIAL):
+            for options in ("", f"--only {WEB}", "--accounts"):
+                ran = await shell.run(f"{command} {options}", code=1)
+                assert "gitquorum upgrade finalize" in ran.err
+        assert WEB not in (await shell.run("repo list")).out
+        assert "restored 1 repository" in (await shell.run(command)).out
 
 
 @pytest.mark.parametrize("erased_at", [0, 5, 300, 4096])
