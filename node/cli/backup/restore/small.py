@@ -6,8 +6,9 @@ alone, as after an interruption, and reports why it fails.
 """
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import batched, compress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Event
@@ -53,6 +54,10 @@ class SmallRepository:
     create: Callable[[], None]
 
 
+type _Waiting = tuple[SmallRepository, Path]
+"""A repository, and the file with its pack."""
+
+
 class SmallRepositories:
     """Collects repositories that the cluster lacks, and then sends them together."""
 
@@ -63,7 +68,7 @@ class SmallRepositories:
         self._folder = folder
         self._protections = protections
         self._reporter = reporter
-        self._waiting: list[tuple[SmallRepository, Path]] = []
+        self._waiting: list[_Waiting] = []
         with temporary_writes():
             self._packs = TemporaryDirectory(prefix="gitquorum-restore-")
 
@@ -93,12 +98,26 @@ class SmallRepositories:
         waiting = self._waiting
         self._waiting = []
         outage = Event()
+        sent = set()
+        # Creations share a write of the list of repositories only if they arrive together.
+        for group in batched(waiting, THREADS, strict=False):
+            created = self._side_by_side(self._create, group, outage)
+            sent |= {each.name for each, _ in self._side_by_side(self._fill, created, outage)}
+        return [repository for repository, _ in waiting if repository.name not in sent]
 
-        def attempt(item: tuple[SmallRepository, Path]) -> bool:
+    def _side_by_side(
+        self,
+        step: Callable[[SmallRepository, Path], None],
+        waiting: Sequence[_Waiting],
+        outage: Event,
+    ) -> list[_Waiting]:
+        """Returns those for which the step has succeeded."""
+
+        def attempt(item: _Waiting) -> bool:
             """After an outage, the others would only wait for the same error."""
             try:
                 if not outage.is_set():
-                    self._send(*item)
+                    step(*item)
                     return True
             except CommandError as error:
                 if error.code in (Exit.UNAVAILABLE, Exit.UNKNOWN) and not has_quorum(self._url):
@@ -107,16 +126,17 @@ class SmallRepositories:
                 outage.set()
             return False
 
-        results = zip(waiting, at_once(attempt, waiting, THREADS), strict=True)
-        return [repository for (repository, _), is_sent in results if not is_sent]
+        return list(compress(waiting, at_once(attempt, waiting, THREADS)))
 
-    def _send(self, repository: SmallRepository, pack: Path) -> None:
+    def _create(self, repository: SmallRepository, _: Path) -> None:
+        repository.create()
+        self._protections.begin(repository.name, repository.digest, repository.rest, created=True)
+
+    def _fill(self, repository: SmallRepository, pack: Path) -> None:
         name = repository.name
         digest = repository.digest
         wanted = repository.wanted
         options = PushOptions({}, missing_files=True, restores=True)
-        repository.create()
-        self._protections.begin(name, digest, repository.rest, created=True)
         with self._protections.exempted(name, digest):
             for refs in portions(repository.rest.refs, wanted.head):
                 list(written(self._url, wanted.name, refs, pack, self._reporter, options=options))
