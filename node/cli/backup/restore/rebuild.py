@@ -338,11 +338,14 @@ class Rebuild:
         """Returns the snapshot that a restore was still copying to the saved repository.
         It may have had no marker yet."""
         creation = self._backup.repositories[key].creation
-        copies = self._backup.only_copies or ()
-        unfinished = {copy.position.digest for copy in copies if copy.reason == "unfinished"}
-        if creation and creation.restored_from in unfinished:
+        if creation and creation.restored_from in self._unfinished_digests:
             return self._identity.origin(creation.restored_from)
         return None
+
+    @cached_property
+    def _unfinished_digests(self) -> set[str]:
+        copies = self._backup.only_copies or ()
+        return {copy.position.digest for copy in copies if copy.reason == "unfinished"}
 
     def _finish_from(self, order: Order) -> None:
         if self._finish is None:
@@ -528,8 +531,7 @@ class Rebuild:
         for home, region in self._backup.outposts.values():
             if home == key:
                 yield f"{name}: its outpost in {region}"
-        recovered = len(wanted.refs.keys() - value_of(self._folder, self._backup, key).refs.keys())
-        if recovered:
+        if recovered := self._recovered_count(key, wanted):
             yield (
                 f"{name}: conflicts and pushes that were not home; "
                 f"merge {counted(recovered, 'ref')} in {RECOVERED_PREFIX}"
@@ -555,6 +557,12 @@ class Rebuild:
                 f"{name}: all that its restore from backup {origin.number} had not yet "
                 "written at this backup"
             )
+
+    def _recovered_count(self, key: RepoId, wanted: Register) -> int:
+        """Counts the refs that the restore adds for conflicts and outposts."""
+        if RECOVERED_PREFIX.removesuffix("/") not in wanted.refs.folders:
+            return 0  # this saves verifying the snapshot again
+        return len(wanted.refs.keys() - value_of(self._folder, self._backup, key).refs.keys())
 
     def _send(
         self, key: RepoId, name: RepoId, wanted: Register, rest: Remainder, found: Register | None

@@ -36,6 +36,7 @@ REPOSITORIES_MIN = 16
 AT_ONCE = 256
 """How many repositories are looked at before the small ones among them are sent."""
 THREADS = 32
+"""This many repositories are created together, and then filled."""
 CONTENT_BYTES_MAX = 2 * 1024**2
 
 _GITLINK = b"160000"

@@ -245,6 +245,36 @@ def test_small_repositories_are_restored_without_git_and_a_bad_one_holds_up_only
 
 
 @pytest.mark.long
+def test_a_restore_creates_a_group_before_it_pushes_and_retries_a_failed_creation(node, tmp_path):
+    where = tmp_path / "backups"
+    fill(node, range(5))
+    back_up(node, where)
+    send = Connection.request
+    steps = []
+    lost = []
+
+    def watched(connection, method, path, headers, body=None):
+        if (method, path) == ("POST", "/repos"):
+            if name_of(1).encode() in body and not lost:
+                lost.append(body)
+                raise CommandError("it was not created")
+            steps.append("create")
+        elif path.endswith("/git-receive-pack"):
+            steps.append("push")
+        return send(connection, method, path, headers, body)
+
+    with (
+        operated(tmp_path / "new") as new,
+        patch("node.cli.backup.restore.small.THREADS", 3),
+        patch.object(Connection, "request", watched),
+        restoring(new.url, where, Recorder()) as report,
+    ):
+        assert sorted(report.restored) == sorted(map(name_of, range(5)))
+    group_of_two = ["create", "create", "push", "push"]
+    assert steps == [*group_of_two, *group_of_two, "create", "push"]
+
+
+@pytest.mark.long
 def test_a_run_starts_over_if_the_backup_that_it_continues_is_given_up(node):
     with backup_bucket() as server:
         where = destination(server)
