@@ -159,7 +159,7 @@ def client_service(node: Components) -> Service:
         feeds=NodeFeeds(storage, cluster, node.repairs.anti_entropy),
         restorations=Restorations(env, access, admin.writer),
         former_history=FormerHistoryWriter(
-            env, storage, replication.relays, access, git.reads, git.writes, admin.writer
+            env, storage, replication.relays, access, git.reads, git.writes, admin.writer, former
         ),
         backups=admin.backups,
         backup_trials=BackupTrials(config.me, node.adapters.backups),

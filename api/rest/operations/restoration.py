@@ -75,8 +75,9 @@ class RestorationRoutes(ServiceRoutes):
             await self._service.access.refresh()
         return struct_answer(_Indexes(indexes_in(self._service.access.state.lists)))
 
-    @route("PUT", "/-/restoration/history", CLUSTER_ADMIN)
+    @route("PUT", "/-/restoration/history", CLUSTER_ADMIN, Served.BY_ANY_NODE)
     async def record_indexes(self, request: Request) -> Response:
+        await require_local(ACCESS_REPOSITORY.key)
         body = await read_json(request, _Indexes, self._config)
         with _refusals():
             await self._service.former_history.record(body.indexes, by=by(request))

@@ -14,6 +14,7 @@ Only another restore brings one back, but its loss is accepted in the same way.
 
 import asyncio
 from dataclasses import dataclass
+from functools import partial
 from hashlib import sha256
 
 import structlog
@@ -23,10 +24,7 @@ from node.cluster.replica.parts import Environment, Storage
 from node.cluster.replica.replicas import Replicas
 from node.common.jobs import Periodic
 from node.common.ports.errors import NodeError, RepositoryAbsent
-from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Digest
-from node.protocol.model.lfs import LfsUpdate
 from node.protocol.model.register import Register
 from node.records.access.archive import Archive, Archives, Block, blobs_in, blocks_of, content_of
 from node.records.access.records import ACCESS_REPOSITORY
@@ -34,12 +32,8 @@ from node.records.access.rules import Credential, Right
 from node.service.access.authorizer import Access
 from node.service.archives.archiver import IDLE_S, READ_BLOBS, Archiver
 from node.service.read.reads import Consistency, Reads
-from node.service.records.writer import NotWritten
-from node.service.write.request import WriteRequest, new_header
+from node.service.records.file_drops import FileDrops
 from node.service.write.writes import Writes
-
-TRIES = 20
-"""A drop is rejected if an access record was written meanwhile (L5)."""
 
 log = structlog.get_logger()
 
@@ -85,14 +79,13 @@ class ArchiveRepair:
         reads: Reads,
         writes: Writes,
     ) -> None:
-        self._env = env
         self._storage = storage
         self._replicas = replicas
         self._old_records = old_records
         self._archiver = archiver
         self._access = access
         self._reads = reads
-        self._writes = writes
+        self._drops = FileDrops(env, reads, writes)
         self._given_up: dict[Archive, tuple[Digest, ...]] = {}
         """The archives that stay incomplete until their range's archives change."""
         self._gathering = asyncio.Lock()
@@ -192,7 +185,8 @@ class ArchiveRepair:
     async def accept(self, name: Digest, *, by: Credential) -> Loss | None:
         """Saves what is left of an archive, and drops its file. Returns ``None`` if the archive is
         not lost, or could be rebuilt."""
-        who = await self._access.require(by, Right.OPERATOR)
+        admit = partial(self._access.require, by, Right.OPERATOR)
+        who = await admit()
         register = await self._reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
         archives = Archives(register.refs.resident)
         archive = next((each for each in archives if each.sha256 == name), None)
@@ -200,30 +194,6 @@ class ArchiveRepair:
             return None
         loss = await self._repair(register, archive) if archive else Loss.of_former(name)
         if loss:
-            await self._drop(name, who.name, by)
+            await self._drops.drop([name], who.name, admit)
             log.warning("archive loss accepted", file=name, lost=loss.records_lost, actor=who.name)
         return loss
-
-    async def _drop(self, name: Digest, actor: str, by: Credential) -> None:
-        for _ in range(TRIES):
-            outcome = await self._submit_drop(name, actor, by)
-            if outcome.kind is not OutcomeKind.REJECTED:
-                break
-        if outcome.kind is not OutcomeKind.COMMITTED:
-            raise NotWritten(outcome)
-
-    async def _submit_drop(self, name: Digest, actor: str, by: Credential) -> Outcome:
-        register = await self._reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
-        request = Request(
-            *new_header(self._env, actor),
-            marked=register.marked,
-            lfs=LfsUpdate(drops=(name,), searched=register.position.version),
-        )
-        return await self._writes.submit(
-            WriteRequest(
-                ChangeKind.DROP,
-                ACCESS_REPOSITORY,
-                request,
-                lambda: self._access.require(by, Right.OPERATOR),
-            )
-        )

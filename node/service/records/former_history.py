@@ -1,7 +1,8 @@
 """Stores and reads the former history of a restored cluster (``catalog/former_history.py``)."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from hashlib import sha256
 
@@ -18,6 +19,7 @@ from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile, LfsUpdate
 from node.protocol.model.register import Register
+from node.records.access.archive import Archives
 from node.records.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.records.access.rules import Credential, Right
 from node.records.catalog.former_history import (
@@ -34,6 +36,7 @@ from node.records.catalog.restoration import awaits_takeover, restoration_of
 from node.service.access.authorizer import Access
 from node.service.read.eras import BlockCache, EraReader
 from node.service.read.reads import Consistency, Reads
+from node.service.records.file_drops import FileDrops
 from node.service.records.writer import NotWritten, RecordWriter
 from node.service.write.push import as_stream
 from node.service.write.request import WriteRequest, new_header
@@ -61,7 +64,7 @@ class FormerClusters:
     async def access_era(self, index: Digest) -> EraReader | None:
         """Returns ``None`` if that cluster had no access records.
         Raises ``Unreadable`` if the index is lost."""
-        era = decoded(await self._content(index) or b"", Index).access
+        era = (await self._index(index)).access
         if era is None:
             return None
         return EraReader(era, (await self._register()).voters, self._content, self._blocks)
@@ -80,6 +83,19 @@ class FormerClusters:
                 if reader.era.backup_at >= era.backup_at:
                     break
         return found
+
+    async def files_of(self, indexes: Iterable[Digest]) -> set[Digest]:
+        """Returns the indexes and their parts. The parts of a lost index are unknown."""
+        files = set[Digest]()
+        for name in indexes:
+            files.add(name)
+            with suppress(Unreadable):
+                index = await self._index(name)
+                files.update(index.parts, index.access_parts)
+        return files
+
+    async def _index(self, name: Digest) -> Index:
+        return decoded(await self._content(name) or b"", Index)
 
     async def _content(self, name: str) -> bytes | None:
         if cached := self._files.get(name):
@@ -104,6 +120,7 @@ class FormerHistoryWriter:
         reads: Reads,
         writes: Writes,
         writer: RecordWriter,
+        former: FormerClusters,
     ) -> None:
         self._env = env
         self._files = storage.store.files
@@ -112,6 +129,8 @@ class FormerHistoryWriter:
         self._reads = reads
         self._writes = writes
         self._writer = writer
+        self._former = former
+        self._drops = FileDrops(env, reads, writes)
 
     async def store(self, content: bytes, *, by: Credential) -> Digest:
         """Puts a part or an index on a quorum, which also replaces lost copies."""
@@ -132,11 +151,17 @@ class FormerHistoryWriter:
         return file.sha256
 
     async def record(self, indexes: tuple[Digest, ...], *, by: Credential) -> None:
-        """Names the stored indexes. After the takeover, nobody can replace them."""
-        who = await self._access.require(by, Right.ADMIN)
+        """Names the indexes, and drops the files of those that they replace. After the takeover,
+        nobody can replace them. An index before the last may be lost, and then stands for a gap."""
+        admit = partial(self._access.require, by, Right.ADMIN)
+        who = await admit()
         register = await self._register()
-        if not all(index in register.files for index in indexes):
+        if indexes and indexes[-1] not in register.files:
             raise RecordRefused("an index of former history has not been stored")
+        replaced = await self._former.files_of(set(self._former.indexes).difference(indexes))
+        replaced -= await self._former.files_of(indexes)
+        # An admin can store any index, but must not get rid of an archive in that way.
+        replaced -= {archive.sha256 for archive in Archives(register.refs.resident)}
 
         def edit(lists: Lists) -> dict[str, bytes]:
             present = indexes_in(lists)
@@ -147,6 +172,7 @@ class FormerHistoryWriter:
             return {FORMER: msgspec.json.encode(indexes)}
 
         await self._writer.update(who.name, edit)
+        await self._drops.drop(replaced, who.name, admit)
 
     async def _register(self) -> Register:
         """Raises ``RecordRefused`` unless this cluster may store former history."""

@@ -29,8 +29,15 @@ class SavedHistory(Struct, frozen=True, omit_defaults=True):
     parts: tuple[str, ...] = ()
     """``indexes`` and ``parts`` are the saved cluster's own former history. Only
     ``gitquorum/access`` has them."""
+    lost: tuple[str, ...] = ()
+    """The indexes whose files the backup lacks. A restore names them too, so that the gap shows."""
+
+    @property
+    def former(self) -> list[str]:
+        """The saved files of former history."""
+        return [*self.parts, *(name for name in self.indexes if name not in self.lost)]
 
     @property
     def files(self) -> Iterator[str]:
-        digests = (*(each.sha256 for each in self.ranges), *self.indexes, *self.parts)
+        digests = (*(each.sha256 for each in self.ranges), *self.former)
         return (file_of(digest, KIND) for digest in digests)

@@ -145,20 +145,19 @@ class ClusterHistory:
             record_former_indexes(self._url, indexes[-ORIGINS_MAX:])
 
     def send_former(self) -> list[Digest]:
-        """Sends the saved cluster's own former history, and returns its indexes."""
+        """Sends the saved cluster's own former history, and returns its indexes, even lost ones."""
         access = self._backup.repositories.get(ACCESS_REPOSITORY.key)
         history = access.history if access else None
         if history is None:
             return []
-        sent = set()
-        for name in (*history.parts, *history.indexes):
+        for name in history.former:
             try:
                 content = self._folder.stored.content(file_of(name, KIND))
             except Damaged as error:
                 self._note(error)
             else:
-                sent.add(store_former_file(self._url, content))
-        return [Digest(name) for name in history.indexes if name in sent]
+                store_former_file(self._url, content)
+        return list(map(Digest, history.indexes))
 
     def _access_era(self) -> Era:
         key = ACCESS_REPOSITORY.key

@@ -15,7 +15,15 @@ from node.cli.client.progress import Reporter
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.register import Register
 from node.records.access.records import ACCESS_REPOSITORY
-from node.records.catalog.former_history import RANGE_SIZES, Index, decoded, ranges_of, tail_in
+from node.records.catalog.former_history import (
+    FORMER,
+    RANGE_SIZES,
+    Index,
+    decoded,
+    ranges_of,
+    tail_in,
+)
+from node.records.catalog.repositories import cluster_tag
 
 
 class _Gap(Exception):
@@ -48,8 +56,8 @@ class HistorySaver:
                 "which no reachable node has"
             )
         history = SavedHistory(ranges, has_gaps=bool(lacking))
-        is_access = repository == ACCESS_REPOSITORY.key
-        return self._with_former(history, register) if is_access and register.files else history
+        has_former = repository == ACCESS_REPOSITORY.key and cluster_tag(FORMER) in register.refs
+        return self._with_former(history, register) if has_former else history
 
     def _known(self, register: Register, before: Saved | None) -> dict[range, SavedRange]:
         """Returns the earlier backup's ranges, unless the history has been rolled back since."""
@@ -90,22 +98,27 @@ class HistorySaver:
 
     def _with_former(self, history: SavedHistory, access: Register) -> SavedHistory:
         """Saves the indexes and the parts of a restored cluster."""
-        listed = self._source.former_indexes()
-        indexes = tuple(name for name in listed if self._copy(access, name))
+        indexes = tuple(self._source.former_indexes())
         named = list[Digest]()
+        lost = list[Digest]()
         for name in indexes:
-            index = decoded(self._folder.stored.content(file_of(name, KIND)), Index)
-            named += (*index.parts, *index.access_parts)
+            if self._copy(access, name):
+                index = decoded(self._folder.stored.content(file_of(name, KIND)), Index)
+                named += (*index.parts, *index.access_parts)
+            else:
+                lost.append(name)
         parts = tuple(name for name in named if self._copy(access, name))
-        has_gaps = history.has_gaps or len(indexes) + len(parts) < len(listed) + len(named)
-        return SavedHistory(history.ranges, has_gaps, indexes, parts)
+        has_gaps = history.has_gaps or bool(lost) or len(parts) < len(named)
+        return SavedHistory(history.ranges, has_gaps, indexes, parts, tuple(lost))
 
     def _copy(self, access: Register, name: Digest) -> bool:
+        """The folder may have the last copy of a file that the cluster no longer lists."""
         listed = access.files.get(name)
-        if listed is None:  # a restore has added it since the snapshot
-            return False
-        if self._folder.stored.can_reuse(file_of(name, KIND), listed.file.size_bytes):
+        size_bytes = listed.file.size_bytes if listed else None
+        if self._folder.stored.can_reuse(file_of(name, KIND), size_bytes):
             return True
+        if listed is None:  # its loss was accepted, or a restore has added it since the snapshot
+            return False
         if self._source.copy_file(access.repository, listed.file, self._folder, KIND):
             return True
         self._reporter.warning(f"no node could send {name}, a file of the history before a restore")

@@ -217,6 +217,34 @@ async def test_a_lost_file_of_former_history_is_a_gap_that_an_operator_can_accep
         await shell.run(f"restore {tmp_path / 'one'} --trust-names")
         assert of_former(await log_of(shell), 1) == of_former(whole, 1)
 
+    async with restored(tmp_path / "third", tmp_path / "two", t.tokens, capsys) as (t, shell, _):
+        await log_of(shell, code=1)
+        (problem,) = (line["problem"] for line in audited(t) if line["problem"])
+        assert "of the history before the restore is missing" in problem
+        await shell.run(f"backup verify {tmp_path / 'two'}")
+
+
+async def test_the_history_from_a_second_backup_replaces_the_files_of_the_first(tmp_path, capsys):
+    async def files():
+        register = await t.site.service.snapshots.present("gitquorum/access")
+        return set(register.files)
+
+    saved = tmp_path / "saved"
+    async with team(tmp_path / "old") as t, terminal(t.site, capsys) as shell:
+        await shell.run(f"backup {saved}")
+        shutil.copytree(saved, tmp_path / "first")
+        await t.site.edit({WEB: {"about": "After the first backup"}})
+        await shell.run(f"backup {saved}")
+
+    async with restored(tmp_path / "new", tmp_path / "first", t.tokens, capsys) as (t, shell, _):
+        before = await files()
+        await shell.run(f"restore {saved} --trust-names")
+        after = await files()
+        assert after != before
+        assert len(after) == len(before)
+        assert "After the first backup" in json.dumps(of_former(await log_of(shell), 1))
+        assert not any(line["problem"] for line in audited(t))
+
 
 async def test_below_level_10_a_restore_lists_the_locks_that_it_leaves_out(tmp_path, capsys):
     async with team(tmp_path / "old") as t, terminal(t.site, capsys) as shell:
