@@ -3,7 +3,8 @@ much as has changed since the last one.
 
 Every change of a size is in the feeds of the repository's voters. So is every rename, transfer and
 deletion, through its label (N5). A voter that lags may report an old size, but its own feed then
-names the repository again.
+names the repository again. That voter may fail first, so all repositories are counted again when a
+node stops answering.
 """
 
 import asyncio
@@ -63,9 +64,8 @@ class ClusterFeed:
         }
 
     async def changed(self, since: Cursors, count_max: int) -> tuple[set[RepoId], Cursors] | None:
-        """Returns the repositories that have changed, and the cursors after them. A node that does
-        not answer keeps its cursor. Returns ``None`` if there are more than ``count_max``, or if
-        the feeds cannot tell."""
+        """Returns the repositories that have changed, and the cursors after them. Returns ``None``
+        if there are more than ``count_max``, or if the feeds cannot tell."""
         changed = set[RepoId]()
         reached = dict(since)
         due = {node: since.get(node, FeedCursor()) for node in self._nodes}
@@ -84,6 +84,8 @@ class ClusterFeed:
                 if page.cursor.sequence < page.cursor.horizon
             }
         voters = await possible_voters(self._peers, self._catalog, missing)
+        if not voters.isdisjoint(since):
+            return None
         is_complete = not voters or covers_every_repository(self._peers, voters)
         return (changed, reached) if is_complete else None
 
