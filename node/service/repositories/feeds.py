@@ -56,9 +56,8 @@ class NodeFeeds:
             for node in members
             if node not in replies.missing and cluster.nodes.region_of(node) == cluster.nodes.region
         )
-        return FeedPages(
-            replies.by_node, members, tuple(near), covers_every_repository(peers, missing)
-        )
+        is_whole = covers_every_repository(peers, missing)
+        return FeedPages(replies.by_node, members, tuple(near), is_whole, cluster.nodes.copies)
 
     async def report(self, query: FeedQuery) -> FeedReport:
         """Returns a page of this node's feed. Raises ``NodeError``."""

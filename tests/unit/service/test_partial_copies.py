@@ -4,17 +4,24 @@ three of six nodes."""
 import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
+from node.cli.backup.folder.backup_set import BackupSet, FeedRecords
+from node.cli.backup.save.feeds import Feeds
 from node.cluster.peers.locator import Locator
 from node.common.ports.errors import QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.lfs import LfsUpdate
 from node.protocol.model.register import preferred
+from node.records.catalog.node_edits import NodeChangeRefused
+from node.service.cluster.nodes import PlacementUpdate
 from node.service.lfs import in_bucket
+from node.service.repositories.snapshot_reports import FeedsWanted
 from node.service.write.request import WriteRequest, always
+from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.partial_copies import Placed
 from tests.support.in_process.runtime import A, B, simulated
 from tests.support.values.lfs import file_of
@@ -271,3 +278,67 @@ async def test_a_count_with_an_outdated_list_is_not_remembered(monkeypatch):
         await quotas.count("bob")
         await cluster.settle(2)
         assert (await quotas.usage("bob")).used_bytes >= 10_000
+
+
+@pytest.mark.slow
+@simulated
+async def test_the_old_size_from_a_lagging_voter_is_forgotten_when_that_voter_fails(monkeypatch):
+    """The voter that is asked first still reports the size from before the push."""
+    monkeypatch.setattr("node.service.write.quotas.PAGE", 2)
+    async with Placed() as cluster:
+        await cluster.make(*(f"bob/r{number}" for number in range(3)))
+        await cluster.settle(2)
+        voters = (await cluster.voters("bob/r0")).nodes
+        asking = await cluster.outsider("bob/r0")
+        quotas = cluster[asking].service.quotas
+        assert await quotas.count("bob") == 0
+        assert (await cluster.branch("bob/r0", "main", 10_000)).kind is OutcomeKind.COMMITTED
+        await cluster.settle(2)
+
+        lagging = cluster[asking].runtime.cluster.locator.first("bob/r0", voters)
+        monkeypatch.setattr(
+            cluster[lagging].journal, "sizes", AsyncMock(return_value={"bob/r0": 0})
+        )
+        assert await quotas.count("bob") == 0
+        await cluster[lagging].crash()
+        await cluster.settle(5)
+        assert await quotas.count("bob", exact=True) >= 10_000
+
+
+@pytest.mark.slow
+@simulated
+async def test_a_backup_distrusts_the_feeds_if_replicas_were_added_while_a_node_is_down(tmp_path):
+    async def read(before):
+        pages = await cluster[A].service.feeds.pages(FeedsWanted(before.cursors, set(), set()))
+        assert pages.is_whole
+        feeds = Feeds(SimpleNamespace(feeds=lambda _: pages), folder, before, Recorder())
+        feeds.read()
+        return feeds
+
+    async def set_replicas(count):
+        await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(replicas=count))
+        await cluster.settle(5)
+
+    folder = BackupSet(tmp_path)
+    async with Placed(4) as cluster:
+        await set_replicas(1)
+        names = (f"bob/r{number}" for number in range(99))
+        name = next(each for each in names if A not in cluster[A].runtime.nodes.place(each))
+        await cluster.make(name)
+        (only,) = (await cluster.voters(name)).nodes
+        await cluster.rebalanced()
+        first = (await read(FeedRecords())).written()
+        assert (await cluster.branch(name, "main")).kind is OutcomeKind.COMMITTED
+        await cluster.settle(2)
+        await cluster[only].crash()
+        await set_replicas(3)
+
+        second = await read(first)
+        assert name not in second.named()
+        assert not second.is_whole
+        # That run has compared everything, and has left the repository pending.
+        assert (await read(second.written())).is_whole
+
+        await cluster.drain(only)
+        with pytest.raises(NodeChangeRefused, match=f"too few voters of {name}|still votes on"):
+            await cluster[A].service.nodes.remove("operator", only)
