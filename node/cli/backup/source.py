@@ -17,7 +17,7 @@ from urllib.parse import urlencode
 import msgspec
 
 from node.cli.backup.folder.backup_set import FORMAT_MAX, UNPAGED_FORMAT, BackupSet, Creation
-from node.cli.backup.folder.proof import value_in
+from node.cli.backup.folder.proof import is_entry, value_in
 from node.cli.backup.read_ahead import Read, reading_ahead
 from node.cli.client.copies import all_copies, copies
 from node.cli.client.disk_map import DiskMap, temporary_writes
@@ -48,6 +48,7 @@ from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.catalog.former_history import Block
+from node.records.catalog.repositories import stays_on_disk
 from node.service.repositories.snapshot_reports import (
     BATCH_MAX,
     BatchWanted,
@@ -76,7 +77,7 @@ class Source:
         """With ``local``, reads use the node's own copies, which may be stale. With ``with_list``,
         the ``gitquorum/access`` register includes the repository list, which is otherwise omitted
         (see ``proof.py``)."""
-        self._with_list = with_list
+        self._omits = None if with_list else is_entry
         self._received = SpooledTemporaryFile(IN_MEMORY_BYTES_MAX)  # noqa: SIM115
         self.url = url
         self._headers = LOCAL if local else {}
@@ -206,11 +207,12 @@ class Source:
         return found[0] if found else None
 
     def snapshot(
-        self, repository: RepoId, unless: Register | None = None
+        self, repository: RepoId, unless: Register | None = None, *, with_tags: bool = True
     ) -> tuple[Register, Iterable[bytes]] | None:
         """Returns the verified register and the snapshot's lines, or ``None`` if the repository
         does not exist. The lines are valid only until the next call. They are empty if the register
-        equals the ``unless`` argument."""
+        equals the ``unless`` argument. Without ``with_tags``, the register of ``gitquorum/access``
+        lacks the tags of names and rights, but the lines have them."""
         small = self._batch.get(repository)
         if small and repository not in self._served:
             self._served.add(repository)  # a caller that asks again wants a newer one
@@ -229,10 +231,10 @@ class Source:
         if unless and not size:
             return unless, ()
         with suppress(HistoryRefused):
-            return self._verified(repository), self._lines()
+            return self._verified(repository, with_tags=with_tags), self._lines()
         self.signers = self._signers()  # a node may have joined meanwhile
         try:
-            return self._verified(repository), self._lines()
+            return self._verified(repository, with_tags=with_tags), self._lines()
         except HistoryRefused as error:
             raise CommandError(
                 f"{repository}: {error}; check the node with: gitquorum verify --id {repository}"
@@ -261,8 +263,9 @@ class Source:
         self._received.seek(0)
         yield from iter(self._received.readline, b"")
 
-    def _verified(self, repository: RepoId) -> Register:
-        return value_in(self._lines(), repository, self.signers, with_list=self._with_list)
+    def _verified(self, repository: RepoId, *, with_tags: bool) -> Register:
+        omits = self._omits if with_tags else stays_on_disk
+        return value_in(self._lines(), repository, self.signers, omits=omits)
 
     def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
         """Yields the changes after version ``since``, up to version ``until``.

@@ -3,10 +3,11 @@ the folder.
 
 The list of repositories may not fit into memory. The tags that store this list are therefore
 omitted from the returned register, although they are included when the digest of
-``gitquorum/access`` is verified. ``objects.py`` reads these tags.
+``gitquorum/access`` is verified. ``objects.py`` reads these tags. A backup run needs no access
+record either, so it omits all tags whose number grows with the cluster.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from itertools import batched
 
@@ -32,11 +33,15 @@ from node.protocol.model.table import MODULUS, entry_hash
 from node.protocol.recovery.catch_up import HistoryRefused
 from node.protocol.recovery.snapshot import REFS_PER_PAGE, proved
 from node.records.access.records import ACCESS_REPOSITORY
-from node.records.catalog.repositories import ENTRY_PREFIX
+from node.records.catalog.repositories import ENTRY_PREFIX, stays_on_disk
 from node.service.repositories.snapshot_reports import Signers
 
 _public_key = lru_cache(256)(read_public)
 _PAGE = msgspec.json.Decoder(SnapshotPage)
+
+
+def is_entry(tag: str) -> bool:
+    return tag.startswith(ENTRY_PREFIX)
 
 
 def value_in(
@@ -44,10 +49,11 @@ def value_in(
     repository: RepoId,
     signers: Signers,
     *,
-    with_list: bool = False,
+    omits: Callable[[str], bool] | None = is_entry,
     omitted: int = 0,
 ) -> Register:
-    """Returns the snapshot's register. ``omitted`` is the sum of the refs that the lines lack.
+    """Returns the snapshot's register. ``omits`` chooses the tags of ``gitquorum/access`` to leave
+    out of it. ``omitted`` is the sum of the refs that the lines lack.
     Raises ``HistoryRefused`` unless a quorum of ``signers`` committed that exact value."""
     pages = list[SnapshotPage]()
     list_sum = omitted
@@ -61,18 +67,12 @@ def value_in(
         return made
 
     for page in pages_in(lines):
-        if repository == ACCESS_REPOSITORY.key and not with_list:
+        if repository == ACCESS_REPOSITORY.key and omits:
             list_sum += sum(
-                entry_hash(tag, Ref(oid, peeled))
-                for tag, oid, peeled in page.refs
-                if tag.startswith(ENTRY_PREFIX)
+                entry_hash(tag, Ref(oid, peeled)) for tag, oid, peeled in page.refs if omits(tag)
             )
-            pages.append(
-                structs.replace(
-                    page,
-                    refs=tuple(row for row in page.refs if not row[0].startswith(ENTRY_PREFIX)),
-                )
-            )
+            kept = tuple(row for row in page.refs if not omits(row[0]))
+            pages.append(structs.replace(page, refs=kept))
         else:
             pages.append(page)
     if not pages:
@@ -122,13 +122,15 @@ def lines_of(folder: BackupSet, saved: Saved, *, with_tags: bool = True) -> Iter
 def saved_value(
     folder: BackupSet, repository: RepoId, saved: Saved, signers: Signers, *, with_tags: bool = True
 ) -> Register:
-    """Without ``with_tags``, the table of ``Saved.tags`` is not read. Raises ``Damaged``."""
+    """Without ``with_tags``, the register lacks the tags of names and rights, and the table of
+    ``Saved.tags`` is not read. Raises ``Damaged``."""
+    omits = is_entry if with_tags else stays_on_disk
     omitted = saved.tags.total if saved.tags and not with_tags else 0
     file = file_of(saved.snapshot, "snapshot")
     name = folder.stored.stored_name(file)
     try:
         lines = lines_of(folder, saved, with_tags=with_tags)
-        register = value_in(lines, repository, signers, omitted=omitted)
+        register = value_in(lines, repository, signers, omits=omits, omitted=omitted)
     except HistoryRefused as error:
         raise Damaged(name, f"failed verification: {error}") from error
     if register.position != saved.position:

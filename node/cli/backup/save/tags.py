@@ -67,7 +67,7 @@ class AccessSnapshots:
         if previous and tags:
             with suppress(CommandError, HistoryRefused):
                 return self._continued(previous, tags)
-        found = self._source.snapshot(ACCESS_REPOSITORY.key, previous)
+        found = self._source.snapshot(ACCESS_REPOSITORY.key, previous, with_tags=False)
         if found is None:
             return None
         register, lines = found

@@ -328,11 +328,11 @@ class Survivors(Source):
         return iter(self._urls)
 
     def snapshot(
-        self, repository: RepoId, unless: Register | None = None
+        self, repository: RepoId, unless: Register | None = None, *, with_tags: bool = True
     ) -> tuple[Register, Iterable[bytes]] | None:
-        return (
-            self._of(repository).snapshot(repository, unless) if repository in self._urls else None
-        )
+        if repository not in self._urls:
+            return None
+        return self._of(repository).snapshot(repository, unless, with_tags=with_tags)
 
     def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
         return self._of(repository).changes(repository, since, until)

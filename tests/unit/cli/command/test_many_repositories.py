@@ -104,9 +104,7 @@ def test_verifying_a_snapshot_does_not_load_the_repository_list_into_memory(monk
     )
     first, second = (msgspec.json.encode(made.page(number)) for number in range(2))
     assert list(value_in([first, second], ACCESS_REPOSITORY.key, SIGNERS).refs) == ["refs/tags/ada"]
-    assert (
-        dict(value_in([first, second], ACCESS_REPOSITORY.key, SIGNERS, with_list=True).refs) == refs
-    )
+    assert dict(value_in([first, second], ACCESS_REPOSITORY.key, SIGNERS, omits=None).refs) == refs
     for lines in ([first], [first, second, second], [first, second.replace(b"acme/c", b"acme/d")]):
         with pytest.raises(HistoryRefused, match="not the value"):
             value_in(lines, ACCESS_REPOSITORY.key, SIGNERS)
