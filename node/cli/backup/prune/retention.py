@@ -104,6 +104,16 @@ class Keep:
         kept.update(each.number for each in reasons if each.reason not in _UNTIL_NEXT_BACKUP)
         return [number for number in numbers if number not in kept]
 
+    def was_applied_today(self, folder: BackupSet, only_copies: Collection[int]) -> bool:
+        """Whether a schedule has made an earlier backup on the day of its newest one, and all that
+        should have been removed then is gone. The backups with ``only_copies`` stay in any case."""
+        scheduled = [each for each in folder.summaries() if each.scheduled]
+        today = [each.number for each in scheduled if each.at[:10] == scheduled[-1].at[:10]]
+        if len(today) < 2:
+            return False
+        numbers = [number for number in folder.numbers() if number <= today[0]]
+        return self.among(folder, numbers).union(only_copies).issuperset(numbers)
+
     def _by_period(self, backups: Sequence[Summary], next_at: str) -> Iterator[int]:
         """A backup that is yet to be made at ``next_at`` takes the place of its period."""
         counts = {"YYYY-MM-DDTHH": self.hourly, "YYYY-MM-DD": self.daily, "YYYY-MM": self.monthly}

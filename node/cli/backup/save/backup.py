@@ -34,6 +34,8 @@ from node.protocol.model.ids import Digest, RepoId
 
 ATTEMPTS_MAX = 8
 """How often a run looks again because another run or a pruner has changed the bucket."""
+ALWAYS_PRUNED_MAX = 1000
+"""With up to this many repositories, every scheduled run prunes."""
 
 
 def make_backup(
@@ -52,13 +54,23 @@ def make_backup(
         pruned = Pruned()
         prune_error = None
         try:
-            if keep and not outcome.backup.unsure:
+            if keep and _should_prune(folder, keep, outcome):
                 pruned = remove_old(folder, keep)
         except (CommandError, TemporaryFileFailed, BucketFailed) as error:
             prune_error = str(error)
         reasons = dict.fromkeys((*outcome.only_copies, *pruned.protected))
         told = list(notices(folder, reasons, pruned.last_copies))
     return replace(outcome, pruned=pruned, prune_error=prune_error, notices=told)
+
+
+def _should_prune(folder: BackupSet, keep: Keep, outcome: BackupOutcome) -> bool:
+    """Pruning handles every repository, so the schedule of a large cluster does it once a day."""
+    backup = outcome.backup
+    if backup.unsure:
+        return False
+    if not backup.scheduled or backup.repository_count <= ALWAYS_PRUNED_MAX:
+        return True
+    return not keep.was_applied_today(folder, {each.number for each in outcome.only_copies})
 
 
 def check_destination(url: str, where: Destination, reporter: Reporter) -> int:

@@ -7,6 +7,7 @@ import subprocess
 from base64 import b64encode
 from collections import Counter
 from contextlib import ExitStack, contextmanager
+from datetime import UTC, datetime
 from unittest.mock import patch
 
 import pytest
@@ -18,6 +19,8 @@ from node.cli.backup.restore.rebuild import Rebuild
 from node.cli.client.errors import CommandError
 from node.cli.client.rest import Connection, at_once, request
 from node.cli.client.sending import ref_batches
+from node.protocol.recovery.snapshot import proved
+from node.records.catalog.repositories import ENABLED_TAG, stays_on_disk
 from tests.stateful.limits import small_backups
 from tests.support.backup_bucket import backup_bucket, destination
 from tests.support.fakes.command_cluster import Recorder
@@ -152,6 +155,36 @@ def test_small_repositories_share_requests_and_files_and_a_deleted_one_leaves_no
     assert not any(pack in file.read_bytes() for file in where.glob("files/*/*"))
     assert not verify_backups(where, Recorder()).damages
     assert len(contents(where, 2)) == 20
+
+
+def test_a_run_holds_no_tag_of_a_name_or_a_right_in_memory(node, tmp_path):
+    def noting(*arguments, **options):
+        snapshot = proved(*arguments, **options)
+        held.update(snapshot.register.refs)
+        return snapshot
+
+    held = set()
+    fill(node, range(2))
+    node.do("PATCH", "/access", {name_of(0): {"about": "edited"}})
+    with patch("node.cli.backup.folder.proof.proved", noting):
+        back_up(node, tmp_path / "backups")
+    assert ENABLED_TAG in held
+    assert not any(map(stays_on_disk, held))
+
+
+def test_the_schedule_of_a_large_cluster_prunes_until_it_has_succeeded_that_day(node, tmp_path):
+    def run(day, **options):
+        with patch("node.cli.backup.save.run.datetime") as clock:
+            clock.now.return_value = datetime(2030, 1, day, tzinfo=UTC)
+            keep = Keep.of_schedule({"last": 2})
+            return make_backup(node.url, tmp_path / "backups", Recorder(), keep=keep, **options)
+
+    with patch("node.cli.backup.save.backup.ALWAYS_PRUNED_MAX", 0):
+        assert [run(1, scheduled=True).pruned.kept for _ in range(3)] == [[1], [], []]
+        with patch("node.cli.backup.save.backup.remove_old", side_effect=CommandError("refused")):
+            assert run(2, scheduled=True).prune_error == "refused"
+        assert [run(2, scheduled=True).pruned.kept for _ in range(2)] == [[4, 5], []]
+        assert run(2).pruned.kept == [5, 6, 7]
 
 
 @pytest.mark.long

@@ -117,6 +117,15 @@ def test_only_what_the_present_schedule_keeps_counts_as_deleted_by_a_change(
     assert deleted_by(Destination.of(tmp_path), present, plan, datetime.now(UTC)) == deleted
 
 
+def test_a_backup_with_an_only_copy_does_not_keep_the_days_pruning_due(tmp_path):
+    days = ("01", "02", "02")
+    fill(tmp_path, *({"at": f"2030-01-{day}T10:00:00Z", "scheduled": True} for day in days))
+    keep = Keep.of_schedule({"last": 1})
+    with reading(tmp_path) as folder:
+        assert keep.was_applied_today(folder, {1})
+        assert not keep.was_applied_today(folder, ())
+
+
 def test_a_full_disk_names_the_command_that_makes_room_without_writing(tmp_path, monkeypatch):
     def full(*_, **__):
         raise OSError(errno.ENOSPC, "No space left on device")
