@@ -105,10 +105,14 @@ def test_the_rights_that_another_backup_lacks_are_withdrawn(node, folders, is_re
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("new", "grants"), [("acme/shop", {"bob": "write"}), ("legal/app", None)])
+@pytest.mark.parametrize(
+    ("new", "grants", "hooked"),
+    [("acme/shop", {"bob": "write"}, ["acme/shop"]), ("legal/app", None, None)],
+)
 def test_a_repository_that_has_moved_gets_its_rights_and_no_second_copy(
-    node, folders, is_recorded, new, grants
+    node, folders, is_recorded, new, grants, hooked
 ):
+    """A transfer ends the grants and the hooks."""
     first, _ = folders
     with outage_in(Rights, "_write"):
         restore(node.url, first, Recorder())
@@ -118,7 +122,7 @@ def test_a_repository_that_has_moved_gets_its_rights_and_no_second_copy(
     assert restore(node.url, first, Recorder())["restored"] == []
     assert names(node) == sorted([new, WEB])
     assert records(node.url)[new].get("grants") == grants
-    assert records(node.url)["hook:ci"]["repos"] == [new]
+    assert records(node.url).get("hook:ci", {}).get("repos") == hooked
 
 
 def test_a_copy_does_not_stand_for_the_saved_repository(node, folders):
