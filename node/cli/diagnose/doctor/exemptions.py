@@ -7,10 +7,10 @@ from itertools import islice
 from node.cli.client.errors import CommandError
 from node.cli.client.rest import NodeSilent, get_pages
 from node.cli.diagnose.doctor.statuses import Statuses, ready_url
-from node.cli.importing import left_exempt
 from node.common.answers.access import AccessPage
 from node.common.answers.records import ShownRecord
 from node.service.checks.check import Check
+lazy from node.cli.importing import left_exempt
 
 PAGES_MAX = 10
 
@@ -25,7 +25,8 @@ def left_by_imports(statuses: Statuses, *, every: bool) -> list[Check]:
         pages = get_pages(url, "/access?limit=1000&entries=0", "", AccessPage)
         for page in islice(pages, None if every else PAGES_MAX):
             for name, record in page["records"].items():
-                found += _checks(name, record)
+                if record.get("protect"):  # otherwise the importer need not be loaded
+                    found += _checks(name, record)
     return found
 
 
