@@ -1,11 +1,12 @@
 """Checks of Git LFS: files that were never uploaded, and the upload limit of a proxy."""
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from itertools import batched
 from math import inf
+from zlib import crc32
 
 from node.cli.client.errors import CommandError
 from node.cli.client.repositories import (
@@ -40,8 +41,14 @@ def never_uploaded(statuses: Statuses, *, every: bool = False) -> list[Check]:
     url = ready_url(statuses)
     if not url or not all(state["ready"] or state.get("seen_by") for state in statuses.values()):
         return []
+    # Only cluster admins see a node's ID in its report, so these nodes accept the credential.
+    urls = [
+        node.url
+        for node, state in statuses.items()
+        if state["ready"] and "node_id" in (state["health"] or {})
+    ]
     try:
-        lacking, is_complete = _search(url, every=every)
+        lacking, is_complete = _search(urls or [url], every=every)
     except NodeSilent, CommandError:  # the other checks report a node that cannot answer
         return []
     lacking.sort(key=lambda each: not each["undeliverable"])
@@ -61,11 +68,12 @@ def never_uploaded(statuses: Statuses, *, every: bool = False) -> list[Check]:
     return checks
 
 
-def _search(url: str, *, every: bool) -> tuple[list[MissingFilePage], bool]:
+def _search(urls: Sequence[str], *, every: bool) -> tuple[list[MissingFilePage], bool]:
     """Returns the repositories that lack files, and whether all were searched."""
+    url = urls[0]
     listed: Iterable[Listed]
     listed, more = (each_listed(url), False) if every else list_repos(url, SEARCHED_MAX)
-    ask = partial(_missing_in, url, inf if every else time.monotonic() + SEARCH_S)
+    ask = partial(_missing_in, urls, inf if every else time.monotonic() + SEARCH_S)
     lacking = []
     is_complete = not more
     for page in batched(listed, SEARCHED_MAX, strict=False):
@@ -76,8 +84,10 @@ def _search(url: str, *, every: bool) -> tuple[list[MissingFilePage], bool]:
     return lacking, is_complete
 
 
-def _missing_in(url: str, deadline_at: float, name: str) -> MissingFilePage | bool:
-    """Without a page, returns whether the repository was deleted."""
+def _missing_in(urls: Sequence[str], deadline_at: float, name: str) -> MissingFilePage | bool:
+    """Without a page, returns whether the repository was deleted.
+    The nodes share the work by name, so that the next run finds the result in a node's cache."""
+    url = urls[crc32(name.encode()) % len(urls)]
     with suppress(NodeSilent):
         if time.monotonic() < deadline_at:
             path = f"{path_of(repository_name(name))}/missing-files?limit=1"
