@@ -20,6 +20,17 @@ async def t(tmp_path):
         yield made
 
 
+async def test_the_tab_and_the_bar_have_the_same_totals_beside_a_file_in_utf_16(t):
+    files = {"plain": "1\n", "wide": "1\n2\n3\n".encode("utf-16")}
+    await t.site.commit(WEB, files, branch="topic", onto=t.main)
+    await t.open("topic")
+    for query in ("", "?file=1", "?file=2"):
+        shown = (await visit(t, "carol", FILES + query)).words
+        assert "Files 2 +1 −0" in shown
+        assert "2 files, +1 −0" in shown
+    assert "UTF-16LE +3 −0" in shown
+
+
 async def test_each_file_is_shown_as_what_it_is(t):
     code = b"steal()\n"
     twin = ObjectFormat.of(t.main).oid_of(b"blob", code).encode()

@@ -108,6 +108,10 @@ class Diff:
     """One page of ``files``, or the only one that was asked for."""
     blobs: Mapping[str, bytes]
     """The versions of files that were read."""
+    added: int
+    removed: int
+    """Git's totals, as in a pull request's size. They leave out the files in UTF-16, whose lines
+    are known only for one batch."""
 
 
 def between(git: Git, choices: Choices, old: str, new: str) -> Diff:
@@ -130,12 +134,14 @@ def between(git: Git, choices: Choices, old: str, new: str) -> Diff:
             **_patch_of(git, asked, patches, asked.patch_command(old, new, *spaces)),
         }
     _fill(batch, patches)
+    added = sum(file.added for file in files)
+    removed = sum(file.removed for file in files)
     _compare_wide(git, choices, batch)
 
     moves = moves_in({file.number: file.rows or _rows(patches, file) for file in shown})
     for file in batch:
         file.moves = moves.get(file.number, ())
-    return Diff(files, shown, _add_context(git, batch, choices.expanded))
+    return Diff(files, shown, _add_context(git, batch, choices.expanded), added, removed)
 
 
 def _requested(choices: Choices, files: list[File]) -> list[File]:

@@ -46,8 +46,8 @@ def between(
     page = (diff.shown[0].number - 1) // FILES_MAX + 1 if diff.shown else 1
     return Changes(
         file_count=len(diff.files),
-        added=sum(file.added for file in diff.files),
-        removed=sum(file.removed for file in diff.files),
+        added=diff.added,
+        removed=diff.removed,
         shown=list(map(shown, diff.shown)),
         page=page,
         has_next_page=len(diff.files) > page * FILES_MAX,
