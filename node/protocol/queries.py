@@ -206,6 +206,10 @@ class FileReport(DirectReply):
     is_searching: bool | Unset = UNSET
 
 
+PullCursor = tuple[int, int, int]
+"""Orders an owner's pull requests (``inbox.cursor_of``). A higher one was updated later."""
+
+
 @wire("pull-query", 256 * KIB)
 @dataclass(frozen=True, slots=True)
 class PullQuery(DirectRequest["PullReport"]):
@@ -224,6 +228,8 @@ class PullQuery(DirectRequest["PullReport"]):
     search: str | Unset = UNSET
     """If set, the query asks for the matches of this search, which names an owner, in any state.
     The reply has all of that owner's repositories with pull requests."""
+    before: PullCursor | Unset = UNSET
+    """If set, the search finds only the pull requests with a lower cursor."""
 
     def __post_init__(self) -> None:
         if len(self.repositories) > LOCATIONS_MAX:
@@ -300,5 +306,5 @@ class PullReport(DirectReply):
     """The repositories whose requests the node could not read in time."""
     is_partial: bool
     """Whether the node has left out further repositories."""
-    is_cut: bool | Unset = UNSET
-    """Whether a ``search`` has reached its limit of records before it had enough matches."""
+    searched_to: PullCursor | Unset = UNSET
+    """If a ``search`` has ended early, the cursor of the last pull request that it has covered."""

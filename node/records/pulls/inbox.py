@@ -1,6 +1,7 @@
 """Selects the open pull requests of a person's list: their own, and those that wait for them."""
 
 import heapq
+import zlib
 from collections.abc import Iterable
 from dataclasses import replace
 from itertools import islice
@@ -12,6 +13,7 @@ from node.protocol.queries import (
     AWAITED_MAX,
     PULLS_MAX,
     OpenPull,
+    PullCursor,
     PullNotice,
     PullQuery,
     StandingVerdict,
@@ -184,7 +186,12 @@ def _encoded(notice: Notice) -> PullNotice:
     return PullNotice(notice.name, notice.reason.value, notice.by, notice.id, notice.kind)
 
 
-def recency(item: Item) -> tuple[int, RepoId, int]:
+def cursor_of(repository: RepoId, number: int, updated_ms: int) -> PullCursor:
+    """Links show a cursor, so it has only a checksum of the ID, which may be a former name."""
+    return updated_ms, zlib.crc32(repository.encode()), number
+
+
+def _recency(item: Item) -> tuple[int, RepoId, int]:
     return item.pull.updated_ms, item.repository, item.pull.number
 
 
@@ -192,7 +199,7 @@ def _newest(items: Iterable[Item]) -> list[Item]:
     """If there are too many, the requests for a review are kept, because a search needs those."""
 
     def importance(item: Item) -> tuple[bool, tuple[int, RepoId, int]]:
-        return item.notice is not None and item.notice.reason in REQUESTS, recency(item)
+        return item.notice is not None and item.notice.reason in REQUESTS, _recency(item)
 
     kept = heapq.nlargest(PULLS_MAX + 1, items, key=importance)
-    return [*sorted(kept[:PULLS_MAX], key=recency, reverse=True), *kept[PULLS_MAX:]]
+    return [*sorted(kept[:PULLS_MAX], key=_recency, reverse=True), *kept[PULLS_MAX:]]

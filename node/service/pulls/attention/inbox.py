@@ -21,7 +21,8 @@ from node.common.lru_cache import LruCache
 from node.common.ports.errors import EditRefused
 from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, RepoId
-from node.protocol.queries import PULLS_MAX, CopyPulls, PullQuery, PullReport
+from node.protocol.queries import PULLS_MAX, CopyPulls, PullCursor, PullQuery, PullReport
+from node.protocol.unset import UNSET
 from node.records.access.rules import Who
 from node.records.pulls import inbox, people
 from node.records.pulls.inbox import Item, Matches
@@ -58,12 +59,11 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class OfOwner:
-    """The matches of a search, beginning with the most recently updated one."""
+    """A page of a search's matches, beginning with the most recently updated one."""
 
     items: list[Item] = field(default_factory=list)
-    has_more: bool = False
-    is_cut: bool = False
-    """Whether a node has not searched its oldest pull requests."""
+    following: PullCursor | None = None
+    """Where the next page continues. A page can be short, or empty, without being the last."""
     is_complete: bool = True
 
 
@@ -106,7 +106,9 @@ class Inbox:
         async with self._limiter.turn(ANY, client):
             return await self._search(who, author, reviewer)
 
-    async def of_owner(self, who: Who, text: str, client: str = "") -> OfOwner:
+    async def of_owner(
+        self, who: Who, text: str, client: str = "", before: PullCursor | None = None
+    ) -> OfOwner:
         """Searches the owner's repositories that ``who`` may read now.
         Raises ``Busy`` and ``EditRefused``."""
         wanted = PullSearch.parse(text, people.login_of(who))
@@ -117,7 +119,8 @@ class Inbox:
         if refusal := Feature.OWNER_PULLS.refusal("a search with org:", self._access.state.level):
             raise EditRefused(refusal)
 
-        query = PullQuery(who.holder, "", "", self._catalog.version, search=text)
+        version = self._catalog.version
+        query = PullQuery(who.holder, "", "", version, search=text, before=before or UNSET)
         async with self._limiter.turn(ANY, client):
             reports = await self._ask(query)
         items = [
@@ -126,9 +129,15 @@ class Inbox:
             if copy.pulls and inbox.is_shown(self._access.state, who, repository)
             for pull in copy.pulls
         ]
-        items.sort(key=inbox.recency, reverse=True)
-        is_cut = any(report.is_cut for report in reports.values())
-        return OfOwner(items[:PULLS_MAX], len(items) > PULLS_MAX, is_cut, self._suffice(reports))
+        items.sort(key=_cursor_of, reverse=True)
+
+        # The page ends where the first node has stopped, since that one may have further matches.
+        ends = [report.searched_to for report in reports.values() if report.searched_to]
+        if len(items) > PULLS_MAX:
+            ends.append(_cursor_of(items[PULLS_MAX - 1]))
+        end = max(ends, default=None)
+        shown = [item for item in items if end is None or _cursor_of(item) >= end]
+        return OfOwner(shown, end, self._suffice(reports))
 
     async def count(self, who: Who, age_s_max: float = COUNT_FRESH_S) -> int | None:
         """Returns how many pull requests wait for the client, or ``None`` if too few nodes have
@@ -217,6 +226,10 @@ class Inbox:
         if not covers_every_repository(self._peers, missing):
             return False
         return not any(map(self._nodes.may_hold_majority, unread.values()))
+
+
+def _cursor_of(item: Item) -> PullCursor:
+    return inbox.cursor_of(item.repository, item.pull.number, item.pull.updated_ms)
 
 
 def _copies_in(reports: Mapping[NodeId, PullReport]) -> list[CopyPulls]:

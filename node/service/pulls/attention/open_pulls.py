@@ -26,6 +26,7 @@ from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.queries import LOCATIONS_MAX, CopyPulls, OpenPull, PullQuery, PullReport
+from node.protocol.unset import UNSET
 from node.records.access.rules import Right, Who
 from node.records.pulls import inbox, people
 from node.records.pulls.inbox import Known
@@ -166,7 +167,8 @@ class OpenPulls:
             names = {row.repository for row in with_open}
             searched = [row for row in searched if row.repository in names]
         wait_s = ends_at - self._clock.now()
-        found = await self._owner_pulls.search(searched, wanted, query.reader, wait_s)
+        before = query.before or None
+        found = await self._owner_pulls.search(searched, wanted, query.reader, before, wait_s)
         if found is None:
             return PullReport((), (), is_partial=True)
 
@@ -183,7 +185,8 @@ class OpenPulls:
         )
         has_too_many = len(listed) > SEARCHED_REPOSITORIES_MAX or len(rows) > REPOSITORIES_MAX
         is_partial = has_too_many or len(unread) > LOCATIONS_MAX or self._fence.restoring > 0
-        return PullReport(tuple(copies), tuple(unread[:LOCATIONS_MAX]), is_partial, found.is_cut)
+        searched_to = found.searched_to or UNSET
+        return PullReport(tuple(copies), tuple(unread[:LOCATIONS_MAX]), is_partial, searched_to)
 
     def _of_owner(
         self, query: PullQuery, wanted: PullSearch, rows: Sequence[UnverifiedRow]

@@ -8,20 +8,22 @@ So the node that asks can tell that a match comes from an outdated copy.
 import asyncio
 import heapq
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from itertools import batched
+from operator import attrgetter
 from typing import NamedTuple
 
 from node.common.lru_cache import LruCache
 from node.common.ports.errors import NodeError
 from node.common.ports.journal import UnverifiedRow
-from node.common.tasks import Tasks
+from node.common.tasks import Tasks, offloaded
 from node.protocol.model.ids import Position, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.protocol.queries import PULLS_MAX, OpenPull
+from node.protocol.queries import PULLS_MAX, OpenPull, PullCursor
 from node.records.access.rules import is_guest
 from node.records.pulls import inbox
 from node.records.pulls.records import Pull
@@ -42,13 +44,18 @@ CACHED_ENTRIES_MAX = 50_000
 class Matches(NamedTuple):
     pulls: Mapping[RepoId, Sequence[OpenPull]]
     unread: set[RepoId]
-    is_cut: bool
-    """Whether ``SCANNED_MAX`` has ended the search."""
+    searched_to: PullCursor | None
+    """It is set if older pull requests remain to be searched."""
 
 
 class _Candidate(NamedTuple):
+    cursor: PullCursor
     row: UnverifiedRow
     entry: Entry
+
+
+_IndexKey = tuple[RepoId, Position, frozenset[str], str, PullCursor | None]
+"""A version of a repository, and the states, the head and the cursor that select from it."""
 
 
 class OwnerPulls:
@@ -58,17 +65,22 @@ class OwnerPulls:
         self._access = access
         self._tasks = tasks
         self._slots = asyncio.Semaphore(SEARCHES_AT_ONCE)
-        self._indexes = LruCache[tuple[RepoId, Position, bool], Sequence[Entry]](CACHED_ENTRIES_MAX)
+        self._indexes = LruCache[_IndexKey, Sequence[_Candidate]](CACHED_ENTRIES_MAX)
 
     async def search(
-        self, rows: Sequence[UnverifiedRow], wanted: PullSearch, login: str, wait_s: float
+        self,
+        rows: Sequence[UnverifiedRow],
+        wanted: PullSearch,
+        login: str,
+        before: PullCursor | None,
+        wait_s: float,
     ) -> Matches | None:
         """``login`` may read these repositories. Returns ``None`` if the time is too short."""
 
         async def in_turn() -> Matches | None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(SEARCH_S_MAX), self._slots:
-                    return await self._search(rows, wanted, login)
+                    return await self._search(rows, wanted, login, before)
             return None
 
         search = self._tasks.spawn(in_turn())
@@ -76,56 +88,61 @@ class OwnerPulls:
         return search.result() if search.done() else None
 
     async def _search(
-        self, rows: Sequence[UnverifiedRow], wanted: PullSearch, login: str
+        self,
+        rows: Sequence[UnverifiedRow],
+        wanted: PullSearch,
+        login: str,
+        before: PullCursor | None,
     ) -> Matches:
         unread = set[RepoId]()
-        candidates, is_cut = await self._candidates(rows, wanted, unread)
+        candidates = await self._candidates(rows, wanted, before, unread)
         pulls = defaultdict[RepoId, list[OpenPull]](list)
-        for batch in batched(candidates, PULLS_MAX + 1, strict=False):
+        read_count = 0
+        for batch in batched(candidates[:SCANNED_MAX], PULLS_MAX + 1, strict=False):
             entries = defaultdict[UnverifiedRow, list[Entry]](list)
-            for row, entry in batch:
-                entries[row].append(entry)
+            for each in batch:
+                entries[each.row].append(each.entry)
             for row, of_row in entries.items():
                 try:
                     pulls[row.repository] += await self._matching(row, of_row, wanted, login)
                 except NodeError:
                     unread.add(row.repository)
+            read_count += len(batch)
             if sum(map(len, pulls.values())) > PULLS_MAX:
-                return Matches(pulls, unread, is_cut=False)
-        return Matches(pulls, unread, is_cut)
+                break
+        has_more = read_count < len(candidates)
+        return Matches(pulls, unread, candidates[read_count - 1].cursor if has_more else None)
 
     async def _candidates(
-        self, rows: Sequence[UnverifiedRow], wanted: PullSearch, unread: set[RepoId]
-    ) -> tuple[list[_Candidate], bool]:
-        """Returns the most recently updated ones, and whether there may be more."""
+        self,
+        rows: Sequence[UnverifiedRow],
+        wanted: PullSearch,
+        before: PullCursor | None,
+        unread: set[RepoId],
+    ) -> list[_Candidate]:
         found: list[_Candidate] = []
-        is_cut = False
         for row in rows:
             try:
-                entries = await self._entries(row, with_closed=not wanted.is_only_open)
+                found += await self._of_repository(row, wanted, before)
             except NodeError:
                 unread.add(row.repository)
                 continue
-            found += (
-                _Candidate(row, each)
-                for each in entries
-                if each.summary.state in wanted.states and wanted.head in ("", each.summary.head)
-            )
-            is_cut = is_cut or max(len(entries), len(found)) > SCANNED_MAX
             if len(found) > 2 * SCANNED_MAX:
                 found = _newest(found)
             await asyncio.sleep(0)
-        return _newest(found), is_cut
+        return _newest(found)
 
-    async def _entries(self, row: UnverifiedRow, *, with_closed: bool) -> Sequence[Entry]:
-        key = row.repository, row.position, with_closed
-        entries = self._indexes.get(key)
-        if entries is None:
-            refs = (*OPEN_REFS, *CLOSED_REFS) if with_closed else OPEN_REFS
-            indexed = await self._reader.store.entries(await self._register(row), refs)
-            entries = heapq.nlargest(SCANNED_MAX + 1, indexed, lambda each: each.summary.updated_ms)
-            self._indexes.put(key, entries, 1 + len(entries))
-        return entries
+    async def _of_repository(
+        self, row: UnverifiedRow, wanted: PullSearch, before: PullCursor | None
+    ) -> Sequence[_Candidate]:
+        key = row.repository, row.position, wanted.states, wanted.head, before
+        found = self._indexes.get(key)
+        if found is None:
+            refs = OPEN_REFS if wanted.is_only_open else (*OPEN_REFS, *CLOSED_REFS)
+            entries = await self._reader.store.entries(await self._register(row), refs)
+            found = await offloaded(entries, partial(_selected, row, entries, wanted, before))
+            self._indexes.put(key, found, 1 + len(found))
+        return found
 
     async def _matching(
         self, row: UnverifiedRow, entries: Sequence[Entry], wanted: PullSearch, login: str
@@ -150,5 +167,20 @@ class OwnerPulls:
         return await self._reads.read(name, Consistency.LOCAL, row.position.version)
 
 
+def _selected(
+    row: UnverifiedRow, entries: Iterable[Entry], wanted: PullSearch, before: PullCursor | None
+) -> list[_Candidate]:
+    """Applies the terms that an index can answer."""
+    candidates = []
+    for entry in entries:
+        summary = entry.summary
+        cursor = inbox.cursor_of(row.repository, summary.number, summary.updated_ms)
+        is_wanted = summary.state in wanted.states and wanted.head in ("", summary.head)
+        if is_wanted and (before is None or cursor < before):
+            candidates.append(_Candidate(cursor, row, entry))
+    return _newest(candidates)
+
+
 def _newest(candidates: Sequence[_Candidate]) -> list[_Candidate]:
-    return heapq.nlargest(SCANNED_MAX, candidates, lambda each: each.entry.summary.updated_ms)
+    """Keeps one more than a search reads, which shows that there are more."""
+    return heapq.nlargest(SCANNED_MAX + 1, candidates, attrgetter("cursor"))

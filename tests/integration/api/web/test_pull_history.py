@@ -1,10 +1,12 @@
 """What leads from one pull request to others: later mentions, and an owner's list."""
 
 import re
+from itertools import chain
 
 import pytest
 
 from node.protocol.messages import Commit, History, Prepare, SnapshotWanted
+from node.records.pulls import inbox as inbox_records
 from node.service.pulls import cross_references
 from node.service.pulls.attention import inbox, owner_pulls
 from tests.support.github import WEB, file
@@ -83,10 +85,28 @@ async def test_an_owners_pull_requests_are_in_one_list(tmp_path, monkeypatch):
         assert found["issueCount"] == 3
         assert found["nodes"][0] == {"number": 1, "repository": {"name": "web"}}
 
-        monkeypatch.setattr(inbox, "PULLS_MAX", 1)
-        assert await listed("q=org:acme") == ["acme/web#1"]
+        async def pages(query):
+            page = await visit(t, "bob", f"/-/pulls?{query}")
+            found = [re.findall(r"(\w+/\w+#\d+) by", page.words)]
+            while "Next →" in page.labels:
+                page = await page.press("Next →")
+                found.append(re.findall(r"(\w+/\w+#\d+) by", page.words))
+            return found
+
+        everything = ["acme/web#1", "acme/secret#1", "acme/api#1", "acme/web#2"]
+        assert await pages("q=org:acme&state=all&before=nonsense") == [everything]
+        for module in (inbox, owner_pulls):
+            monkeypatch.setattr(module, "PULLS_MAX", 1)
+        filled = list(filter(None, await pages("q=org:acme&state=all")))
+        assert filled == [[each] for each in everything]
+
+        # The nodes have different repositories, so each stops elsewhere.
+        monkeypatch.setattr(inbox, "PULLS_MAX", 10)
         monkeypatch.setattr(owner_pulls, "SCANNED_MAX", 1)
-        assert "The search has ended" in (await visit(t, "rita", "/-/pulls?q=org:acme+no")).words
+        assert list(chain(*await pages("q=org:acme&state=all"))) == everything
+        first, *later = await pages("q=org:acme+two")
+        assert first == []
+        assert list(chain(*later)) == ["acme/web#2"]
 
 
 @pytest.mark.long
@@ -117,6 +137,21 @@ async def test_an_owners_list_takes_the_newest_copy_and_says_when_it_may_not_hav
         await switch_off(here, [first, second])
         page = await visitor.reads("/-/pulls?q=org:acme")
         assert "has not answered in time" in page
+
+
+async def test_an_owners_pages_separate_pull_requests_of_the_same_time(tmp_path, monkeypatch):
+    cursor_of = inbox_records.cursor_of
+    monkeypatch.setattr(inbox_records, "cursor_of", lambda at, number, _: cursor_of(at, number, 0))
+    monkeypatch.setattr(inbox, "PULLS_MAX", 1)
+    async with team(tmp_path) as t:
+        for branch in ("one", "two"):
+            await t.propose(branch)
+        page = await visit(t, "rita", "/-/pulls?q=org:acme")
+        assert re.findall(r"#(\d+) by", page.words) == ["2"]
+        page = await page.press("Next →")
+        assert re.findall(r"#(\d+) by", page.words) == ["1"]
+        assert "Next →" not in page.labels
+        assert "#2 by" in (await page.press("← First")).words
 
 
 async def _propose(api, name, branch):
