@@ -103,7 +103,9 @@ const waiting = new Set(all(".deferred ~ .draft"));
 
 form.addEventListener("rows", ({ target: file }) => {
   leaveTabOrder(file);
-  for (const draft of [...waiting, ...all("#other-drafts .draft")]) {
+  // A search of the whole form for each file would slow a large diff.
+  const others = document.getElementById("other-drafts")?.querySelectorAll(".draft") ?? [];
+  for (const draft of [...waiting, ...others]) {
     const isHere = draft.isConnected && draft.querySelector("textarea").name.endsWith(`:${file.dataset.file}`);
     if (isHere && place(draft)) waiting.delete(draft);
   }

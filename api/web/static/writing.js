@@ -211,8 +211,8 @@ document.addEventListener("placed", ({ target: draft }) => {
 });
 
 /** Names each draft's range in its heading. */
-function nameRanges() {
-  for (const start of all(".draft .start input")) {
+function nameRanges(root = document) {
+  for (const start of all(".draft .start input", root)) {
     const where = start.closest(".draft").querySelector(".where");
     const lines = start.value && Number(start.value) < Number(start.max) ? `lines ${start.value} to ${start.max}` : `line ${start.max}`;
     where.textContent = where.textContent.replace(/lines? \d+( to \d+)?(?=( of \w+)?$)/, lines);
@@ -220,7 +220,8 @@ function nameRanges() {
 }
 
 document.addEventListener("input", ({ target }) => target.closest(".start") && nameRanges());
-for (const kind of ["drafts", "rows"]) document.addEventListener(kind, nameRanges, { capture: kind === "drafts" });
+document.addEventListener("drafts", () => nameRanges(), { capture: true });
+document.addEventListener("rows", ({ target }) => nameRanges(target));
 
 for (const kind of ["focusin", "input"]) document.addEventListener(kind, ({ target }) => drag || highlightDraft(target));
 

@@ -131,3 +131,19 @@ async def test_expansions_beyond_a_file_or_of_nonsense_show_no_wrong_line(t):
     assert (await visitor.get(f"{lines}&gaps=0.0.5_x_1.99.5")).body == b"<pre></pre>"
     assert (await visitor.get(f"/{WEB}/lines/topic:absent")).status == 404
     assert "five" in await visitor.reads(f"{FILES}?expanded=9.1-2_1.9-3_x&start=99")
+
+
+async def test_lines_that_a_script_inserts_have_no_submit_buttons(t):
+    await propose(t, {"text": text(l5="five")})
+    visitor = (await visit(t, "carol", FILES)).visitor
+
+    async def submitting(address):
+        html = (await visitor.get(address)).body.decode()
+        lines = "".join(re.findall("<pre.*?</pre>", html, re.DOTALL))
+        buttons = re.findall('<button[^>]* name="(at|expand)"([^>]*)>', lines)
+        return {(name, 'type="button"' not in rest) for name, rest in buttons}
+
+    assert await submitting(FILES) == {("at", True), ("expand", True)}
+    expansion = f"/{WEB}/lines/topic:text?file=1&expand=1.9-10&gaps=9.9.32&comments=1"
+    for address in (f"{FILES}?start=1&bare=1", expansion):
+        assert await submitting(address) == {("at", False), ("expand", False)}

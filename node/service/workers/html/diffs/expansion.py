@@ -30,7 +30,8 @@ def show(git: Git, job: PageJob) -> PageResult:
     found, hurried = tokenize(git, [side] if numbers else [], {entry.oid: blob}, is_urgent=True)
     tokens = found.get(side, {})
 
-    layout = Layout(job.choices.file, len(texts), job.choices.is_split, job.commented)
+    choices = job.choices
+    layout = Layout(choices.file, len(texts), choices.is_split, job.commented, is_for_script=True)
     html = "".join(
         f"<pre>{layout.html(lines_of(rows, [tokens.get(row.new, []) for row in rows]))}</pre>"
         for rows in blocks

@@ -48,6 +48,13 @@ class Layout:
     """If the page has typed texts, the escaped address to which an expansion must post them."""
     move_note: Callable[[Line], str] = lambda line: ""
     """Returns the HTML that says where a block has moved."""
+    is_for_script: bool = False
+    """Whether a script inserts the lines, and handles their buttons. Those then submit nothing,
+    because Chromium searches the whole form for each submit button that is inserted."""
+
+    @property
+    def _type(self) -> str:
+        return ' type="button"' if self.is_for_script else ""
 
     def html(self, lines: Sequence[Line]) -> Markup:
         return joined(self.tiers(lines))
@@ -92,7 +99,8 @@ class Layout:
         button = ""
         if self.commented == "both" or (self.commented and line.new):
             words = f"line {line.new}" if line.new else f"removed line {line.old}"
-            button = f'<button name="at" value="{place}" aria-label="Comment on {words}"></button>'
+            label = f'aria-label="Comment on {words}"'
+            button = f'<button name="at" value="{place}" {label}{self._type}></button>'
         numbers = f'data-o="{line.old or ""}" data-n="{line.new or ""}"'
         moved = ' class="shifted"' if line.is_moved else ""
         note = self.move_note(line) if line.moved_with else ""
@@ -121,7 +129,8 @@ class Layout:
         label = f'title="{lines}"' if words else f'title="{lines}" aria-label="{lines}"'
         return (
             f'<button class="{kind}" name="expand" value="{Span(self.file, first, last)}"{form} '
-            f'formaction="{self.posted_to}#f{self.file}R{first}" {label}>{words}</button>'
+            f'formaction="{self.posted_to}#f{self.file}R{first}" {label}{self._type}>'
+            f"{words}</button>"
         )
 
 

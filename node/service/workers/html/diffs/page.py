@@ -73,6 +73,7 @@ class DiffPage:
             self.commented(file),
             posted_to,
             lambda line: self._move_note(file, line),
+            is_for_script=self.choices.is_bare,
         )
         tiers = layout.tiers(file.lines)
         left, right = self.interrupted(file)
