@@ -1,7 +1,8 @@
 """The cluster records that say which files of a pull request an account has marked as viewed.
 
-They are not in the repository, so no other reader learns of them, and a mark holds up no merge.
-They are not in the account's record either, whose every change is in the log of rights.
+They are not in the repository, where even a write of a hidden ref is a version that other readers
+see, with its time. Removing an account could not erase them there either. Nor are they in the
+account's record, whose every change is in the log of rights.
 
 An account has ``SLOTS`` small records, each for one pull request, so a mark writes little. A
 further pull request takes the record that was written longest ago. A restore leaves them out.
