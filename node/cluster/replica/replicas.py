@@ -293,7 +293,7 @@ class Replicas:
         store = self._storage.store
         if loaded.departure:
             for name in await store.cleanup.namesakes(repository):
-                await store.clear(replace(loaded.register, name=name))
+                await store.drop(name)
             return loaded
         if not catalog.complete:
             self._provisional.add(repository)

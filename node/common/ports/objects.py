@@ -372,6 +372,11 @@ class ObjectStore(Protocol):
         name (ignoring case)."""
         ...
 
+    async def drop(self, name: str) -> None:
+        """Removes a copy that has moved to other nodes (P7). The removal is not synced. If a power
+        cut undoes it, the scrub repeats it."""
+        ...
+
     async def write_small_packs(
         self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]
     ) -> None:

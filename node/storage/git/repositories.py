@@ -283,6 +283,12 @@ class Repositories:
         with self.writes.writing(name):
             self._remove(name)
 
+    def drop(self, name: str) -> None:
+        """Like ``trash``, but no sync follows, so nothing is remembered for one."""
+        with self.writes.writing(name):
+            self._remove(name)
+            self.writes.touched_of(name).paths.clear()
+
     @contextmanager
     def alone(self, name: str) -> Iterator[Path | None]:
         """Takes the repository's write lock, and yields its folder, or ``None`` if it has none."""

@@ -14,6 +14,7 @@ threads.
 
 import os
 import shutil
+import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -68,6 +69,8 @@ class DiskObjects:
         self._own = [f"{self._data_dir}/{name}" for name in own]
 
         self._closed = False
+        self._trash_lock = threading.Lock()
+        self._is_emptying_queued = False
         self._usage = shutil.disk_usage(self._data_dir)
         self._free_at = time.monotonic()
         self._threads = Threads(limits.pushes_max + limits.fetches_max + THREADS_SPARE)
@@ -225,7 +228,7 @@ class DiskObjects:
         # This includes the packs that were reserved for a promise.
         self._stage.release_up_to(after.repository, after.position.version)
         if changes[-1].kind is ChangeKind.DELETE:
-            self._threads.submit(self._repositories.empty_trash)
+            self._empty_trash_soon()
 
     async def write_objects(
         self, register: Register, needs: Needs, packs: Sequence[InlinePack]
@@ -237,7 +240,23 @@ class DiskObjects:
 
     async def clear(self, register: Register) -> None:
         await self._threads.finish(self._repositories.clear, register)
-        self._threads.submit(self._repositories.empty_trash)
+        self._empty_trash_soon()
+
+    async def drop(self, name: str) -> None:
+        await self._threads.finish(self._repositories.drop, name)
+        self._empty_trash_soon()
+
+    def _empty_trash_soon(self) -> None:
+        """One job runs and at most one waits. More would all remove the same folders, and take the
+        threads from pushes and fetches."""
+        if not self._is_emptying_queued:
+            self._is_emptying_queued = True
+            self._threads.submit(self._empty_trash)
+
+    def _empty_trash(self) -> None:
+        with self._trash_lock:
+            self._is_emptying_queued = False
+            self._repositories.empty_trash()
 
     async def write_small_packs(
         self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]

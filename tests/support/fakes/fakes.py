@@ -696,6 +696,10 @@ class FakeObjects:
                     self.repositories[name] = old
                     old.packs = kept
 
+    async def drop(self, name: str) -> None:
+        self.check("apply")
+        self.repositories.pop(name, None)
+
     def _add(
         self, after: Register, wanted: Sequence[PackRef], packs: Sequence[InlinePack]
     ) -> FakeRepository:

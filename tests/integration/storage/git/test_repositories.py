@@ -383,6 +383,34 @@ async def test_a_sync_waits_for_a_concurrent_sync_of_the_same_files(
         await asyncio.gather(first, second)
 
 
+async def test_dropped_copies_share_the_emptying_of_the_trash_and_leave_nothing_behind(
+    objects: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    names = [RepositoryName("alice", f"r{number}") for number in range(8)]
+    for name in names:
+        await objects.write_refs(replace(register(), exists=True, name=str(name)))
+    dropped = threading.Event()
+    runs = []
+    empty_trash = repositories.Repositories.empty_trash
+
+    def empty_later(own: repositories.Repositories) -> None:
+        dropped.wait()
+        runs.append(empty_trash(own))
+
+    monkeypatch.setattr(repositories.Repositories, "empty_trash", empty_later)
+    try:
+        for name in names:
+            await objects.drop(str(name))
+    finally:
+        dropped.set()
+    await objects.close()
+    assert len(runs) <= 2
+    assert sum(runs) == len(names)
+    assert list((tmp_path / "data" / "alice").iterdir()) == []
+    assert list((tmp_path / "data" / ".trash").iterdir()) == []
+    assert not objects._repositories.writes._touched
+
+
 async def test_a_deleted_repository_is_removed_and_can_be_created_again(
     objects: DiskObjects, tmp_path: Path
 ) -> None:
