@@ -62,7 +62,7 @@ class Send:
 @dataclass(frozen=True, slots=True)
 class Reply:
     """Reply to a peer's request. If the reply is a yes vote, the runtime signs it. If it is a
-    promise, the runtime attaches the accepted change's small packs, and sets ``staged`` if this
+    promise, the runtime attaches the small packs of a change in doubt, and sets ``staged`` if this
     node stores that change's objects."""
 
     request: int

@@ -2,7 +2,7 @@
 
 The state machine fills in only the fields that it decides. This module adds tiny packs to prepares
 and timings to votes, and signs votes and decisions. In a promise, it records whether this node has
-the accepted change's objects. Messages are sent through ``peers/outbox.py``.
+the objects of a change in doubt. Messages are sent through ``peers/outbox.py``.
 
 A peer's request is kept here until it is answered. The machine refers to it by a local number.
 """
@@ -160,6 +160,8 @@ class Messaging:
             isinstance(message, Promise)
             and message.accepted is not None
             and message.accepted.change is not None
+            # No coordinator takes over a change whose version is decided (P5).
+            and message.accepted.base.version >= message.committed.version
         ):
             self._tasks.spawn(self._reply_promise(request, message, message.accepted.change))
             return

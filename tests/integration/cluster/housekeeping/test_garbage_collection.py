@@ -529,9 +529,9 @@ async def test_a_pack_is_unstaged_within_15_minutes_after_a_late_download(tmp_pa
         assert all(s < 900 for each in left.values() for s in each.values()), left
 
 
-async def test_looking_up_a_pack_for_a_promise_does_not_keep_it_staged(tmp_path: Path) -> None:
-    """When B tries to become coordinator, A looks up the packs of the change that A last accepted
-    and has already applied."""
+async def test_a_promise_does_not_keep_an_applied_pack_staged(tmp_path: Path) -> None:
+    """When B tries to become coordinator, A names the change that it last accepted and has
+    already applied."""
     async with one_repository(disks=tmp_path, **SOON) as cluster:
         things = history(1, os.urandom(LARGE_BYTES))
         await push(cluster, A, MAIN, None, things)
