@@ -16,7 +16,7 @@ from itertools import batched
 import structlog
 
 from node.cluster.membership.pack_check import report_missing_packs
-from node.cluster.membership.record_survey import NAMED_MAX, survey
+from node.cluster.membership.record_survey import survey
 from node.cluster.membership.restore import Restoring
 from node.cluster.peers.fan_out import ask_each
 from node.cluster.replica.parts import ClusterView, Environment, NodeActivity, Storage
@@ -32,6 +32,8 @@ from node.protocol.recovery.rejoin import ANSWER_S, RESTORES_MAX, Restore
 from node.protocol.recovery.rejoin_repository import Wait
 from node.records.catalog.references import reference_in
 
+PAGE = 256
+"""How many repositories a batch has. Busy peers must report their records within ``ANSWER_S``."""
 URGENT_MAX = 8
 """The maximum number of concurrent on-demand restores, in addition to ``RESTORES_MAX``."""
 SMALL_AT_ONCE = 64
@@ -59,6 +61,7 @@ class Restorer:
         ``None`` if no operator has named such nodes."""
         self._tasks = Tasks()
         self._passes: asyncio.Task[None] | None = None
+        self._has_tried_all = False
         self._urgent: dict[RepoId, asyncio.Task[None]] = {}
         self._active: dict[RepoId, asyncio.Event] = {}
         self._obstacle: tuple[RepoId, str] | None = None
@@ -75,8 +78,13 @@ class Restorer:
         noun = "repository" if len(self.left) == 1 else "repositories"
         return f"{len(self.left)} {noun} to be restored{stuck}"
 
+    @property
+    def has_many_to_try(self) -> bool:
+        return len(self.left) > PAGE and not self._has_tried_all
+
     def enter(self) -> None:
         if self.left and (self._passes is None or self._passes.done()):
+            self._has_tried_all = False
             self._passes = self._tasks.spawn(self._run())
 
     async def leave(self, reason: str) -> None:
@@ -107,6 +115,7 @@ class Restorer:
             while page := self._page(after):
                 await self._restore_batch(page)
                 after = page[-1]
+            self._has_tried_all = True
             if len(self.left) < count and not self._storage.fence.refusal:
                 pause_s = RETRY.first_s
                 count = len(self.left)
@@ -132,7 +141,7 @@ class Restorer:
 
     def _page(self, after: str) -> Sequence[RepoId]:
         try:
-            return self._epochs.unrestored_page(after, NAMED_MAX)
+            return self._epochs.unrestored_page(after, PAGE)
         except StorageError:
             return ()  # the journal has failed, which /health reports
 

@@ -49,6 +49,11 @@ class Backlog(Protocol):
     @property
     def left(self) -> Collection[RepoId]: ...
 
+    @property
+    def has_many_to_try(self) -> bool:
+        """Whether several batches are left, and not every repository has had its first attempt."""
+        ...
+
     def hasten(self, repository: RepoId) -> asyncio.Task[None] | None:
         """Restores the repository ahead of the others.
         Returns the task, or ``None`` if too many restores are running."""
@@ -85,6 +90,12 @@ class Fence:
         """How many repositories are not restored yet.
         Until all are restored, the journal's list of files is incomplete."""
         return len(self._backlog.left) if self._backlog else 0
+
+    @property
+    def restores_in_bulk(self) -> bool:
+        """Whether comparisons with peers should wait. They would find every unrestored repository,
+        and have each restored by itself, which costs much more than a batch."""
+        return self._backlog is not None and self._backlog.has_many_to_try
 
     def unrestored(self, repository: RepoId) -> bool:
         return self._backlog is not None and repository in self._backlog.left

@@ -81,17 +81,19 @@ class AntiEntropy:
         self._refresh_at = float("-inf")
         self._refreshing = asyncio.Lock()
         self._compared_at: dict[NodeId, float] = {}
+        self._comparing: set[NodeId] = set()
         self.questions = 0
         """The number of queries sent to peers since startup.
         Root hashes arrive in heartbeats, so they need no query."""
 
     def root(self, peer: str = "") -> str:
         """Returns the latest hash of all committed positions, without waiting.
-        The string is empty until the tree is ready."""
+        The string is empty until the tree is ready for a comparison."""
         if self._root_of != self._journal_at and self._clock.now() >= self._refresh_at:
             self._refresh_at = float("inf")
             self._tasks.spawn(self._refresh_behind())
-        if self._root_of[0] != self._journal.identity.incarnation:
+        is_outdated = self._root_of[0] != self._journal.identity.incarnation
+        if is_outdated or not self._replicas.are_comparable:
             return ""
         if self._journal.tree.per_peer:
             return self._roots.get(peer) or NOTHING_SHARED
@@ -108,14 +110,16 @@ class AntiEntropy:
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         """Handles a heartbeat reply.
-        Starts a comparison if the roots differ and enough time has passed since the last one."""
-        if not pong.root or not self._replicas.open:
+        Starts a comparison if the last one has ended, and began long enough ago."""
+        if not pong.root or not self._replicas.are_comparable:
             return
         now = self._clock.now()
         compared_at = self._compared_at.setdefault(peer, now)
-        if now - compared_at >= self._interval_s:
+        if now - compared_at >= self._interval_s and peer not in self._comparing:
             self._compared_at[peer] = now
-            self._tasks.spawn(self._compare(peer, pong.root))
+            self._comparing.add(peer)
+            comparison = self._tasks.spawn(self._compare(peer, pong.root))
+            comparison.add_done_callback(lambda _: self._comparing.discard(peer))
 
     @property
     def _journal_at(self) -> tuple[int, int]:

@@ -129,7 +129,7 @@ class LagDetector:
             page = None  # the page starts at a position in the old journal
         if seen.ahead is None and pong.sequence > seen.sequence:
             seen.ahead = pong.sequence, self._clock.now()
-        if (seen.ahead or seen.missed) and not seen.following:
+        if (seen.ahead or seen.missed) and not seen.following and self._replicas.are_comparable:
             seen.following = True
             self._tasks.spawn(self._follow(peer, seen, pong.sequence, page))
         unkept = seen.kept is not None and seen.sequence > seen.kept

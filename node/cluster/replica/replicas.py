@@ -92,6 +92,11 @@ class Replicas:
         return not self._storage.fence.refusal
 
     @property
+    def are_comparable(self) -> bool:
+        """Whether it is worthwhile to look for differences from the peers now."""
+        return self.open and not self._storage.fence.restores_in_bulk
+
+    @property
     def doubt_s(self) -> float:
         """The age of the oldest change in doubt.
         A replica with a change in doubt stays in memory."""

@@ -56,6 +56,25 @@ async def test_a_missed_change_is_found_and_fetched() -> None:
 
 
 @simulated
+async def test_a_slow_comparison_is_not_joined_by_another() -> None:
+    async with cluster_with_repository(settle_s=3, **OFTEN) as cluster:
+        anti_entropy = cluster[C].runtime.repairs.anti_entropy
+        peers = list[NodeId]()
+        ended = asyncio.Event()
+
+        async def compare(peer: NodeId, root: str) -> None:
+            peers.append(peer)
+            await ended.wait()
+
+        anti_entropy._compare = compare  # type: ignore[method-assign]
+        await cluster.settle(30)
+        assert sorted(peers) == [A, B]
+        ended.set()
+        await cluster.settle(15)
+        assert len(peers) > 2
+
+
+@simulated
 async def test_the_replica_with_the_minority_digest_is_set_aside_and_rebuilt() -> None:
     async with cluster_with_repository(**OFTEN) as cluster:
         await cluster.push(A, 1)

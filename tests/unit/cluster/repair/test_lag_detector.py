@@ -27,6 +27,8 @@ from tests.support.in_process.insides import replicas
 from tests.support.in_process.moves import Placed
 from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, simulated
 
+NO_REPLICAS = SimpleNamespace(are_comparable=True)
+
 
 class Peer:
     """A fake peer that records the queries it receives."""
@@ -51,9 +53,8 @@ async def test_the_journal_of_a_rejoined_peer_is_read_from_the_beginning() -> No
     """After a rejoin, the journal reuses the sequence numbers of dropped rows, so new rows may go
     unnoticed."""
     peer = Peer()
-    nobody_is_loaded = None
     lag_detector = LagDetector(
-        peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks()
+        peer, NO_REPLICAS, None, MemoryJournal(B).followed, SystemClock(), Tasks()
     )  # type: ignore[arg-type]
     peer.sequence = 5
     lag_detector.on_pong(A, peer.pong(1))
@@ -70,9 +71,8 @@ async def test_the_journal_of_a_rejoined_peer_is_read_from_the_beginning() -> No
 @simulated
 async def test_a_reply_from_an_old_incarnation_is_not_attributed_to_the_new_incarnation() -> None:
     peer = Peer()
-    nobody_is_loaded = None
     lag_detector = LagDetector(
-        peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks()
+        peer, NO_REPLICAS, None, MemoryJournal(B).followed, SystemClock(), Tasks()
     )  # type: ignore[arg-type]
     peer.sequence = 5
     lag_detector.on_pong(A, peer.pong(1))
@@ -85,9 +85,8 @@ async def test_a_reply_from_an_old_incarnation_is_not_attributed_to_the_new_inca
 @simulated
 async def test_a_busy_peer_is_asked_once_per_heartbeat() -> None:
     peer = Peer()
-    nobody_is_loaded = None
     lag_detector = LagDetector(
-        peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks()
+        peer, NO_REPLICAS, None, MemoryJournal(B).followed, SystemClock(), Tasks()
     )  # type: ignore[arg-type]
     for heartbeats in (1, 2, 3):
         peer.sequence += 1
@@ -102,7 +101,9 @@ async def test_a_busy_peer_is_asked_once_per_heartbeat() -> None:
 @simulated
 async def test_heartbeat_summaries_are_ignored_if_the_peer_has_a_new_incarnation() -> None:
     peer = Peer()
-    lag_detector = LagDetector(peer, None, None, MemoryJournal(B).followed, SystemClock(), Tasks())
+    lag_detector = LagDetector(
+        peer, NO_REPLICAS, None, MemoryJournal(B).followed, SystemClock(), Tasks()
+    )
     for peer.sequence, incarnation, asked in ((5, 1, [0]), (7, 1, [0]), (9, 2, [0, 0])):
         lag_detector.on_pong(
             A,
@@ -181,7 +182,7 @@ async def test_a_node_does_not_count_as_lagging_behind_a_removed_peer() -> None:
 async def test_a_failed_query_makes_a_node_count_as_lagging_only_until_the_next_heartbeat() -> None:
     peer = Peer()
     followed = MemoryJournal(B).followed
-    lag_detector = LagDetector(peer, None, None, followed, SystemClock(), Tasks())
+    lag_detector = LagDetector(peer, NO_REPLICAS, None, followed, SystemClock(), Tasks())
     peer.sequence = 5
     await followed.keep(A, Bookmark("journal", 1, 5))
     with patch.object(peer, "request", side_effect=NotAMember("it is starting")):
