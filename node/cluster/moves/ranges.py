@@ -10,6 +10,7 @@ from bisect import bisect_left, bisect_right, insort
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from itertools import islice
 from operator import itemgetter
 
 from node.cluster.moves.plan import Job
@@ -18,6 +19,9 @@ from node.protocol.reports import Progress
 
 QUEUED_RANGES_MAX = 128
 """Only the ranges with the most urgent jobs keep them in memory."""
+DUE_RANGES_MAX = 64
+"""All ranges become due together when a voter may step in for another. Reading them in one round
+would delay the next round, and with it the progress and new jobs, for minutes."""
 
 type Start = str | None
 """The ID after which a range begins. ``None`` stands for the repositories that are listed but not
@@ -80,8 +84,9 @@ class Ranges:
         return self._starts[following] if following < len(self._starts) else None
 
     def due(self, now: float) -> list[Start]:
-        """Returns the ranges in which a further job has become due."""
-        return [start for start, tally in self._unsettled.items() if tally.again_at <= now]
+        """Returns ranges in which a further job has become due, the least recently read first."""
+        due = (start for start, tally in self._unsettled.items() if tally.again_at <= now)
+        return list(islice(due, DUE_RANGES_MAX))
 
     def to_refill(self) -> list[Start]:
         """Returns the ranges whose jobs are next, but not in memory."""

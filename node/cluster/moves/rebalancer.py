@@ -51,6 +51,8 @@ WORKING_REST_SHARE = 4
 """Replaces ``REST_SHARE`` while there are jobs."""
 BALANCE_REST_SHARE = 10
 """While clients write, an optional move is followed by a pause this many times as long."""
+BATCH_REST_SHARE = 3
+"""Replaces ``BALANCE_REST_SHARE`` for a batch, which spends much of its time waiting for peers."""
 BALANCE_REST_S_MAX = 5.0
 
 log = structlog.get_logger()
@@ -238,6 +240,9 @@ class Rebalancer:
             began_at = clock.now()
             tasks = [group.create_task(self._try(job)) for job in jobs]
             await asyncio.wait(tasks, timeout=BATCH_WAIT_S if small else None)
+            # Each worker that wakes may search the whole queue, so a batch wakes them only once.
+            # If a job ends later, the next round does.
+            self._queued.set()
             if transfers.clients_wait():
                 failed = {job for job, it in zip(jobs, tasks, strict=True) if _has_failed(it)}
                 await self._give_way(jobs, failed, clock.now() - began_at)
@@ -248,7 +253,8 @@ class Rebalancer:
         """Leaves time for the clients' writes."""
         if any(job.optional and job not in failed for job in jobs):
             now = self._env.clock.now()
-            until = max(self._balance_at, now) + BALANCE_REST_SHARE * took_s
+            share = BATCH_REST_SHARE if all(job.is_small for job in jobs) else BALANCE_REST_SHARE
+            until = max(self._balance_at, now) + share * took_s
             self._balance_at = min(until, now + BALANCE_REST_S_MAX)
         if all(job.urgency is not Urgency.REPAIR for job in jobs):
             await asyncio.sleep(min(took_s, PASS_S))
@@ -282,7 +288,6 @@ class Rebalancer:
         finally:
             del self._working[job.repository]
             self._queue.pop(job.repository, None)
-            self._queued.set()
             self._transfers.reconsider(job.repository)
 
     async def _do(self, job: Job) -> None:

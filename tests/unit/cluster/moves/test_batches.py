@@ -8,12 +8,14 @@ from unittest.mock import patch
 
 import pytest
 
+from node.cluster.membership import restorer
 from node.cluster.moves import census, ranges
 from node.cluster.peers.peers import Peers
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.messages import CheckCopy, History, MakeCopy
+from node.protocol.messages import AcceptorRecords, CheckCopy, History, MakeCopy
 from node.protocol.model.names import RepositoryName
 from node.protocol.reports import Progress
+from tests.support.fakes.fakes import LATENCY_S
 from tests.support.in_process.lost_disks import lose_disk, restored
 from tests.support.in_process.moves import Placed
 from tests.support.in_process.runtime import A, B, C, simulated
@@ -118,6 +120,47 @@ async def test_catching_up_and_rejoining_share_their_requests():
             await restored(cluster[B])
         assert has_pushes(B)
         assert 0 < requests[History] < len(NAMES) / 4
+
+
+@pytest.mark.slow
+@simulated
+async def test_comparisons_with_peers_do_not_break_up_the_batches_of_a_rejoin(monkeypatch):
+    monkeypatch.setattr(restorer, "PAGE", 4)
+    async with Placed(3, anti_entropy_interval_s=2.0) as cluster:
+        await fill(cluster)
+        await cluster.settle(5)
+        alone = set()
+
+        def slow_surveys(_, __, message):
+            if type(message) is not AcceptorRecords:
+                return LATENCY_S
+            asked = message.repositories or ()
+            if len(asked) == 1 and len(cluster[B].journal.epochs.unrestored) > restorer.PAGE:
+                alone.update(asked)
+            return 1.0
+
+        cluster.network.rule = slow_surveys
+        await lose_disk(cluster[B])
+        await cluster.wait_for(lambda: not cluster[B].journal.epochs.unrestored)
+        assert alone.isdisjoint(name.key for name in NAMES)
+        assert all(cluster.holders(name) == {A, B, C} for name in NAMES)
+
+
+def test_ranges_that_become_due_together_are_read_in_turns():
+    found = ranges.Ranges()
+    starts = [f"{number:04}" for number in range(2 * ranges.DUE_RANGES_MAX + 1)]
+    for start in starts:
+        found.put(start, ranges.Tally(again_at=60.0))
+    assert found.due(59.0) == []
+
+    turns = []
+    for _ in range(3):
+        assert found.again_at <= 60.0
+        turns.append(found.due(60.0))
+        for start in turns[-1]:
+            found.put(start, ranges.Tally(again_at=120.0))
+    assert [len(turn) for turn in turns] == [ranges.DUE_RANGES_MAX, ranges.DUE_RANGES_MAX, 1]
+    assert [start for turn in turns for start in turn] == starts
 
 
 @pytest.mark.slow
