@@ -5,13 +5,16 @@ stopped continues. Gitea must be able to read and write it. The steps are:
 
     queries   writes the repositories' text as files, and has git grep answer generated queries
     gitea     has Gitea index the repositories, or as many as it can in --seconds
-    corpus    has one node index them, compares its answers, and times it beside Gitea and ripgrep
+    load      has one node index them
+    check     compares that node's answers with those of git grep
+    times     times that node beside Gitea and ripgrep, once both have indexed everything
     fleets    times a rare word among 2,000 and among 20,000 small repositories
     pushes    times pushes with and without the index, and how soon they are found
 """
 
 import argparse
 import json
+import shutil
 import sys
 from collections.abc import Iterable
 from math import inf
@@ -23,7 +26,7 @@ import msgspec
 from bench.search import corpus, gitea, nodes
 from tests.support.cluster.lab import machine
 
-STEPS = "queries", "gitea", "corpus", "fleets", "pushes"
+STEPS = "queries", "gitea", "load", "check", "times", "fleets", "pushes"
 
 
 def main() -> int:
@@ -45,12 +48,13 @@ def main() -> int:
     finally:
         saved.write_text(json.dumps(results))
     sys.stdout.write(json.dumps(results | {"machine": machine()}, indent=2) + "\n")
-    return int(bool(results.get("corpus", {}).get("wrong")))
+    return int(bool(results.get("check", {}).get("wrong")))
 
 
 def run(step: str, options: argparse.Namespace, results: dict[str, Any]) -> None:
     checkouts = options.work / "checkouts"
     listed = options.work / "queries.json"
+    folder = options.work / "cluster"
     match step:
         case "queries" if not listed.exists():
             results["text"] = corpus.check_out(options.corpus, checkouts)
@@ -63,16 +67,29 @@ def run(step: str, options: argparse.Namespace, results: dict[str, Any]) -> None
             files = (options.work / "gitea/data/indexers/repos.bleve").rglob("*")
             results["gitea_build_cpu_s"] = round(indexing_s, 1)
             results["gitea_index_mb"] = _megabytes(files)
-        case "corpus":
-            queries = msgspec.json.decode(listed.read_bytes(), type=list[corpus.Query])
-            with gitea.running(options.work / "gitea", indexes=True) as server:
-                results[step] = nodes.with_corpus(
-                    options.corpus, checkouts, queries, server, results["gitea"]
-                )
+        case "load" if step not in results:
+            shutil.rmtree(folder, ignore_errors=True)  # an earlier run may have been stopped
+            with nodes.running(folder) as cluster:
+                results[step] = nodes.load(cluster, options.corpus)
+        case "check":
+            with nodes.running(folder) as cluster:
+                results[step] = nodes.check(cluster, _queries(listed))
+        case "times":
+            if missing := corpus.repositories(options.corpus).keys() - results.get("gitea", ()):
+                raise SystemExit(f"Gitea lacks {len(missing)} repositories; run the step gitea")
+            with (
+                nodes.running(folder) as cluster,
+                gitea.running(options.work / "gitea", indexes=True) as server,
+            ):
+                results[step] = nodes.compare(cluster, server, checkouts, _queries(listed))
         case "fleets":
             results[step] = nodes.with_fleets(options.fleets)
         case "pushes":
             results[step] = nodes.under_pushes()
+
+
+def _queries(listed: Path) -> list[corpus.Query]:
+    return msgspec.json.decode(listed.read_bytes(), type=list[corpus.Query])
 
 
 def _megabytes(paths: Iterable[Path]) -> int:

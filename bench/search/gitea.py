@@ -8,16 +8,25 @@ from typing import Any
 
 from bench.real.meter import tree_s
 from bench.search.corpus import OWNER, repositories
+from node.service.workers.html.search_results import FILES_MAX
 from tests.support.cluster.gitea import Gitea
 
 QUIET_S = 3.0
 """Gitea's queues begin their work up to two seconds after a write."""
+SETTINGS = """
+[indexer]
+REPO_INDEXER_ENABLED = {indexes}
+REPO_INDEXER_EXCLUDE_VENDORED = false
+[ui]
+REPO_SEARCH_PAGING_NUM = {files}
+"""
+"""By default, Gitea would index less text than a node does, and show fewer files on a page."""
 
 
 @contextmanager
 def running(folder: Path, *, indexes: bool) -> Iterator[Gitea]:
     folder.mkdir(exist_ok=True)
-    settings = f"[indexer]\nREPO_INDEXER_ENABLED = {str(indexes).lower()}"
+    settings = SETTINGS.format(indexes=str(indexes).lower(), files=FILES_MAX)
     server = Gitea("gitea", folder, settings, admin=True)
     try:
         server.start()

@@ -6,8 +6,8 @@ import statistics
 import subprocess
 import time
 from collections import defaultdict
-from collections.abc import Callable, Collection, Sequence
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -19,13 +19,18 @@ import urllib3
 from bench.real.meter import tree_s
 from bench.search.corpus import OWNER, Query, repositories
 from node.cli.client.rest import request
+from node.cli.command.local.up import UpOptions, up
+from node.cli.command.output import Output
 from node.cli.deploy.local import processes
+from node.cli.deploy.local.down import down
+from node.cli.deploy.local.home import Home
+from node.cli.deploy.local.init import port_offset
 from node.cli.diagnose.drill.push import ZERO, Fate, commit
 from node.config import Config
 from node.service.search.follower import GATHER_S
 from node.service.workers.index.database import FOLDER
 from tests.support.cluster.gitea import Gitea
-from tests.support.cluster.harness import git
+from tests.support.cluster.harness import free_port_range, git
 from tests.support.cluster.idle_repositories import Idlers, list_idlers, seed
 from tests.support.cluster.lab import Lab, lab
 from tests.support.waiting import wait
@@ -38,20 +43,44 @@ RIPGREP_WORDS = 8
 _http = urllib3.PoolManager(retries=False, timeout=300)
 
 
-def with_corpus(
-    corpus: Path, checkouts: Path, queries: Sequence[Query], gitea: Gitea, in_gitea: Collection[str]
-) -> Any:
-    with lab(nodes=1) as cluster:
-        _restart(cluster, WITHOUT_INDEX)
-        url = cluster.node(1).url
-        for name, path in repositories(corpus).items():
-            cluster.create(f"{OWNER}/{name}")
-            git("push", "--quiet", f"{url}/{OWNER}/{name}.git", f"HEAD:{MAIN}", cwd=path)
-        figures = _build(cluster)
-        figures["skipped"] = _search(url, "anything")["skipped"]
-        figures["wrong"] = [query.text for query in queries if not _is_exact(url, query)]
-        figures["lines"] = sum(len(query.lines) for query in queries)
-        return figures | _compare(cluster, gitea, in_gitea, checkouts, queries)
+@contextmanager
+def running(folder: Path) -> Iterator[Lab]:
+    """Runs one node, whose folder is kept from one run to the next."""
+    home = Home(folder)
+    output = Output(as_json=True)
+    port = None if home.exists else free_port_range(port_offset(1) + 1)
+    try:
+        up(home, UpOptions(1, port, "direct", access="open"), output)
+        yield Lab(home, home.load())
+    finally:
+        down(home, output)
+
+
+def load(cluster: Lab, corpus: Path) -> Any:
+    """Pushes the repositories to a new node, and measures how it indexes them."""
+    _restart(cluster, WITHOUT_INDEX)
+    url = cluster.node(1).url
+    for name, path in repositories(corpus).items():
+        cluster.create(f"{OWNER}/{name}")
+        git("push", "--quiet", f"{url}/{OWNER}/{name}.git", f"HEAD:{MAIN}", cwd=path)
+    return _build(cluster) | {"skipped": _search(url, "anything")["skipped"]}
+
+
+def check(cluster: Lab, queries: Sequence[Query]) -> Any:
+    url = cluster.node(1).url
+    _wait_indexed(url)
+    return {
+        "wrong": [query.text for query in queries if not _is_exact(url, query)],
+        "lines": sum(len(query.lines) for query in queries),
+    }
+
+
+def _wait_indexed(url: str) -> None:
+    def is_indexed() -> bool:
+        answer = request(url, "GET", "/-/search?q=anything")
+        return answer.ok and not answer.body["uncovered"]
+
+    wait(is_indexed, 3600, "the node has indexed everything", 0.5)
 
 
 def _build(cluster: Lab) -> dict[str, Any]:
@@ -91,19 +120,27 @@ def _is_exact(url: str, query: Query) -> bool:
         more = {"cursor": page["next"]}
 
 
-def _compare(
-    cluster: Lab, gitea: Gitea, in_gitea: Collection[str], checkouts: Path, queries: Sequence[Query]
-) -> Any:
+def compare(cluster: Lab, gitea: Gitea, checkouts: Path, queries: Sequence[Query]) -> Any:
     """Times the first page of results in HTML, for each word in turn on each program.
-    The words occur in the repositories that Gitea has."""
+    A word that Gitea does not find is left out, because an empty page takes less time.
+    Every program answers each word once before it is timed, so that its files are in memory."""
     url = cluster.node(1).url
+    _wait_indexed(url)
     node = _process(cluster)
-    rare = [query.word for query in queries if query.word and query.files <= RARE_FILES_MAX]
-    words = [
-        query
+    pages = {
+        "page": (node.pid, f"{url}/-/search?q=", b'<section class="result">'),
+        "gitea": (gitea.pid, f"{gitea.url}/explore/code?q=", b"repo-search-result"),
+    }
+    shown = {
+        query.word: {
+            label: _page(start + query.word).count(mark)
+            for label, (_, start, mark) in pages.items()
+        }
         for query in queries
-        if query.word and any(path.partition("/")[0] in in_gitea for path, _ in query.lines)
-    ]
+        if query.word
+    }
+    words = [word for word, counts in shown.items() if counts["gitea"]]
+    rare = [query.word for query in queries if query.word and query.files <= RARE_FILES_MAX]
     ms = defaultdict[str, list[float]](list)
     cpu_ms = defaultdict[str, list[float]](list)
 
@@ -112,16 +149,9 @@ def _compare(
         ms[label].append(_timed_ms(work, *arguments))
         cpu_ms[label].append(1000 * (tree_s(pid) - before_s))
 
-    pages = {
-        "page": (node.pid, f"{url}/-/search?q="),
-        "gitea": (gitea.pid, f"{gitea.url}/explore/code?q="),
-    }
-    gitea_found = sum(b"src/commit" in _page(pages["gitea"][1] + each.word) for each in words)
-    for query in words:
-        _page(pages["page"][1] + query.word)
-    for query in words * 3:
-        for label, (pid, start) in pages.items():
-            measure(label, pid, _page, start + query.word)
+    for word in words * 3:
+        for label, (pid, start, _) in pages.items():
+            measure(label, pid, _page, start + word)
     _ripgrep(checkouts, rare[0])
     for word in rare[:RIPGREP_WORDS]:
         ms["ripgrep"].append(_timed_ms(_ripgrep, checkouts, word))
@@ -129,8 +159,9 @@ def _compare(
     for word in ("return", "static", "the", "if") * 2:
         measure("common", node.pid, _search, url, word)
     return {
-        "words": len(words),
-        "words_found_by_gitea": gitea_found,
+        "words": len(shown),
+        "words_found_by_gitea": len(words),
+        "files_shown": {label: sum(shown[word][label] for word in words) for label in pages},
         "median_ms": {label: round(statistics.median(each), 1) for label, each in ms.items()},
         "mean_cpu_ms": {label: round(statistics.mean(each), 1) for label, each in cpu_ms.items()},
     }
