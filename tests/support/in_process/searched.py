@@ -116,11 +116,12 @@ class Searched:
         return self.cluster[node].service.search.local.follower
 
     async def indexed(self, *nodes):
-        """Waits until the nodes' indexes are current, apart from repositories that fail."""
+        """Waits until the nodes' indexes are current, apart from repositories that fail, and no
+        compaction is due."""
         for follower in map(self.follower, nodes or self.cluster.nodes):
             failures = follower.job.failures
             await follower.job.run_until_idle()
-            while not follower.identity or len(follower.backlog) > len(follower.backlog.failing):
+            while _has_work(follower):
                 assert follower.job.failures < failures + 3, follower.problem
                 await follower.job.run_until_idle()
 
@@ -159,6 +160,11 @@ class Searched:
         clones = self.folder / "clones"
         clones.mkdir(exist_ok=True)
         return clones / str(len(list(clones.iterdir())))
+
+
+def _has_work(follower):
+    is_behind = not follower.identity or len(follower.backlog) > len(follower.backlog.failing)
+    return is_behind or follower._compaction_pause_s() <= 0
 
 
 def _bytes(text):
