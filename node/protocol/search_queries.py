@@ -59,6 +59,8 @@ class SkippedCounts:
     binary: int
     too_large: int
     lfs: int
+    is_partial: bool = False
+    """Whether the counts are lower bounds."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,7 +36,7 @@ class Detail:
 class Matcher:
     def __init__(self, query: Query) -> None:
         """Raises ``InvalidQuery``, but not for a query that the parser has returned."""
-        self._query = query
+        self.query = query
         leaves = list(terms(query))
         self._patterns = {
             term: _compiled(term) for term, _ in leaves if isinstance(term, Text | Path)
@@ -81,7 +81,7 @@ class Matcher:
                 case _:
                     return None
 
-        return value(self._query)
+        return value(self.query)
 
     def has(self, term: Text, text: bytes) -> bool:
         """Whether a line of the text has the term. The text may be any run of whole lines."""

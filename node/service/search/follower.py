@@ -41,7 +41,8 @@ BATCH = 64
 PAGE = 1024
 REMEMBERED_MAX = 4096
 FAILURES_SHOWN = 3
-"""A first failure is usually a race with a repack, a move or a deletion."""
+"""After this many failures, a repository is reported and leaves the index. A first failure is
+usually a race with a repack, a move or a deletion."""
 NAMED_MAX = 10
 COMPACTION_S = 3600.0
 """How long the trigrams of removed files may remain, unless a repository is swept."""
@@ -305,6 +306,17 @@ class IndexFollower:
             elif repository not in progress.unfinished:
                 self.backlog.finish(repository, tick, self.clock.now())
                 self._versions[repository] = versions.get(repository, 0)
+        if stuck := [each for each in failed if self.backlog[each].failures >= FAILURES_SHOWN]:
+            await self._drop(stuck)
+
+    async def _drop(self, repositories: list[RepoId]) -> None:
+        """Removes repositories that keep failing, because their old text may have a secret that a
+        sweep has erased. They stay in the backlog. The stored cursor is reset, so that they are in
+        the backlog after a restart too."""
+        self._is_swept = True
+        for repository in repositories:
+            self._versions.pop(repository, None)
+        self._note(await self.index.update(Update((), tuple(repositories), FeedCursor())))
 
     async def _target(self, repository: RepoId) -> Target | None:
         """Returns ``None`` for a repository that the index should not have."""

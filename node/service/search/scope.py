@@ -60,6 +60,9 @@ class Scope:
             return False
         return self._access.allows(self._by, Right.READ, repository)
 
+    def is_guest(self, repository: RepoId) -> bool:
+        return self._access.is_guest(self._by, repository)
+
     def name_of(self, repository: RepoId) -> str:
         return self._access.state.lists.name_of(repository)
 

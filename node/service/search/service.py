@@ -171,6 +171,7 @@ class _Page:
         """A full page ends only when a further file is found. Otherwise its cursor would tell that
         repositories which the client may not read have the query's trigrams."""
         self._uncovered = dict[RepoId, UncoveredReason]()
+        self._has_partial_counts = not listed.is_whole
 
     @property
     def repositories(self) -> set[RepoId]:
@@ -206,7 +207,7 @@ class _Page:
                 {"repository": name, "reason": reason} for name, reason in names[:UNCOVERED_MAX]
             ],
             "uncovered_count": len(names),
-            "has_partial_counts": not self._listed.is_whole,
+            "has_partial_counts": self._has_partial_counts,
         }
 
     async def _note_outposts(self) -> None:
@@ -237,6 +238,7 @@ class _Page:
         rows = (row for reply in survey.replies.values() for row in reply.skipped)
         newest = {row.repository: row for row in sorted(rows, key=lambda row: row.version)}
         counted = [row for key, row in newest.items() if self._scope.is_wanted(key)]
+        self._has_partial_counts |= any(row.is_partial for row in counted)
         return {
             "binary": sum(row.binary for row in counted),
             "too_large": sum(row.too_large for row in counted),
@@ -261,6 +263,8 @@ class _Page:
             for repository in wanted
             if (copy := survey.newest(repository)) and copy.commit
             if after.family <= copy.family and (end is None or copy.family < end.family)
+            # An outdated copy may have a commit that was removed before guests could read it.
+            if not (survey.gap(repository) and self._scope.is_guest(repository))
         }
         replies = await self._match(survey, families, after)
         reached = min((reply.reached for reply in replies if reply.reached), default=None)

@@ -10,7 +10,7 @@ from compression import zstd
 from itertools import batched
 
 from node.protocol.model.lfs import file_named_by
-from node.service.workers.index.database import Kind, part_count, parts_of, text_of
+from node.service.workers.index.database import Kind, folded, part_count, parts_of, stored_parts
 from node.service.workers.index.objects import BATCH, Objects
 from node.service.workers.searchable import SEARCHED_BYTES_MAX, searchable
 
@@ -71,10 +71,8 @@ class Blobs:
             kind = Kind.BINARY
             if text is not None:
                 kind = Kind.LFS_POINTER if file_named_by(raw) else Kind.TEXT
-                data = self._compressor.compress(text, zstd.ZstdCompressor.FLUSH_FRAME)
-                self._db.execute("INSERT INTO text VALUES (?, ?)", (blob, data))
-                parts = enumerate(parts_of(text, size), blob)
-                self._db.executemany("INSERT INTO part (rowid, text) VALUES (?, ?)", parts)
+                for number, part in enumerate(parts_of(text, size), blob):
+                    self._add_part(number, part)
             self._db.execute("UPDATE blob SET kind = ? WHERE id = ?", (kind, blob))
 
     def release(self, blobs: set[int]) -> None:
@@ -83,12 +81,19 @@ class Blobs:
         for blob in sorted(blobs):
             if db.execute("SELECT 1 FROM file WHERE blob = ? LIMIT 1", (blob,)).fetchone():
                 continue
-            sizes = db.execute("DELETE FROM blob WHERE id = ? RETURNING size", (blob,)).fetchall()
-            text = text_of(db, blob)
-            if sizes and text is not None:
-                parts = enumerate(parts_of(text, sizes[0][0]), blob)
-                db.executemany(
-                    "INSERT INTO part (part, rowid, text) VALUES ('delete', ?, ?)", parts
-                )
-                db.execute("DELETE FROM text WHERE blob = ?", (blob,))
+            delete = "DELETE FROM blob WHERE id = ? RETURNING size"
+            for (size,) in db.execute(delete, (blob,)).fetchall():
+                for number, part in enumerate(stored_parts(db, blob, part_count(size)), blob):
+                    self._remove_part(number, part)
             db.execute("UPDATE state SET has_remains = 1")
+
+    def _add_part(self, number: int, part: bytes) -> None:
+        data = self._compressor.compress(part, zstd.ZstdCompressor.FLUSH_FRAME)
+        self._db.execute("INSERT INTO text VALUES (?, ?)", (number, data))
+        insert = "INSERT INTO part (rowid, text) VALUES (?, ?)"
+        self._db.execute(insert, (number, folded(part.decode())))
+
+    def _remove_part(self, number: int, part: bytes) -> None:
+        delete = "INSERT INTO part (part, rowid, text) VALUES ('delete', ?, ?)"
+        self._db.execute(delete, (number, folded(part.decode())))
+        self._db.execute("DELETE FROM text WHERE part = ?", (number,))

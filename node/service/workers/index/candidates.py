@@ -6,6 +6,7 @@ in the order of results will fill a page, so each is looked up when its turn com
 
 import sqlite3
 from functools import cache
+from typing import NamedTuple
 
 from cachetools import LRUCache
 
@@ -20,10 +21,20 @@ BLOCK = 4096
 """How many numbers of blobs one lookup covers."""
 
 _BLOBS = """
-    SELECT (SELECT max(id) FROM blob WHERE id <= part.rowid) FROM part
+    SELECT (SELECT max(id) FROM blob WHERE id <= part.rowid), rowid FROM part
     WHERE part MATCH ? AND rowid BETWEEN ? AND ? LIMIT ?"""
 
-_latest = LRUCache[tuple[object, ...], set[int] | None](4)
+type _Parts = dict[Text, dict[int, list[int]]]
+
+
+class _Selection(NamedTuple):
+    blobs: set[int] | None
+    """It is ``None`` if any blob may match, or if there are too many."""
+    parts: _Parts
+    """The parts of each blob that may have a term. A term that is missing may be anywhere."""
+
+
+_latest = LRUCache[tuple[object, ...], _Selection](4)
 """The steps of a search, and its pages, mostly come to the same worker."""
 
 
@@ -34,39 +45,56 @@ class CandidateBlobs:
         self._db = db
         self._query = query
         self._required_by = cache(required_by)
-        self._blocks = dict[int, set[int] | None]()
+        self._blocks = dict[int, _Selection]()
         key = query, *db.execute("SELECT identity, updates FROM state").fetchone()
         if key not in _latest:
-            _latest[key] = self._select(query, 0, highest + PARTS_MAX, self.few_max)
-        self.few = _latest[key]
+            _latest[key] = self._select(0, highest + PARTS_MAX, self.few_max)
+        self._whole = _latest[key]
+        self.few = self._whole.blobs
         """All candidates, or ``None`` if there are many."""
 
     def __contains__(self, blob: int) -> bool:
-        found = self.few
-        if found is None:
-            first = blob - blob % BLOCK
-            if first not in self._blocks:
-                self._blocks[first] = self._select(self._query, first, first + BLOCK + PARTS_MAX)
-            found = self._blocks[first]
+        found = self._around(blob).blobs
         return found is None or blob in found
 
-    def _select(self, query: Query, first: int, last: int, limit: int = -1) -> set[int] | None:
-        """Returns ``None`` if any blob may match, or if ``limit`` is reached."""
-        match query:
-            case Text() if condition := self._required_by(query):
-                rows = self._db.execute(_BLOBS, (condition, first, last, limit)).fetchall()
-                return None if len(rows) == limit else {blob for (blob,) in rows}
-            case And(parts):
-                each = [self._select(part, first, last, limit) for part in parts]
-                known = [blobs for blobs in each if blobs is not None]
-                return set.intersection(*known) if known else None
-            case Or(parts):
-                united = set[int]()
-                for part in parts:
-                    blobs = self._select(part, first, last, limit)
-                    if blobs is None:
+    def parts_with(self, term: Text, blob: int) -> list[int] | None:
+        """Returns the parts of the blob that may have the term, or ``None`` if any part may."""
+        by_blob = self._around(blob).parts.get(term)
+        return None if by_blob is None else by_blob.get(blob, [])
+
+    def _around(self, blob: int) -> _Selection:
+        """Returns a selection that covers all parts of the blob."""
+        if self.few is not None:
+            return self._whole
+        first = blob - blob % BLOCK
+        if first not in self._blocks:
+            self._blocks[first] = self._select(first, first + BLOCK + PARTS_MAX)
+        return self._blocks[first]
+
+    def _select(self, first: int, last: int, limit: int = -1) -> _Selection:
+        parts: _Parts = {}
+
+        def blobs_for(query: Query) -> set[int] | None:
+            match query:
+                case Text() if condition := self._required_by(query):
+                    rows = self._db.execute(_BLOBS, (condition, first, last, limit)).fetchall()
+                    if len(rows) == limit:
                         return None
-                    united |= blobs
-                return united
-            case _:
-                return None
+                    by_blob = parts[query] = {}
+                    for blob, part in rows:
+                        by_blob.setdefault(blob, []).append(part)
+                    return set(by_blob)
+                case And(operands):
+                    known = [blobs for blobs in map(blobs_for, operands) if blobs is not None]
+                    return set.intersection(*known) if known else None
+                case Or(operands):
+                    united = set[int]()
+                    for blobs in map(blobs_for, operands):
+                        if blobs is None:
+                            return None
+                        united |= blobs
+                    return united
+                case _:
+                    return None
+
+        return _Selection(blobs_for(self._query), parts)

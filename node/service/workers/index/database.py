@@ -1,8 +1,9 @@
 """The layout of the index.
 
-Each distinct blob is stored once, as compressed text. It is cut into *parts* of whole lines, and
-FTS5 lists the parts that have each trigram. The parts of a blob have consecutive numbers, of which
-the first is the blob's. Small parts keep a large file from being a candidate for every word.
+Each distinct blob is stored once. Its text is cut into *parts* of whole lines, which are compressed
+separately, and FTS5 lists the parts that have each trigram. The parts of a blob have consecutive
+numbers, of which the first is the blob's. Small parts keep a large file from being a candidate for
+every word, and make a false candidate cheap to rule out.
 
 Nothing here is needed to serve a repository, so a damaged index is deleted, never repaired.
 """
@@ -14,7 +15,7 @@ from pathlib import Path
 
 FOLDER = ".search"
 FILE = "index.sqlite"
-FORMAT = 4
+FORMAT = 5
 """An index of any other format is built again. That includes a change of ``searchable``."""
 PART_BYTES = 16 * 1024
 PARTS_MAX = 64
@@ -47,7 +48,10 @@ CREATE TABLE file (
 ) WITHOUT ROWID;
 CREATE INDEX file_by_blob ON file (blob);
 CREATE TABLE blob (id INTEGER PRIMARY KEY, oid BLOB UNIQUE, size INT, kind INT);
-CREATE TABLE text (blob INTEGER PRIMARY KEY, data BLOB);
+CREATE TABLE skipped (
+    repository INT, path BLOB, kind INT, PRIMARY KEY (repository, path)
+) WITHOUT ROWID;
+CREATE TABLE text (part INTEGER PRIMARY KEY, data BLOB);
 CREATE VIRTUAL TABLE part USING fts5 (
     text, content='', detail=none, columnsize=0, tokenize='trigram case_sensitive 1'
 );
@@ -72,27 +76,27 @@ def is_damage(error: Exception) -> bool:
     return isinstance(error, Damaged | zstd.ZstdError)
 
 
-def text_of(db: sqlite3.Connection, blob: int) -> bytes | None:
-    """Returns ``None`` for a blob that is not searched."""
-    row = db.execute("SELECT data FROM text WHERE blob = ?", (blob,)).fetchone()
-    return zstd.decompress(row[0]) if row else None
+def stored_parts(db: sqlite3.Connection, first: int, count: int) -> list[bytes]:
+    """Returns the text of consecutive parts. A blob that is not searched has none."""
+    select = "SELECT data FROM text WHERE part >= ? AND part < ? ORDER BY part"
+    return [zstd.decompress(data) for (data,) in db.execute(select, (first, first + count))]
 
 
 def part_count(size: int) -> int:
     return min(max(1, -(-size // PART_BYTES)), PARTS_MAX)
 
 
-def parts_of(text: bytes, size: int) -> list[str]:
-    """Cuts the text of a blob of ``size`` bytes into at most ``part_count`` parts."""
-    whole = folded(text.decode())
-    length = len(whole) // part_count(size) + 1
+def parts_of(text: bytes, size: int) -> list[bytes]:
+    """Cuts the text of a blob of ``size`` bytes into at most ``part_count`` parts.
+    An empty text has one part."""
+    length = len(text) // part_count(size) + 1
     parts = []
     start = 0
-    while start < len(whole):
-        end = whole.find("\n", start + length) + 1 or len(whole)
-        parts.append(whole[start:end])
+    while start < len(text):
+        end = text.find(b"\n", start + length) + 1 or len(text)
+        parts.append(text[start:end])
         start = end
-    return parts
+    return parts or [b""]
 
 
 def folded(text: str) -> str:

@@ -6,7 +6,7 @@ import sqlite3
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
-from functools import cache, lru_cache
+from functools import cached_property, lru_cache
 from itertools import groupby
 from operator import attrgetter, itemgetter
 from pathlib import Path
@@ -16,7 +16,7 @@ import msgspec
 
 from node.common.search.matcher import Detail, Matcher
 from node.common.search.parser import parse
-from node.common.search.query import Query
+from node.common.search.query import Query, Text
 from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.search_queries import (
@@ -29,11 +29,19 @@ from node.protocol.search_queries import (
     MatchedFile,
     Matches,
     MatchQuery,
-    SkippedCounts,
 )
 from node.service.workers.index.candidates import CandidateBlobs
-from node.service.workers.index.database import FILE, FORMAT, Damaged, connect, is_damage, text_of
+from node.service.workers.index.database import (
+    FILE,
+    FORMAT,
+    Damaged,
+    connect,
+    is_damage,
+    part_count,
+    stored_parts,
+)
 from node.service.workers.index.jobs import IndexJob, IndexResult
+from node.service.workers.index.skipped import skipped_counts
 
 WINDOW = 128
 """How many repositories one reply names. It names more only to complete a family."""
@@ -43,9 +51,6 @@ HOLDER_BYTES = 200
 
 _AMONG = "IN (SELECT value FROM json_each(?))"
 _COPIES = "SELECT key, family, version, voters, tip FROM repository WHERE is_complete"
-_SKIPPED = f"""
-    SELECT key, version, binary, too_large, lfs FROM repository
-    WHERE key {_AMONG} AND binary + too_large + lfs > 0"""
 _HOLDERS = f"SELECT repository FROM file WHERE blob {_AMONG} LIMIT ?"
 _FILES_OF_BLOBS = f"SELECT path, blob, repository FROM file WHERE blob {_AMONG} LIMIT ?"
 _FILES_OF_REPOSITORY = """
@@ -61,6 +66,36 @@ class _Repository(NamedTuple):
     family: str
     commit: str
     name: str
+
+
+class _Blob:
+    """Decompresses only the parts that are needed."""
+
+    def __init__(self, db: sqlite3.Connection, candidates: CandidateBlobs, number: int) -> None:
+        row = db.execute("SELECT oid, size FROM blob WHERE id = ?", (number,)).fetchone()
+        if row is None:
+            raise Damaged("a file has no blob")
+        self.number = number
+        self.oid: str = row[0].hex()
+        self._count = part_count(row[1])
+        self._db = db
+        self._candidates = candidates
+
+    @cached_property
+    def text(self) -> bytes | None:
+        """It is ``None`` for a blob that is not searched."""
+        parts = stored_parts(self._db, self.number, self._count)
+        return b"".join(parts) if parts else None
+
+    def has(self, matcher: Matcher, term: Text) -> bool:
+        numbers = self._candidates.parts_with(term, self.number)
+        if numbers is not None and len(numbers) < self._count:
+            parts = (part for number in numbers for part in stored_parts(self._db, number, 1))
+            is_in_part = any(matcher.has(term, part) for part in parts)
+            # An expression may match where a part begins or ends, and not in the whole text.
+            if not (is_in_part and term.is_regex):
+                return is_in_part
+        return self.text is not None and matcher.has(term, self.text)
 
 
 def run(job: IndexJob) -> IndexResult:
@@ -87,7 +122,8 @@ def run(job: IndexJob) -> IndexResult:
 
 
 def _candidates(db: sqlite3.Connection, query: CandidateQuery) -> Candidates:
-    blobs = CandidateBlobs(db, _compiled(query.text)[0])
+    parsed, matcher = _compiled(query.text)
+    blobs = CandidateBlobs(db, parsed)
     conditions = {"family >= ?": query.family}
     if query.is_confined:
         conditions[f"key {_AMONG}"] = _json(query.repositories)
@@ -113,7 +149,7 @@ def _candidates(db: sqlite3.Connection, query: CandidateQuery) -> Candidates:
             last_family = copies[-1].family
             break
         copies.append(copy)
-    skipped = [SkippedCounts(*row) for row in db.execute(_SKIPPED, (_json(query.repositories),))]
+    skipped = skipped_counts(db, matcher, query.repositories)
     return Candidates(tuple(copies), last_family, tuple(skipped))
 
 
@@ -150,6 +186,7 @@ def _matches(db: sqlite3.Connection, query: MatchQuery) -> Matches:
     unsearched = tuple(names.keys() - {each.key for each in repositories.values()})
 
     blobs = CandidateBlobs(db, parsed)
+    by_oid = attrgetter("oid")
     found = list[MatchedFile]()
     size = 0
     for family, path, files in _paths(db, blobs, repositories, query.after):
@@ -157,9 +194,9 @@ def _matches(db: sqlite3.Connection, query: MatchQuery) -> Matches:
         for _, blob, number in files:
             if blob in blobs:
                 holders.setdefault(blob, []).append(repositories[number])
-        for oid, blob in sorted((_oid_of(db, blob), blob) for blob in holders):
-            key = FileKey(family, path, oid)
-            file = key > query.after and _matched(db, matcher, detail, key, blob, holders[blob])
+        for blob in sorted((_Blob(db, blobs, number) for number in holders), key=by_oid):
+            key = FileKey(family, path, blob.oid)
+            file = key > query.after and _matched(matcher, detail, key, blob, holders[blob.number])
             if file:
                 found.append(file)
                 size += len(file.excerpt) + HOLDER_BYTES * len(file.holders)
@@ -200,31 +237,22 @@ def _paths(
 
 
 def _matched(
-    db: sqlite3.Connection,
-    matcher: Matcher,
-    detail: Detail,
-    key: FileKey,
-    blob: int,
-    holders: list[_Repository],
+    matcher: Matcher, detail: Detail, key: FileKey, blob: _Blob, holders: list[_Repository]
 ) -> MatchedFile | None:
     path = key.path.decode(errors="replace")
     holders = [each for each in holders if matcher.decide(each.name, path) is not False]
-    text = text_of(db, blob) if holders else None
-    if text is None:
-        return None
-    has = cache(lambda term: matcher.has(term, text))
+    known = dict[Text, bool]()
+
+    def has(term: Text) -> bool:
+        if term not in known:
+            known[term] = blob.has(matcher, term)
+        return known[term]
+
     found = [(each.key, each.commit) for each in holders if matcher.decide(each.name, path, has)]
-    if not found:
+    if not found or blob.text is None:
         return None
-    return MatchedFile(key, tuple(found), msgspec.msgpack.encode(matcher.excerpt(text, detail)))
-
-
-def _oid_of(db: sqlite3.Connection, blob: int) -> str:
-    row = db.execute("SELECT oid FROM blob WHERE id = ?", (blob,)).fetchone()
-    if row is None:
-        raise Damaged("a file has no blob")
-    oid: bytes = row[0]
-    return oid.hex()
+    excerpt = matcher.excerpt(blob.text, detail)
+    return MatchedFile(key, tuple(found), msgspec.msgpack.encode(excerpt))
 
 
 @lru_cache(maxsize=1)

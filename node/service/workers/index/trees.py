@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from node.service.workers.index.objects import BATCH, NotIndexed, Objects
 
 TREES_BYTES_MAX = 64 * 1024**2
-"""Of the trees that are read at once."""
+"""The limit for the trees that are read at once."""
 PATHS_BYTES_MAX = 256 * 1024**2
 FREE_BYTES = 4 * 1024**2
 GROWTH_MAX = 50

@@ -11,7 +11,7 @@ from node.common.search.query import Text
 from node.service.workers.index.database import folded
 
 TRIGRAMS_MAX = 10
-"""Of one literal. Each trigram costs a lookup, and further ones rule out little."""
+"""The limit for one literal. Each trigram costs a lookup, and further ones rule out little."""
 DEPTH_MAX = 8
 
 _TOKEN = re.compile(

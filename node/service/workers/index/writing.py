@@ -43,11 +43,15 @@ _STORE = """
     VALUES (?, ?, ?, ?, '', 1) ON CONFLICT (key) DO UPDATE
     SET family = excluded.family, version = excluded.version, voters = excluded.voters
     RETURNING id, tip, is_complete"""
+_LIST_SKIPPED = f"""
+    INSERT INTO skipped SELECT repository, path, kind FROM file JOIN blob ON id = blob
+    WHERE repository = ? AND kind != {Kind.TEXT}"""
+_FORGET_SKIPPED = "DELETE FROM skipped WHERE repository = ?"
 _COMPLETE = f"""
     UPDATE repository SET is_complete = 1, (binary, too_large, lfs) = (
         SELECT total(kind = {Kind.BINARY}), total(kind = {Kind.TOO_LARGE}),
             total(kind = {Kind.LFS_POINTER})
-        FROM file JOIN blob ON blob.id = blob WHERE file.repository = :id
+        FROM skipped WHERE skipped.repository = :id
     ) WHERE id = :id"""
 
 
@@ -197,6 +201,7 @@ class _Step:
     def _clear(self, number: int) -> None:
         files = FileList(self._db, number)
         files.clear()
+        self._db.execute(_FORGET_SKIPPED, (number,))
         self._released |= files.released
 
     def _list_files(self, target: Target) -> None:
@@ -236,4 +241,6 @@ class _Step:
                 self.unfinished.append(target.repository)
                 return
             self._blobs.read(self._objects[target], batch)
+        self._db.execute(_FORGET_SKIPPED, (number,))
+        self._db.execute(_LIST_SKIPPED, (number,))
         self._db.execute(_COMPLETE, {"id": number})

@@ -61,5 +61,5 @@ def test_every_line_that_matches_is_a_candidate():
 def test_a_text_never_has_more_parts_than_its_blob_has_numbers(line, size):
     text = (line * (size // len(line) + 1))[:size]
     parts = parts_of(text.encode(), size)
-    assert "".join(parts) == folded(text)
+    assert b"".join(parts) == text.encode()
     assert len(parts) <= part_count(size)
