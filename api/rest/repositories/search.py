@@ -24,6 +24,7 @@ from node.records.access.protection.shown_refs import ShownRefs
 from node.records.access.rules import ANONYMOUS
 from node.service.facade import Service
 from node.service.search.service import SearchRequest
+from node.service.workers.jobs import IndexPlace
 from node.service.workers.links import PATH_LENGTH_MAX
 from node.service.workers.objects.calls import Search
 from node.service.workers.pool import Workers
@@ -129,7 +130,14 @@ class SearchRoutes(ServiceRoutes):
 
         def job_of(folder: str, copy: tuple[int, ...]) -> Search:
             target = folder, copy, at.word, at.oid, path.strip("/")
-            return Search(*target, query=q, regex=regex, ignore_case=ignore_case, matches_max=limit)
+            return Search(
+                *target,
+                query=q,
+                regex=regex,
+                ignore_case=ignore_case,
+                matches_max=limit,
+                index=IndexPlace(str(self._config.data_dir), register.repository),
+            )
 
         client = None if request.state.who is ANONYMOUS else self._client(request)
         jobs = RepositoryJobs(

@@ -29,6 +29,7 @@ from node.common.search import parser
 from node.records.access.rules import Right
 from node.service.workers.charsets import visible
 from node.service.workers.html.job import PageResult
+from node.service.workers.jobs import IndexPlace
 from node.service.workers.links import fits
 
 MISSING_WAIT_S = 0.25
@@ -105,6 +106,7 @@ async def find(req: PageRequest) -> Page | Response:
         query=req.query("q").strip()[: parser.LENGTH_MAX + 1],
         names_only=bool(req.query("names")),
         start=req.number("start", 0, 10**9),
+        index=IndexPlace(str(req.config.data_dir), req.register.repository),
     )
 
 

@@ -72,6 +72,13 @@ class Result(msgspec.Struct, kw_only=True):
     """The CPU time of everything but walks."""
 
 
+class IndexPlace(msgspec.Struct, frozen=True):
+    """Where the node's search index may have a repository."""
+
+    data_dir: str
+    repository: str
+
+
 class Job[R: Result](msgspec.Struct, frozen=True, tag=True):
     """A task on one revision of a repository.
     A job contains all of its inputs, so it also serves as the cache key."""

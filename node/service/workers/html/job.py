@@ -5,7 +5,7 @@ from typing import ClassVar
 from node.service.workers.html.diffs.choices import Choices
 from node.service.workers.html.diffs.layout import Commented
 from node.service.workers.html.references import Autolinks
-from node.service.workers.jobs import LIMITS, PARTIAL_CACHE_S, Job, Result
+from node.service.workers.jobs import LIMITS, PARTIAL_CACHE_S, IndexPlace, Job, Result
 
 
 class PageResult(Result):
@@ -56,6 +56,7 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
     names_only: bool = False
     start: int = 0
     """The number of the file at which a search resumes."""
+    index: IndexPlace | None = None
     text: str = ""
     """The notes of a release."""
     autolinks: Autolinks = ()

@@ -25,7 +25,7 @@ def show(git: Git, job: PageJob) -> PageResult:
     git.advise("grep", "-i", "-F", "-e", job.query, job.rev)
     commit, entry = git.locate(job)
     top = commit or git.commit_id(job.oid, job.rev)
-    search = RevisionSearch(git, top, entry.path, job.repository)
+    search = RevisionSearch(git, top, entry.path, job.index, job.repository)
     reads_contents = bool(job.query) and not job.names_only
     is_first_page = not job.start and not (entry.is_file and reads_contents)
     names = _names(search, job.query) if is_first_page else []

@@ -8,7 +8,7 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from node.protocol.model.object_format import OID_PATTERN
-from node.service.workers.jobs import LIMITS, PARTIAL_CACHE_S, Job, Result
+from node.service.workers.jobs import LIMITS, PARTIAL_CACHE_S, IndexPlace, Job, Result
 
 TOO_LARGE = f"This request exceeds the limits on time or size ({LIMITS}). Use git instead."
 FILES_MAX = 10_000
@@ -90,6 +90,7 @@ class Search(Job[CallResult], frozen=True, kw_only=True):
     regex: bool
     ignore_case: bool
     matches_max: int
+    index: IndexPlace | None = None
 
     @property
     def walk(self) -> str:

@@ -25,7 +25,7 @@ def run(git: Git, job: Search) -> CallResult:
     except InvalidQuery as error:
         return CallResult(problem="invalid-request", detail=str(error))
 
-    search = RevisionSearch(git, commit, path)
+    search = RevisionSearch(git, commit, path, job.index)
     detail = Detail(job.matches_max + 1, follows_match=False)
     matches = list[SearchMatch]()
     with closing(search.files(matcher, detail)) as files:

@@ -4,17 +4,24 @@ import shutil
 import sqlite3
 from contextlib import closing
 from math import inf
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
-from node.common.ports.errors import Busy
+from node.common.ports.errors import Busy, ReadUnavailable
+from node.common.search.matcher import Detail, Matcher
+from node.common.search.parser import parse
 from node.common.search.query import InvalidQuery
 from node.records.access.rules import AccessRefused, Credential, Login
 from node.service.checks.search import indexes_current
 from node.service.records import access_edits
 from node.service.search import backlog, scope
-from node.service.workers.index.database import FILE, FOLDER
+from node.service.workers import revision_search
+from node.service.workers.budget import Budget
+from node.service.workers.git import Git
+from node.service.workers.index import skipped
+from node.service.workers.index.database import FILE, FOLDER, SCHEMA, Kind
+from node.service.workers.jobs import IndexPlace, Limits
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.searched import searched
@@ -23,6 +30,10 @@ from tests.support.values.access import shows, tokens, user
 
 def reading(here, name):
     return sum(each.value for each in here.cluster[A].runtime.readings() if each.name == name)
+
+
+def stored(tmp_path):
+    return b"".join(each.read_bytes() for each in (tmp_path / "nodes" / A / FOLDER).iterdir())
 
 
 def paths(lines):
@@ -54,6 +65,10 @@ async def test_a_search_finds_text_as_its_page_shows_it_and_counts_the_other_fil
         ]
         assert page["skipped"] == {"binary": 1, "too_large": 1, "lfs": 0}
         assert (page["uncovered"], page["next"]) == ([], None)
+        for terms, counts in ("path:*.png", [1, 0]), ("-path:png", [0, 1]), ("path:txt", [0, 0]):
+            page = await here.page(f"needle {terms}")
+            assert [page["skipped"]["binary"], page["skipped"]["too_large"]] == counts, terms
+            assert not page["has_partial_counts"]
         assert paths(await here.search("first needle")) == [("ada/app", "long.txt")] * 2
         assert paths(await here.search("kelvin")) == [("ada/new", "a.py")]
         assert paths(await here.search("/N.e+dle/ case:yes")) == [("ada/app", "long.txt")]
@@ -62,6 +77,67 @@ async def test_a_search_finds_text_as_its_page_shows_it_and_counts_the_other_fil
         page = await here.page("needle path:csv")
         assert [each["path"] for each in page["files"]] == ["huge.csv/a"]
         assert page["skipped"] == {"binary": 0, "too_large": 0, "lfs": 0}
+
+
+def test_the_counts_of_skipped_files_are_lower_bounds_beyond_a_limit(monkeypatch):
+    monkeypatch.setattr(skipped, "PATHS_MAX", 2)
+    with closing(sqlite3.connect(":memory:")) as db:
+        db.executescript(SCHEMA)
+        db.execute("INSERT INTO repository VALUES (1, 'ada/app', '', 7, '', '', 1, 3, 0, 0)")
+        rows = [(path, Kind.BINARY) for path in (b"a.png", b"b.gif", b"c.png")]
+        db.executemany("INSERT INTO skipped VALUES (1, ?, ?)", rows)
+        (counts,) = skipped.skipped_counts(db, Matcher(parse("x path:png")), ["ada/app"])
+    assert (counts.binary, counts.is_partial) == (1, True)
+
+
+async def test_the_parts_of_a_large_file_are_searched_as_one_text(tmp_path):
+    async with searched(tmp_path) as here:
+        text = "first\n" + "filler line\n" * 2000 + "middle line\n" * 4000 + "last\n"
+        await here.create("ada/app", {"long": text, "empty": ""})
+
+        for query, expected in {
+            "first last": [("long", [1, 6002])],
+            "first NOT last": [],
+            "last OR absent": [("long", [6002])],
+            r"/\Amiddle/": [],
+            "NOT last path:*": [("empty", [])],
+        }.items():
+            found = (await here.page(query))["files"]
+            numbers = [(each["path"], [one["number"] for one in each["lines"]]) for each in found]
+            assert numbers == expected, query
+
+
+async def test_a_search_in_one_revision_reads_only_what_the_index_does_not_rule_out(
+    tmp_path, monkeypatch
+):
+    read = Mock(side_effect=revision_search.searchable)
+    monkeypatch.setattr(revision_search, "searchable", read)
+    async with searched(tmp_path) as here:
+        files = {f"d/{number}": f"hay {number}" for number in range(revision_search.SCREENED_FROM)}
+        await here.create("ada/other", {"a": "only elsewhere"})
+        await here.create("ada/app", {**files, "d/a": "needle", "d/image": b"\0"})
+        await here.indexed()
+        clone = here.clones["ada/app"]
+        place = IndexPlace(str(tmp_path / "nodes" / A), "ada/app")
+        changed = {"d/0": "a needle", "d/1": "only elsewhere"}
+        await here.commit(
+            "ada/app", {**files, "d/a": "needle", "d/image": b"\0", **changed}, branch="topic"
+        )
+
+        def search(query, folder=""):
+            read.reset_mock()
+            revision = revision_search.RevisionSearch(
+                Git(str(clone), Budget(Limits(60, 60))), "topic", folder, place
+            )
+            found = [each["path"] for each in revision.files(Matcher(parse(query)), Detail())]
+            assert revision.skipped["binary"] == 1
+            return found, read.call_count
+
+        monkeypatch.setattr(revision_search, "ANONYMOUS_S", inf)
+        assert search("needle") == search("needle", "d") == (["d/0", "d/a"], 4)
+        assert search("NOT hay NOT only") == (["d/0", "d/a"], len(files) + 2)
+        place = IndexPlace(str(tmp_path / "absent"), "ada/app")
+        assert search("needle") == (["d/0", "d/a"], len(files) + 2)
 
 
 async def test_no_answer_depends_on_a_repository_that_the_client_cannot_read(tmp_path, monkeypatch):
@@ -230,15 +306,12 @@ async def test_a_damaged_index_is_built_again_and_never_hides_a_match(tmp_path, 
 
 @pytest.mark.parametrize("is_killed", [False, pytest.param(True, marks=pytest.mark.long)])
 async def test_a_sweep_leaves_neither_the_text_nor_the_trigrams_of_a_secret(tmp_path, is_killed):
-    def stored():
-        return b"".join(each.read_bytes() for each in (tmp_path / "nodes" / A / FOLDER).iterdir())
-
     async with searched(tmp_path) as here:
         await here.create("ada/app", {"secret-name": "☃☄★\n", "a": "harmless"})
         assert paths(await here.search("☃☄★")) == [("ada/app", "secret-name")]
         await here.commit("ada/app", {"a": "harmless"}, is_root=True)
         assert await here.search("☃☄★") == ([], {})
-        assert "☄★".encode() in stored()
+        assert "☄★".encode() in stored(tmp_path)
 
         name = await here.client.resolve("ada/app")
         if is_killed:
@@ -248,9 +321,42 @@ async def test_a_sweep_leaves_neither_the_text_nor_the_trigrams_of_a_secret(tmp_
             await here.kill(A)
             await here.start(A)
         await here.indexed()
-        assert "☄★".encode() not in stored()
-        assert b"secret-name" not in stored()
+        assert "☄★".encode() not in stored(tmp_path)
+        assert b"secret-name" not in stored(tmp_path)
         assert paths(await here.search("harmless")) == [("ada/app", "a")]
+
+
+async def test_a_repository_that_cannot_be_indexed_keeps_no_secret_in_the_index(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(backlog, "RETRY", backlog.Backoff(3600.0, 3600.0))
+    async with searched(tmp_path, access="tokens") as here:
+        await here.edit({"ada": user("ada"), "eve": user("eve")})
+        await here.create("ada/app", {"secret-name": "☃☄★\n"})
+        await here.indexed()
+        follower = here.follower(A)
+        uncovered = {"ada/app": "unavailable"}
+
+        with patch.object(follower, "_on_disk", side_effect=ReadUnavailable("the disk fails")):
+            await here.commit("ada/app", {"a": "harmless"}, is_root=True)
+            await here.edit({"ada/app": {"internal": True}})
+            await here.indexed()
+            # The outdated copy is of use to the owner, but a guest has never had that commit.
+            assert await here.search("☃☄★") == ([("ada/app", "secret-name", 1)], uncovered)
+            assert await here.search("☃☄★", shows("eve-read")) == ([], uncovered)
+
+            while not follower.report()["failing"]:
+                follower.backlog["ada/app"].due_at = 0.0
+                await follower.job.run_until_idle()
+            await here.indexed()
+            assert "☄★".encode() not in stored(tmp_path)
+            assert b"secret-name" not in stored(tmp_path)
+            assert await here.search("harmless") == ([], uncovered)
+
+        await here.kill(A)
+        await here.start(A)
+        await here.indexed()
+        assert await here.search("harmless", shows("eve-read")) == ([("ada/app", "a", 1)], {})
 
 
 @pytest.mark.long
