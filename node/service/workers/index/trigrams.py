@@ -10,7 +10,7 @@ from collections import deque
 from node.common.search.query import Text
 from node.service.workers.index.database import folded
 
-TRIGRAMS_MAX = 10
+TRIGRAMS_MAX = 32
 """The limit for one literal. Each trigram costs a lookup, and further ones rule out little."""
 DEPTH_MAX = 8
 
