@@ -191,9 +191,9 @@ def _matches(db: sqlite3.Connection, query: MatchQuery) -> Matches:
     size = 0
     for family, path, files in _paths(db, blobs, repositories, query.after):
         holders = dict[int, list[_Repository]]()
-        for _, blob, number in files:
-            if blob in blobs:
-                holders.setdefault(blob, []).append(repositories[number])
+        for _, number, repository in files:
+            if number in blobs:
+                holders.setdefault(number, []).append(repositories[repository])
         for blob in sorted((_Blob(db, blobs, number) for number in holders), key=by_oid):
             key = FileKey(family, path, blob.oid)
             file = key > query.after and _matched(matcher, detail, key, blob, holders[blob.number])
