@@ -134,7 +134,10 @@ def graphql_calls(name: str) -> Iterator[Call]:
             continue
         inputs = get_named_type(field.args["input"].type).fields
         required = (key for key, each in inputs.items() if str(each.type).endswith("!"))
-        given = ", ".join(f"{key}: {(ids | _INPUTS)[key]}" for key in required)
+        values = ids | _INPUTS
+        if mutation.endswith("PullRequest"):
+            values["id"] = ids["pullRequestId"]
+        given = ", ".join(f"{key}: {values[key]}" for key in required)
         yield _graphql(f"mutation {{ {mutation}(input: {{{given}}}) {{ __typename }} }}")
 
 
