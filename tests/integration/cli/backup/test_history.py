@@ -8,6 +8,7 @@ from itertools import chain
 from types import SimpleNamespace
 from unittest.mock import patch
 
+import msgspec
 import pytest
 
 from node.cli.backup import reading
@@ -18,8 +19,10 @@ from node.cluster.replica.history import HistoryReader
 from node.common.lru_cache import LruCache
 from node.common.ports.errors import HistorySkipped
 from node.protocol.levels import INITIAL
+from node.records.access.archive import Archives
 from node.records.access.log import Selection
 from node.records.catalog import former_history
+from node.service.archives import archiver
 from tests.integration.api.web.pull_helpers import browser, events, set_state
 from tests.support.asgi import ask
 from tests.support.github import WEB
@@ -244,6 +247,33 @@ async def test_the_history_from_a_second_backup_replaces_the_files_of_the_first(
         assert len(after) == len(before)
         assert "After the first backup" in json.dumps(of_former(await log_of(shell), 1))
         assert not any(line["problem"] for line in audited(t))
+
+
+@pytest.mark.long
+async def test_an_index_that_names_an_archive_cannot_remove_it(tmp_path, capsys, monkeypatch):
+    async with team(tmp_path / "old") as t, terminal(t.site, capsys) as shell:
+        await shell.run(f"backup {tmp_path / 'saved'}")
+
+    async with restored(tmp_path / "new", tmp_path / "saved", t.tokens, capsys) as (t, _, _):
+        service = t.site.service
+        monkeypatch.setattr(archiver, "VERSIONS_MAX", 2)
+        monkeypatch.setattr(archiver, "RECENT_VERSIONS", 1)
+        monkeypatch.setattr(archiver, "REST", 0)
+        for number in range(3):
+            await t.site.edit({WEB: {"about": f"Edit {number}"}})
+        await t.site.cluster[A].runtime.housekeeping.archiver.round()
+        register = await service.snapshots.present("gitquorum/access")
+        archive, *_ = Archives(register.refs.resident)
+
+        indexes = former_history.indexes_in(service.access.state.lists)
+        content = msgspec.json.encode(former_history.Index("other", None, (archive.sha256,)))
+        forged = await service.former_history.store(content, by=OPERATOR)
+        await service.former_history.record((*indexes, forged), by=OPERATOR)
+        await service.former_history.record(indexes, by=OPERATOR)
+
+        register = await service.snapshots.present("gitquorum/access")
+        assert forged not in register.files
+        assert archive.sha256 in register.files
 
 
 async def test_below_level_10_a_restore_lists_the_locks_that_it_leaves_out(tmp_path, capsys):
