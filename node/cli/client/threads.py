@@ -18,16 +18,11 @@ def in_threads[Item, Result](
 
 def ends_within(timeout_s: float | None, work: Callable[[], None]) -> bool:
     """Runs ``work``, and raises its error. After the timeout, it goes on in the background."""
-    future = in_background(work)
+    (future,) = _start(lambda each: each(), [work], 1)
     if not wait([future], timeout_s).done:
         return False
     future.result()
     return True
-
-
-def in_background[Result](work: Callable[[], Result]) -> Future[Result]:
-    (future,) = _start(lambda each: each(), [work], 1)
-    return future
 
 
 def _start[Item, Result](

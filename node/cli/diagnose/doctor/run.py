@@ -12,7 +12,7 @@ from pathlib import Path
 
 from node.cli.client.errors import CommandError
 from node.cli.client.rest import NodeSilent
-from node.cli.client.threads import ends_within, in_background
+from node.cli.client.threads import ends_within
 from node.cli.deploy.local.folders import is_lost, newest_list
 from node.cli.deploy.local.home import FOLDER, Cluster, ClusterNode, Home
 from node.cli.deploy.local.init import PORT
@@ -222,9 +222,9 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
         found.append(Check("repositories", "note", detail, "gitquorum doctor --all"))
 
     # These must not block recovery advice.
-    missing_files = in_background(partial(lfs.never_uploaded, statuses, every=every))
     found += certificates.same_authority(statuses)
     found += restoration.taken_over(statuses)
+    found += lfs.never_uploaded(statuses, every=every)
     found += webhooks.hooks_run(statuses)
     found += mirrors.mirrors_run(statuses)
     found += backups.scheduled_backups(statuses, _timers(home, cluster))
@@ -233,7 +233,6 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
     found += exemptions.left_by_imports(statuses, every=every)
     found += leftovers.unfinished_renames(statuses)
     found += leftovers.left_behind(statuses, every=every)
-    found += missing_files.result()
     # This comes last, because it waits long for a silent node.
     if not isinstance(home, RemoteHome):
         found += rotation.shared_keys(home)
