@@ -157,7 +157,7 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
     assert first.run("repo", "rescue", "--json").json["rescued"] == []
     aside = first.home / SAVED
     (rescued.path / SAVED).rename(aside)
-    assert first.run("group", "add", "rescued").code == 0
+    assert first.run("group", "add", "rescued", "--yes").code == 0
     assert first.run("repo", "rescue", "--yes").code == 2, (
         "the group's members could read the pushes"
     )
