@@ -290,6 +290,10 @@ class FakeService:
         shown = [each for each in found if each.version <= since + limit]
         return AccessLogPage(shown, since + limit if len(shown) < len(found) else None)
 
+    async def former_page(self, number, since, limit, period, *, client) -> AccessLogPage:
+        self._called("former access log")
+        return AccessLogPage([], None)
+
     async def create_token(self, by: Credential, wish: TokenRequest, elsewhere=None) -> NewToken:
         token = Token(sha256_of(wish.name), wish.may or "write")
         old = tokens_of(self.access.state.records.get(check_name(wish.holder)))
