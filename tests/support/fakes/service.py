@@ -163,6 +163,20 @@ class FakeOwners:
         return []
 
 
+class FakeSearch:
+    local = SimpleNamespace(follower=SimpleNamespace(report=lambda: None))
+
+    async def find(self, by, asked):
+        return {
+            "files": [],
+            "next": None,
+            "skipped": {"binary": 0, "too_large": 0, "lfs": 0},
+            "uncovered": [],
+            "uncovered_count": 0,
+            "has_partial_counts": False,
+        }
+
+
 class FakeOffboarding:
     async def page(self, *_):
         return EffectPage(
@@ -218,7 +232,7 @@ class FakeService:
     last_uses = sweeps = status
     backups = FakeBackups()
     owners = FakeOwners()
-    search = SimpleNamespace(local=SimpleNamespace(follower=SimpleNamespace(report=lambda: None)))
+    search = FakeSearch()
     pulls = SimpleNamespace(report=FakeReviewReport(), queue=SimpleNamespace(unreported=list))
     offboarding = FakeOffboarding()
 
