@@ -19,12 +19,12 @@ from api.git.pkt import BadPktLine, Run, Special, framed, packets, pkt
 from api.request_log import ReadKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
-from node.service.pulls.reads import REF_PREFIX
+from node.records.pulls.records import PULL_REF_PREFIX
 
 if TYPE_CHECKING:
     from hashlib import _Hash
 
-REF_PREFIXES_MAX = 65_536
+PULL_REF_PREFIXES_MAX = 65_536
 """As in git, a request with this many prefixes or more matches all refs."""
 
 _V0_WORDS = (
@@ -281,13 +281,13 @@ def _ls_refs(arguments: list[bytes]) -> LsRefs:
             flags.add(argument)
         else:
             raise BadFetchRequest(f"unexpected line: {argument[:100]!r}")
-    wanted = _shortest(prefixes) if len(prefixes) < REF_PREFIXES_MAX else ()
+    wanted = _shortest(prefixes) if len(prefixes) < PULL_REF_PREFIXES_MAX else ()
     return LsRefs(
         peel=b"peel" in flags,
         symrefs=b"symrefs" in flags,
         unborn=b"unborn" in flags,
         prefixes=wanted,
-        pull_prefixes=tuple(each for each in prefixes if each.startswith(REF_PREFIX)),
+        pull_prefixes=tuple(each for each in prefixes if each.startswith(PULL_REF_PREFIX)),
     )
 
 

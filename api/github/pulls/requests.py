@@ -26,7 +26,7 @@ from node.records.pulls.records import Pull
 from node.records.pulls.requirements import allowed_methods
 from node.service.pulls.origins import numbers_for
 from node.service.pulls.reads import Selection
-from node.service.pulls.requests import Changes, Proposal
+from node.service.pulls.requests import Changes, NewPull
 from node.service.workers.objects.calls import CallResult
 
 REVIEWERS_BYTES_MAX = 16 * 1024
@@ -180,8 +180,8 @@ async def create(req: ApiRequest) -> Response:
     if head is None or (asked.head_repo and not _is_own_repository(req, asked.head_repo)):
         raise problem("invalid-request", _NO_FORKS)
     base = asked.base.removeprefix("refs/heads/")
-    proposal = Proposal(asked.title, head, base, asked.body, asked.draft)
-    pull = (await written(req, lambda by: req.service.pulls.requests.open(by, proposal))).pull
+    new = NewPull(asked.title, head, base, asked.body, asked.draft)
+    pull = (await written(req, lambda by: req.service.pulls.requests.open(by, new))).pull
     req.headers["location"] = f"{req.api_url}/pulls/{pull.number}"
     return req.answer(shapes.of(req).full(pull, pull.size), 201)
 

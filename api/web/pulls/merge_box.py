@@ -44,7 +44,7 @@ from node.records.pulls.requirements import (
 from node.records.pulls.review_requests import as_guests_see
 from node.records.pulls.stale import fingerprint
 from node.service.pulls.merging import MergeOptions
-from node.service.pulls.reads import Judged, tip_of
+from node.service.pulls.reads import Judged, head_tip, tip_of
 from node.service.pulls.requests import Changes
 from node.service.write.undo import NotRestored, restore_refs
 
@@ -217,15 +217,18 @@ async def _other_base(req: PageRequest, pull: Pull) -> str:
 
 def _conflict_commands(facts: MergeFacts) -> str:
     pull = facts.pull
-    if facts.is_head_protected:
-        branch = ["--no-track", "-c", f"resolve-{pull.number}", f"origin/{pull.head}"]
+    copy = f"resolve-{pull.number}"
+    commands = [["git", "fetch", "origin"]]
+    if pull.branch is None:
+        commands += [["git", "fetch", "origin", f"{pull.head_ref}:{copy}"], ["git", "switch", copy]]
+    elif facts.is_head_protected:
+        commands += [["git", "switch", "--no-track", "-c", copy, f"origin/{pull.branch}"]]
     else:
-        branch = ["--", pull.head] if pull.head.startswith("-") else [pull.head]
-    commands = (
-        ("git", "fetch", "origin"),
-        ("git", "switch", *branch),
-        ("git", "merge", f"origin/{pull.base}"),
-    )
+        separator = ["--"] if pull.branch.startswith("-") else []
+        commands += [["git", "switch", *separator, pull.branch]]
+    commands += [["git", "merge", f"origin/{pull.base}"]]
+    if pull.proposal:
+        commands += [["git", "push", "origin", f"HEAD:{pull.head_ref}"]]
     return "\n".join(map(shlex.join, commands))
 
 
@@ -321,7 +324,7 @@ async def _delete_branch(req: PageRequest, form: PullForm) -> Response:
 async def restore_branch(req: PageRequest, form: PullForm) -> Response:
     """Creates the deleted branch again, at the head that the page has shown."""
     pull = (await req.service.pulls.reader.get(req.register, number_of(req))).pull
-    tip = tip_of(req.register, pull.head)
+    tip = head_tip(req.register, pull)
     if form.get("head") != (tip or pull.head_oid):
         raise NotDone(f"Not done: the branch {pull.head} has changed meanwhile.", 409)
     if tip is None:

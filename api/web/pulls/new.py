@@ -19,7 +19,7 @@ from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewer
 from node.records.pulls.records import BODY_LENGTH_MAX, TITLE_LENGTH_MAX
 from node.service.pulls.reads import tip_of
-from node.service.pulls.requests import Proposal
+from node.service.pulls.requests import NewPull
 from node.service.workers.html.job import PageResult
 from node.service.workers.links import fits
 from node.service.workers.pulls.jobs import Template
@@ -44,7 +44,7 @@ async def create(req: PageRequest) -> Page | Response:
 
 
 async def _open(req: PageRequest, form: PullForm) -> Response:
-    proposal = Proposal(
+    new = NewPull(
         title=form.get("title"),
         head=req.parts["head"],
         base=form.get("base").strip(),
@@ -52,7 +52,7 @@ async def _open(req: PageRequest, form: PullForm) -> Response:
         draft=bool(form.get("is-draft")),
         reviewers=names_in(form.get("reviewers")),
     )
-    done = await form.write(lambda caller: req.service.pulls.requests.open(caller, proposal))
+    done = await form.write(lambda caller: req.service.pulls.requests.open(caller, new))
     return redirect(req.links.pull(done.number))
 
 

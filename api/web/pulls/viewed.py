@@ -11,7 +11,7 @@ from api.web.page_request import Page, PageRequest
 from node.common.ports.errors import Busy
 from node.records.access.rules import Right
 from node.records.pulls import people
-from node.records.pulls.records import Pull, Size
+from node.records.pulls.records import Head, Pull, Size
 from node.service.pulls.store import StoredPull
 from node.service.workers.charsets import visible
 
@@ -40,7 +40,7 @@ class Viewer:
         self.is_admin = may(Right.ADMIN)
         self._who = req.who
 
-    def may_change(self, *branches: str) -> bool:
+    def may_change(self, *branches: Head) -> bool:
         """Whether the viewer may write, with a credential that is not limited to other refs."""
         return self.may_write and not people.limit_of_refs(self._who, *branches)
 

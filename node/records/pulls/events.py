@@ -92,7 +92,7 @@ class Timeline:
     def _moves(self, pull: Pull, request: Request, *, is_copy: bool) -> Iterator[Event]:
         head_ref = pull.head_ref
         base_ref = branch_ref(self.base or pull.base)
-        for update in request.updates:
+        for update in notes.moves(request):
             if update.ref == base_ref and update.deletes:
                 yield _event("base-deleted", request, self.base or pull.base)
             elif update.ref == head_ref and update.old != update.new:

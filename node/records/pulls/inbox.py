@@ -166,7 +166,7 @@ def listed(access: AccessState, pull: Pull) -> OpenPull:
         number=pull.number,
         title=pull.title,
         author=pull.author,
-        head=pull.head,
+        head=str(pull.head),
         base=pull.base,
         head_oid=pull.head_oid,
         draft=pull.draft,

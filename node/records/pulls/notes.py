@@ -15,11 +15,11 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.protocol.model.change import Request
-from node.protocol.model.ids import Oid
+from node.protocol.model.change import RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID, Oid
 from node.records.access.hooks.hook_events import RequestEventName
 from node.records.pulls.edits import Edited
-from node.records.pulls.records import Comment, Departure, Pull, State
+from node.records.pulls.records import Comment, Departure, Head, Pull, State, WithHead
 
 ACTORS_MAX = 60
 """So many names of the greatest length fit into a note."""
@@ -58,13 +58,13 @@ class Act(Struct, frozen=True, array_like=True, omit_defaults=True):
     """Whether the requested reviewer is a group."""
 
 
-class Note(Struct, frozen=True, omit_defaults=True):
+class Note(Struct, WithHead, frozen=True, omit_defaults=True):
     """The acts of one write, in order, and how that write has left the pull request."""
 
     number: int
     acts: tuple[Act, ...]
     state: State
-    head: str
+    head: Head
     base: str
     head_oid: Oid
     base_oid: Oid
@@ -83,6 +83,8 @@ class Note(Struct, frozen=True, omit_defaults=True):
     has no acts."""
     admins: tuple[str, ...] = ()
     """The admins for whom the request has begun to wait. Such a note has no acts either."""
+    former_head: Oid | None = None
+    """The commit from which this write has moved a proposal, or zeros at its opening."""
 
     @property
     def was_open(self) -> bool:
@@ -101,6 +103,7 @@ class _Combined(Struct, frozen=True):
 
 _DECODER = msgspec.json.Decoder(Note)
 _COMBINED = '{"actors":'
+_MOVED = '"former_head":'
 
 
 def of(request: Request) -> Note | None:
@@ -108,6 +111,15 @@ def of(request: Request) -> Note | None:
     if not request.note or request.note.startswith(_COMBINED):
         return None
     return _DECODER.decode(request.note)
+
+
+def moves(request: Request) -> Sequence[RefUpdate]:
+    """Returns the write's updates, with that of a proposal's computed ref. So a push to a proposal
+    reads like a push to a branch."""
+    note = of(request) if request.note and _MOVED in request.note else None
+    if note is None or note.former_head is None:
+        return request.updates
+    return (RefUpdate(note.head_ref, note.former_head, note.head_oid), *request.updates)
 
 
 def actors_of(request: Request) -> Sequence[str]:
@@ -145,7 +157,8 @@ def encode(
         if before.base != pull.base:
             former_base = before.base, before.base_oid
     admins = [each for each in pull.told_admins if before and each not in before.told_admins]
-    if not (acts or edited.is_decline or admins):
+    former_head = _former_head(before, pull)
+    if not (acts or edited.is_decline or admins or former_head):
         return ""
     note = Note(
         number=pull.number,
@@ -162,8 +175,14 @@ def encode(
         mentioned=tuple(mentioned) if any(act.action == "edited" for act in acts) else (),
         is_decline=edited.is_decline and not acts,
         admins=tuple(admins),
+        former_head=former_head,
     )
     return msgspec.json.encode(note).decode()
+
+
+def _former_head(before: Pull | None, pull: Pull) -> Oid | None:
+    former = before.head_oid if before else ZERO_OID
+    return former if pull.proposal and former != pull.head_oid else None
 
 
 def _actions(before: Pull, pull: Pull) -> Iterator[Action]:

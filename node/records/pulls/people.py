@@ -10,7 +10,7 @@ from node.records.access.protection.protect import Rule, lists_client
 from node.records.access.protection.ref_patterns import lookup
 from node.records.access.rules import CLUSTER, Right, Who, client_of, right_of
 from node.records.access.state import AccessState
-from node.records.pulls.records import Pull, branch_ref
+from node.records.pulls.records import Head, Pull, branch_ref
 
 NEAREST_ADMINS_MAX = 5
 
@@ -128,13 +128,33 @@ def disqualification(
     return ""
 
 
-def limit_of_refs(who: Who, *branches: str) -> str:
+def is_proposer(access: AccessState, login: str, pull: Pull) -> bool:
+    """Whether the pull request is this account's own proposal."""
+    return pull.proposal is not None and is_among(access, login, [pull.author])
+
+
+def why_not_pushable(access: AccessState, who: Who, repository: RepoId, pull: Pull) -> str:
+    """Returns why this client may not push to a proposal, or an empty string."""
+    assert pull.proposal is not None
+    if is_proposer(access, login_of(who), pull):
+        return ""
+    author = present(access, pull.author)
+    if right_of(access, who, repository) < Right.WRITE:
+        return f"only {author} can push to #{pull.number}"
+    if not pull.proposal.writers_may_push:
+        return f"{author} has not allowed writers to push to #{pull.number}"
+    if limit := limit_of_refs(who, pull.head):
+        return f"the {who.noun} {who.name} {limit}, so it cannot push to a proposal"
+    return ""
+
+
+def limit_of_refs(who: Who, *branches: Head) -> str:
     """Describes the credential's limit if that excludes all of these branches.
-    Otherwise returns an empty string."""
+    Otherwise returns an empty string. Every limit excludes a proposal."""
     if not who.refs:
         return ""
     includes = lookup(dict.fromkeys(who.refs, "yes"))
-    if any(includes(branch_ref(branch)) for branch in branches):
+    if any(includes(branch_ref(branch)) for branch in branches if isinstance(branch, str)):
         return ""
     return f"is limited to {' '.join(who.refs)[:200]}"
 

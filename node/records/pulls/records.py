@@ -1,11 +1,11 @@
 """The stored records of pull requests, and their limits.
 
-Only what people have said or done is stored. An open pull request's head is its branch, and whether
-an approval counts is computed when somebody asks. Accounts are stored under their names of that
-time.
+Only what people have said or done is stored. An open pull request follows its branch, unless it is
+a proposal. Whether an approval counts is computed when somebody asks. Accounts are stored under
+their names of that time.
 """
 
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from msgspec import Struct
 
@@ -40,6 +40,7 @@ READINGS_MAX = 200
 """For how many people one pull request remembers the diff. The oldest reading gives way."""
 WHOLE_FILE = 0
 """The line of a comment about a whole file."""
+PULL_REF_PREFIX = "refs/pull/"
 
 State = Literal["open", "closed", "merged"]
 Verdict = Literal["approved", "changes_requested", "commented"]
@@ -67,6 +68,55 @@ Cause = Literal[
 
 class _Record(Struct, frozen=True, omit_defaults=True):
     pass
+
+
+class Proposal(_Record, frozen=True):
+    """The head of a pull request that has no branch. Its commit is the record's ``head_oid``, and
+    only the record keeps it. So each push to it is a write of that record."""
+
+    author: str
+    topic: str
+    """Tells the author's open proposals for one base apart."""
+    writers_may_push: bool = False
+    released: Oid | None = None
+    """The commit that a writer has last released for building. A push leaves it as it is."""
+    size_bytes: int = 0
+    """The size of all packs that were pushed to it."""
+    files_bytes: int = 0
+    """The size of the large files that those packs have brought."""
+
+    def __str__(self) -> str:
+        """Returns GitHub's label for the branch of a fork. No branch can have such a name."""
+        return f"{self.author}:{self.topic}"
+
+
+type Head = str | Proposal
+"""What a pull request merges: a branch, by its short name, or a proposal."""
+
+
+class WithHead:
+    """What a record, its entry in an index and the note of its write derive from the head."""
+
+    __slots__ = ()
+    if TYPE_CHECKING:
+
+        @property
+        def number(self) -> int: ...
+        @property
+        def head(self) -> Head: ...
+
+    @property
+    def branch(self) -> str | None:
+        return self.head if isinstance(self.head, str) else None
+
+    @property
+    def proposal(self) -> Proposal | None:
+        return self.head if isinstance(self.head, Proposal) else None
+
+    @property
+    def head_ref(self) -> RefName:
+        """A proposal's ref is computed, so the repository's refs never include it."""
+        return branch_ref(self.head) if isinstance(self.head, str) else pull_ref(self.number)
 
 
 class Dismissal(_Record, frozen=True):
@@ -314,17 +364,17 @@ class Departure(_Record, frozen=True):
     """The link of the status that has failed, or that was still pending."""
 
 
-class Pull(_Record, frozen=True):
+class Pull(_Record, WithHead, frozen=True):
     number: int
     author: str
     title: str
-    head: str
+    head: Head
     base: str
-    """``head`` and ``base`` are the short names of branches."""
+    """The short name of a branch."""
     head_oid: Oid
     base_oid: Oid
-    """The tips at the latest write. They count once the pull request is closed, or a branch is
-    gone."""
+    """The tips at the latest write. A branch's counts once the pull request is closed, or the
+    branch is gone."""
     created_ms: int
     updated_ms: int
     state: State = "open"
@@ -373,10 +423,6 @@ class Pull(_Record, frozen=True):
         return self.state == "open"
 
     @property
-    def head_ref(self) -> RefName:
-        return branch_ref(self.head)
-
-    @property
     def base_ref(self) -> RefName:
         return branch_ref(self.base)
 
@@ -384,12 +430,12 @@ class Pull(_Record, frozen=True):
         return next((each for each in self.resolutions if each.thread == thread), None)
 
 
-class Summary(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
+class Summary(Struct, WithHead, frozen=True, array_like=True, omit_defaults=True, gc=False):
     """An entry of an index: enough to select, sort and advertise requests without their records."""
 
     number: int
     state: State
-    head: str
+    head: Head
     base: str
     head_oid: Oid
     updated_ms: int
@@ -434,6 +480,10 @@ class Slot(Struct, frozen=True, array_like=True):
 
 def branch_ref(name: str) -> RefName:
     return RefName(f"refs/heads/{name}")
+
+
+def pull_ref(number: int) -> RefName:
+    return RefName(f"{PULL_REF_PREFIX}{number}/head")
 
 
 def number_of_id(identifier: int) -> int:

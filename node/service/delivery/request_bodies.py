@@ -127,7 +127,7 @@ def _data(identifier: str, shapes: PullShapes, subject: Subject, event: RequestE
             "body": pull.body or "",
             "state": pull.state,
             "draft": pull.draft,
-            "head": pull.head,
+            "head": str(pull.head),
             "base": pull.base,
             "head_commit": pull.head_oid,
             "merge_commit": pull.evidence.commit if pull.evidence else None,

@@ -1,9 +1,10 @@
 """Finds the events of pull requests in a repository's history.
 
-A write of a pull request leaves a note there (``pulls/notes.py``). A push leaves none, and knows
-nothing of pull requests: it gives a ``synchronize`` event for each request that was open on its
-branch at that version. The move of a candidate's branch gives a ``merge_group`` event. A restore, a
-recovery and an import write no notes, so they announce nothing.
+A write of a pull request leaves a note there (``pulls/notes.py``). A push to a branch leaves none,
+and knows nothing of pull requests: it gives a ``synchronize`` event for each request that was open
+on that branch at that version. So does the note of a push to a proposal. The move of a candidate's
+branch gives a ``merge_group`` event. A restore, a recovery and an import write no notes, so they
+announce nothing.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence, Set
@@ -70,15 +71,15 @@ class RequestHistory:
     async def rewind(self, past: EventHistory, version: int, open_on: OpenOn) -> None:
         """Works out which requests were open at ``end``, from those that are open at a later
         version. Call it before ``read`` gets a change after ``known_until``."""
-        first: dict[int, tuple[str, str, bool]] = {}
+        first: dict[int, tuple[RefName, str, bool]] = {}
         pushed = set[str]()
         async for change in past.changes(self.end, version):
             for request in change.requests:
                 pushed.update(each.ref.removeprefix("refs/heads/") for each in request.updates)
                 if note := notes.of(request):
                     base = note.former_base[0] if note.former_base else note.base
-                    first.setdefault(note.number, (note.head, base, note.was_open))
-        present = {each.number: (each.head, each.base, True) for each in await open_on(pushed)}
+                    first.setdefault(note.number, (note.head_ref, base, note.was_open))
+        present = {each.number: (each.head_ref, each.base, True) for each in await open_on(pushed)}
         self._bases = {}
         self.known_until = version
         for number, (head, base, is_open) in (present | first).items():
@@ -119,7 +120,7 @@ class RequestHistory:
         """Yields each act with its pull request's number, and its place among that request's
         acts."""
         if note := notes.of(request):
-            self._set(note.number, note.head, note.base, is_open=note.state == "open")
+            self._set(note.number, note.head_ref, note.base, is_open=note.state == "open")
             for index, act in enumerate(note.acts, start=1):
                 yield note.number, index, act, note
 
@@ -127,18 +128,20 @@ class RequestHistory:
             return
         if MERGE_GROUP in self._wanted:
             yield from _of_candidates(request)
-        for update in request.updates:
+        for update in notes.moves(request):
+            if note and note.former_head == ZERO_OID:  # the opening of a proposal
+                break
             if update.ref in self._bases and update.new not in (update.old, ZERO_OID):
                 for number, base in sorted(self._bases[update.ref].items()):
                     yield number, 0, _SYNCHRONIZE, Pushed(base, update.old, update.new)
 
-    def _set(self, number: int, head: str, base: str, *, is_open: bool) -> None:
-        bases = self._bases.setdefault(branch_ref(head), {})
+    def _set(self, number: int, head: RefName, base: str, *, is_open: bool) -> None:
+        bases = self._bases.setdefault(head, {})
         bases[number] = base
         if not is_open:
             del bases[number]
         if not bases:
-            del self._bases[branch_ref(head)]
+            del self._bases[head]
 
 
 def _of_candidates(request: Request) -> Iterator[tuple[int, int, Act, Pushed]]:

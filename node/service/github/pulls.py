@@ -91,7 +91,7 @@ class PullShapes:
             **{name: [] for name in ("labels", "assignees")},
             **dict.fromkeys(("milestone", "assignee", "active_lock_reason")),
             "auto_merge": self._auto_merge(pull.intent) if pull.intent else None,
-            "head": _branch(self.repository, pull.head, pull.head_oid),
+            "head": _branch(self.repository, str(pull.head), pull.head_oid),
             "base": _branch(self.repository, pull.base, pull.base_oid),
             "_links": {name: {"href": link} for name, link in links.items()},
         }

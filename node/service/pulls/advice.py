@@ -26,14 +26,14 @@ class Advice:
     async def open_by_head(self, register: Register) -> dict[str, list[Summary]]:
         found: dict[str, list[Summary]] = {}
         for each in await self._reader.open_summaries(register):
-            found.setdefault(each.head, []).append(each)
+            found.setdefault(str(each.head), []).append(each)
         return found
 
     async def open_numbers(self, register: Register, heads: Set[str]) -> dict[str, list[int]]:
         """Returns the numbers of these branches' open pull requests, as cheaply as a push needs."""
         found: dict[str, list[int]] = {}
         for each in await self._reader.store.open_on(register, heads):
-            found.setdefault(each.head, []).append(each.number)
+            found.setdefault(str(each.head), []).append(each.number)
         return found
 
     def has_closed(self, register: Register) -> bool:

@@ -19,7 +19,7 @@ from node.records.access.protection.protect import covering, refused
 from node.records.access.rules import Right, Who
 from node.records.pulls.records import Pull, Summary
 from node.service.access.authorizer import Access
-from node.service.pulls.reads import PullReader, tip_of
+from node.service.pulls.reads import PullReader, head_tip
 from node.service.pulls.writes import Caller
 from node.service.read.reads import Consistency, Reads
 from node.service.write.client_pushes import ClientPushes
@@ -37,11 +37,11 @@ class Branches:
     access: Access
 
     async def delete(self, caller: Caller, register: Register, number: int) -> Outcome | None:
-        """Returns ``None`` if the branch is gone already, and never REJECTED.
+        """Returns ``None`` if there is no branch, and never REJECTED.
         Raises ``NodeError``."""
         who = await self.access.require(caller.by, Right.WRITE, register.repository)
         pull = (await self.reader.get(register, number)).pull
-        if tip_of(register, pull.head) is None:
+        if pull.proposal or head_tip(register, pull) is None:
             return None
         if why := await self.why_kept(register, pull, who):
             raise EditRefused(why)
@@ -80,9 +80,11 @@ class Branches:
     async def why_kept(self, register: Register, pull: Pull, who: Who) -> str:
         """Returns why this client should not delete the pull request's branch, or an empty string.
         Raises ``NodeError``."""
+        if pull.proposal:
+            return f"#{pull.number} is a proposal, which has no branch"
         if pull.is_open:
             return f"#{pull.number} is still open"
-        if tip_of(register, pull.head) != pull.head_oid:
+        if head_tip(register, pull) != pull.head_oid:
             return f"{pull.head} has changed since #{pull.number} was {pull.state}"
         if pull.head_ref == register.head:
             return f"{pull.head} is the default branch"

@@ -69,7 +69,7 @@ class DeletedBases:
         outdated = [ref for ref in tips if ref not in current]
         read = await self._store.indexes(register, outdated)
         for ref, summaries in zip(outdated, read, strict=True):
-            wanted = (each for each in summaries if each.head in search.branches)
+            wanted = (each for each in summaries if each.branch in search.branches)
             current[ref] = _Index(tips[ref], _last_merges(wanted))
         last = _last_merges(each for index in current.values() for each in index.merges.values())
         merged_into = {head: each.base for head, each in last.items()}
@@ -93,4 +93,4 @@ def _exists(register: Register, branch: str) -> bool:
 
 def _last_merges(summaries: Iterable[Summary]) -> dict[str, Summary]:
     merged = [each for each in summaries if each.state == "merged"]
-    return {each.head: each for each in sorted(merged, key=lambda each: each.number)}
+    return {str(each.head): each for each in sorted(merged, key=lambda each: each.number)}

@@ -33,7 +33,7 @@ from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
 from node.records.pulls.kept import latest_commits, named_commits
 from node.service.metadata.store import MetadataStore
-from node.service.pulls.reads import at_tips, tip_of
+from node.service.pulls.reads import at_tips, head_tip
 from node.service.pulls.store import (
     CLOSED_REFS,
     OPEN_REFS,
@@ -122,7 +122,7 @@ class CommitKeeper:
         register = await self.reads.read(name, Consistency.LINEARIZABLE)
         outdated: dict[RefName, list[int]] = {}
         for each in await self.store.open_on(register, deleted):
-            if tip_of(register, each.head) not in (None, each.head_oid):
+            if head_tip(register, each) not in (None, each.head_oid):
                 outdated.setdefault(open_ref(each.number), []).append(each.number)
 
         def record(register: Register, stored: StoredPull) -> Record:

@@ -11,7 +11,7 @@ from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.records.pulls.commits import Commits
 from node.records.pulls.records import Pull, Summary
-from node.service.pulls.reads import PullReader, tip_of
+from node.service.pulls.reads import PullReader, head_tip, tip_of
 from node.service.pulls.store import CLOSED_REFS, Entry
 
 BASES_MAX = 500
@@ -41,7 +41,7 @@ async def numbers_for(
     others = [each.number for each, _ in closed if commit in (each.head_oid, each.commit)]
     has_landed = default is not None and default.oid in ranks
     for each in opened:
-        head = tip_of(register, each.head)
+        head = head_tip(register, each)
         is_proposed = head in ranks and tip_of(register, each.base) not in ranks
         if head == commit or (is_proposed and not has_landed):
             others.append(each.number)
@@ -64,7 +64,9 @@ def _tips(register: Register, opened: Sequence[Summary], merged: Sequence[Entry]
     """Returns the tips of the open pull requests' branches, and of the latest merges' bases."""
     latest = sorted((entry.summary for entry in merged), key=lambda each: -each.number)
     bases = (tip_of(register, name) for name in dict.fromkeys(each.base for each in latest))
-    of_open = (tip_of(register, name) for each in opened for name in (each.head, each.base))
+    of_open = (
+        tip for each in opened for tip in (head_tip(register, each), tip_of(register, each.base))
+    )
     return {*islice(filter(None, bases), BASES_MAX), *filter(None, of_open)}
 
 

@@ -7,7 +7,7 @@ from node.service.access.authorizer import Access
 from node.service.metadata.commits import pointer_to
 from node.service.metadata.releases import read_releases, unreleased_files
 from node.service.metadata.store import MetadataStore
-from node.service.pulls.reads import tip_of
+from node.service.pulls.reads import head_tip
 from node.service.pulls.store import CLOSED_REFS, OPEN_REFS, PullStore
 
 
@@ -30,7 +30,8 @@ class PublishedRecords:
             each.head_oid
             for each in summaries
             if each.visibility in published
-            if not (each.state == "open" and tip_of(register, each.head))
+            if not (each.proposal and each.state != "merged")
+            if not (each.state == "open" and head_tip(register, each))
         }
 
     async def released_files(self, register: Register) -> set[Digest]:

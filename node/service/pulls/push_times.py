@@ -14,7 +14,7 @@ from node.common.lru_cache import LruCache
 from node.common.ports.errors import HistorySkipped
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.register import Register
-from node.records.pulls.records import Summary, branch_ref
+from node.records.pulls.records import Summary
 from node.service.pulls.copies import copied_by
 
 CHANGES_MAX = 16_384
@@ -45,6 +45,7 @@ class PushTimes:
     async def of(self, register: Register, opened: Sequence[Summary]) -> dict[int, int]:
         """``opened`` are all open pull requests. Returns the time of the last push by number, for
         those that were pushed after their record was written."""
+        opened = [each for each in opened if not each.proposal]  # their pushes write the record
         if not opened:
             return {}
         key = register.repository, register.deleted_at_version
@@ -55,7 +56,7 @@ class PushTimes:
 
         times = {}
         for summary in opened:
-            ref = branch_ref(summary.head)
+            ref = summary.head_ref
             push = search.pushes.get(ref)
             tip = register.refs.get(ref)
             # The search may have gone beyond this version.
@@ -66,7 +67,7 @@ class PushTimes:
     async def _continued(
         self, earlier: _Search, register: Register, opened: Sequence[Summary]
     ) -> _Search:
-        heads = {branch_ref(each.head) for each in opened}
+        heads = {each.head_ref for each in opened}
         since_ms = min(each.updated_ms for each in opened) - SKEW_MS
         version = register.position.version
         versions = range(earlier.version + 1, version + 1)[-CHANGES_MAX:]

@@ -29,7 +29,17 @@ from node.records.pulls import intents, people
 from node.records.pulls.commits import Assessment, Commits
 from node.records.pulls.edits import joined, with_base
 from node.records.pulls.queue import without_exemptions
-from node.records.pulls.records import NUMBER_MAX, Method, Origin, Pull, Size, Summary, branch_ref
+from node.records.pulls.records import (
+    NUMBER_MAX,
+    PULL_REF_PREFIX,
+    Method,
+    Origin,
+    Pull,
+    Size,
+    Summary,
+    branch_ref,
+    pull_ref,
+)
 from node.records.pulls.requirements import (
     Judgment,
     MergeFacts,
@@ -58,7 +68,6 @@ from node.service.pulls.store import (
 )
 from node.service.write.locked_files import LockedFiles
 
-REF_PREFIX = "refs/pull/"
 NUMBERS_LISTED_MAX = 100
 """For how many requests one ``ls-refs`` may ask by number."""
 
@@ -72,7 +81,7 @@ class Selection:
     ascending: bool = False
 
     def has_branches_of(self, summary: Summary) -> bool:
-        return self.head in ("", summary.head) and self.base in ("", summary.base)
+        return self.head in ("", str(summary.head)) and self.base in ("", summary.base)
 
 
 class Page(NamedTuple):
@@ -90,12 +99,17 @@ def tip_of(register: Register, branch: str) -> Oid | None:
     return found.oid if found else None
 
 
+def head_tip(register: Register, pull: Pull | Summary) -> Oid | None:
+    """Returns the commit of an open pull request's head, or ``None`` if its branch was deleted."""
+    return tip_of(register, pull.branch) if pull.branch is not None else pull.head_oid
+
+
 def at_tips(register: Register, pull: Pull) -> Pull:
     if not pull.is_open:
         return pull
     return replace(
         pull,
-        head_oid=tip_of(register, pull.head) or pull.head_oid,
+        head_oid=head_tip(register, pull) or pull.head_oid,
         base_oid=tip_of(register, pull.base) or pull.base_oid,
     )
 
@@ -225,14 +239,14 @@ class PullReader:
         heads = {
             each.number: tip
             for each in await self.open_summaries(register)
-            if (tip := tip_of(register, each.head))
+            if (tip := head_tip(register, each))
         }
         numbers = filter(None, map(_number_in, prefixes))
         for number in list(numbers)[:NUMBERS_LISTED_MAX]:
             entry = None if number in heads else await self.store.entry(register, number)
             if entry:
                 heads[number] = entry.summary.head_oid
-        refs = {RefName(f"{REF_PREFIX}{number}/head"): oid for number, oid in heads.items()}
+        refs = {pull_ref(number): oid for number, oid in heads.items()}
         wanted = set(prefixes)
         return {ref: refs[ref] for ref in sorted(refs) if not wanted.isdisjoint(accumulate(ref))}
 
@@ -313,7 +327,7 @@ class PullReader:
         return {name: why for name, why in reasons.items() if why}
 
     def has_branches(self, register: Register, pull: Pull) -> bool:
-        return pull.is_open and all(tip_of(register, each) for each in (pull.head, pull.base))
+        return pull.is_open and bool(head_tip(register, pull) and tip_of(register, pull.base))
 
     async def facts(
         self,
@@ -331,7 +345,7 @@ class PullReader:
             repository=register.repository,
             pull=pull,
             base=tip_of(register, pull.base),
-            head=tip_of(register, pull.head),
+            head=head_tip(register, pull),
             assessment=assessment,
             rules=rules,
             lacking_statuses=await self._statuses.lacking(register, pull.head_oid, contexts),
@@ -339,13 +353,13 @@ class PullReader:
             makers=await self._makers_in(register, pull) if pull.reviews else {},
             method=method,
             is_head_protected=self._is_head_protected(register, pull, who),
-            head_rules=self.rules_on(register, pull.head_ref),
+            head_rules=() if pull.proposal else self.rules_on(register, pull.head_ref),
         )
 
     def _is_head_protected(self, register: Register, pull: Pull, who: Who) -> bool:
         state = self._access.state
         has = right_of(state, who, register.repository)
-        if self._access.open or has < Right.WRITE:
+        if self._access.open or has < Right.WRITE or pull.proposal:
             return False
 
         def allows_push(rule: Protection) -> bool:
@@ -411,6 +425,6 @@ def _updated(pushed_ms: Mapping[int, int], summary: Summary) -> tuple[int, ...]:
 
 
 def _number_in(prefix: str) -> int | None:
-    digits, slash, _ = prefix.removeprefix(REF_PREFIX).partition("/")
+    digits, slash, _ = prefix.removeprefix(PULL_REF_PREFIX).partition("/")
     is_number = digits.isascii() and digits.isdigit() and len(digits) <= len(str(NUMBER_MAX))
     return int(digits) if slash and is_number else None

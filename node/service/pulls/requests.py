@@ -45,7 +45,7 @@ COMPARED_MAX = 16
 
 
 @dataclass(frozen=True, slots=True)
-class Proposal:
+class NewPull:
     title: str
     head: str
     base: str
@@ -78,11 +78,11 @@ class Requests:
     access: Access
     owners: OwnerRequests
 
-    async def open(self, caller: Caller, proposal: Proposal) -> Written[Edited]:
+    async def open(self, caller: Caller, new: NewPull) -> Written[Edited]:
         """The new record has its size, although that is kept current only once it is closed."""
-        title = checked_title(proposal.title)
-        check_body(proposal.body)
-        if len(proposal.reviewers) > REVIEWERS_MAX:
+        title = checked_title(new.title)
+        check_body(new.body)
+        if len(new.reviewers) > REVIEWERS_MAX:
             raise EditRefused(TOO_MANY)
 
         async def once(attempt: Attempt) -> Written[Edited] | None:
@@ -90,8 +90,8 @@ class Requests:
             if not self.access.open and not people.is_account(self.access.state, attempt.who):
                 reason = "only an account can open a pull request: give the bot an account"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
-            attempt.require_branch(proposal.head)
-            await self._check_unopened(attempt, proposal.head)
+            attempt.require_branch(new.head)
+            await self._check_unopened(attempt, new.head)
             counter = await self.reader.store.counter(register)
             if counter.last >= NUMBER_MAX:
                 raise EditRefused(f"a pull request's number can be at most {NUMBER_MAX:,}")
@@ -100,16 +100,16 @@ class Requests:
                 number=counter.last,
                 author=attempt.login,
                 title=title,
-                head=proposal.head,
-                base=proposal.base,
+                head=new.head,
+                base=new.base,
                 head_oid=ZERO_OID,
                 base_oid=ZERO_OID,
                 created_ms=attempt.now_ms,
                 updated_ms=0,
-                body=proposal.body or None,
-                draft=proposal.draft,
+                body=new.body or None,
+                draft=new.draft,
             )
-            pull = with_asked(self.access.state, register.repository, pull, proposal.reviewers)
+            pull = with_asked(self.access.state, register.repository, pull, new.reviewers)
             edited = Edited(pull)
             forks = await self._take_branches(attempt, edited)
             await self._adopt(attempt, edited, forks)
@@ -174,7 +174,11 @@ class Requests:
         """Checks that the branches can have this pull request, and returns their merge bases."""
         register = attempt.register
         pull = edited.pull
-        head = _required_tip(register, pull.head, "head")
+        head = (
+            _required_tip(register, pull.branch, "head")
+            if pull.branch is not None
+            else pull.head_oid
+        )
         base = _required_tip(register, pull.base, "base")
         others = [
             each

@@ -173,7 +173,7 @@ class PullStore:
     async def open_on(self, register: Register, heads: Set[str]) -> list[Summary]:
         """Returns the open pull requests of these branches, with their bases as stored."""
         indexes = await self.indexes(register, OPEN_REFS)
-        return [each for summaries in indexes for each in summaries if each.head in heads]
+        return [each for summaries in indexes for each in summaries if each.branch in heads]
 
     async def entry(self, register: Register, number: int) -> Entry | None:
         for ref in (open_ref(number), closed_ref(number)):
@@ -252,6 +252,8 @@ class PullStore:
         """Returns the commits that a new version of a record keeps. A garbage collection may be
         running, so each must be reachable already, or be made by the same write (K3)."""
         safe = set(tips_of(register, pull))
+        if pull.proposal and not before:
+            safe.add(pull.head_oid)
         if before:
             made = latest_commits(pull) - latest_commits(before.pull)
             safe.update(before.kept, made)

@@ -20,7 +20,7 @@ from node.records.pulls.records import Comment, Pull, Resolution
 from node.records.pulls.suggestions import APPLIED_MAX, Choice, Chosen, lines_of
 from node.service.access.authorizer import Access
 from node.service.pulls.merging import Merges, Move
-from node.service.pulls.reads import PullReader, tip_of
+from node.service.pulls.reads import PullReader, head_tip
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 
 
@@ -45,7 +45,7 @@ class Suggestions:
             await self.writer.take_branch(attempt, stored.pull.head_ref)
             pull = await self.reader.with_pushers(register, stored.pull)
             check_open(pull, "its suggestions cannot be applied")
-            if tip_of(register, pull.head) is None:
+            if head_tip(register, pull) is None:
                 raise EditRefused(f"{pull.head} was deleted")
 
             ids = {each.comment for each in choices}

@@ -41,7 +41,7 @@ from node.records.pulls import intents
 from node.records.pulls.commits import Commits
 from node.records.pulls.edits import Edited, check_unwritten
 from node.records.pulls.people import limit_of_refs, login_of
-from node.records.pulls.records import IDS_PER_REQUEST, Counter, Receipt
+from node.records.pulls.records import IDS_PER_REQUEST, Counter, Head, Receipt
 from node.records.pulls.unanswered import without_ended_requests
 from node.service.access.authorizer import Access
 from node.service.metadata.store import MetadataStore
@@ -106,14 +106,14 @@ class Attempt:
     def login(self) -> str:
         return login_of(self.who)
 
-    def require_branch(self, *branches: str) -> None:
+    def require_branch(self, *branches: Head) -> None:
         """Raises ``AccessRefused`` if the credential is limited to refs other than these.
         A pull request belongs to its head, and its base counts for what concerns the merge."""
         who = self.who
         if limit := limit_of_refs(who, *branches):
             reason = (
                 f"the {who.noun} {who.name} {limit}, and this change of a pull request needs one "
-                f"that may write {' or '.join(branches)[:200]}"
+                f"that may write {' or '.join(map(str, branches))[:200]}"
             )
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
 

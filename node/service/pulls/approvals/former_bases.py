@@ -21,7 +21,7 @@ from node.records.pulls import notes
 from node.records.pulls.commits import Assessment, Commits, Diff
 from node.records.pulls.records import Pull, Review, branch_ref
 from node.service.pulls.approvals.pushers import CHANGES_MAX, SEARCHES_MAX
-from node.service.pulls.reads import tip_of
+from node.service.pulls.reads import head_tip, tip_of
 
 TIPS_MAX = 16
 """A former base that has had more tips is taken to have had a part of the change."""
@@ -132,8 +132,8 @@ class FormerBases:
         """Returns the tips of each base, newest first, while the pull request's branch was at
         ``head``. A base that is deleted gives way to the next one before any write shows that."""
         bases = [*(each.base for each in writes), pull.base]
-        names = {branch_ref(name): name for name in (*bases, pull.head)}
-        tips = {name: tip_of(register, name) or ZERO_OID for name in names.values()}
+        tips = {branch_ref(name): tip_of(register, name) or ZERO_OID for name in bases}
+        tips[pull.head_ref] = head_tip(register, pull) or ZERO_OID
         found = defaultdict[str, dict[Oid, None]](dict)
         at = len(writes) - 1
         versions = range(writes[0].version, register.position.version + 1)[-CHANGES_MAX:]
@@ -141,12 +141,13 @@ class FormerBases:
             async for entry in entries:
                 while writes[at].version > entry.change.position.version:
                     at -= 1
-                base = next((name for name in bases[at:] if tips[name] != ZERO_OID), None)
-                if base and tips[pull.head] == head:
-                    found[base][tips[base]] = None
+                existing = (name for name in bases[at:] if tips[branch_ref(name)] != ZERO_OID)
+                base = next(existing, None)
+                if base and tips[pull.head_ref] == head:
+                    found[base][tips[branch_ref(base)]] = None
                 for request in reversed(entry.change.requests):
-                    moves = (each for each in request.updates if each.ref in names)
-                    tips.update({names[each.ref]: each.old for each in moves})
+                    moves = (each for each in notes.moves(request) if each.ref in tips)
+                    tips.update({each.ref: each.old for each in moves})
         return {name: list(oids) for name, oids in found.items()}
 
     async def _writes(self, register: Register, pull: Pull) -> Sequence[_Write]:

@@ -155,6 +155,6 @@ def _with(earlier: Mapping[str, PusherFacts], later: Iterable[_Push]) -> dict[st
 def moves_of(change: Change, ref: RefName) -> Iterator[tuple[Request, RefUpdate]]:
     """Yields the change's moves of the ref, newest first."""
     for request in reversed(change.requests):
-        for update in request.updates:
+        for update in notes.moves(request):
             if update.ref == ref and update.old != update.new:
                 yield request, update

@@ -25,7 +25,7 @@ from node.records.pulls.edits import Edited
 from node.records.pulls.records import READINGS_MAX, Pull, Reading
 from node.service.access.authorizer import Access
 from node.service.metadata.store import MetadataStore
-from node.service.pulls.reads import tip_of
+from node.service.pulls.reads import head_tip
 from node.service.pulls.store import PullStore, written_refs
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written, as_cluster
 from node.service.routing import require_local
@@ -76,7 +76,7 @@ class Readings:
                 return
         raise ReadUnavailable(
             f"the repository takes no writes now, so it cannot note which diff of #{pull.number} "
-            f"you have read; try again, or compare {pull.base}...{pull.head}"
+            f"you have read; try again, or compare {pull.base}...{pull.branch or pull.head_oid}"
         )
 
     async def _write(self, attempt: Attempt, number: int, reading: Reading) -> Written[None] | None:
@@ -92,7 +92,7 @@ class Readings:
             if not people.is_among(state, each.login, [reading.login])
         ]
         # Each write records the head, together with who may read it now.
-        tip = tip_of(register, pull.head) if pull.is_open else None
+        tip = head_tip(register, pull) if pull.is_open else None
         head = tip or pull.head_oid
         edited = Edited(replace(pull, head_oid=head, readings=(*others, reading)[-READINGS_MAX:]))
 

@@ -28,7 +28,7 @@ from node.service.metadata.statuses import of_commits
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.attention.facts import FAILED, Attention
 from node.service.pulls.queue.auto_merges import AutoMerges
-from node.service.pulls.reads import PullReader, tip_of
+from node.service.pulls.reads import PullReader, head_tip
 from node.service.pulls.store import OPEN_REFS, StoredPull
 
 WRITE_MS_MAX = 60_000
@@ -173,7 +173,7 @@ class PullNewsReader:
         heads = {
             summary.number: tip
             for summary in await self.reader.open_summaries(register)
-            if (tip := tip_of(register, summary.head)) and tip[:2] in logs
+            if (tip := head_tip(register, summary)) and tip[:2] in logs
         }
         statuses = await of_commits(self.metadata, register, set(heads.values()))
         for number, head in heads.items():

@@ -36,7 +36,7 @@ from node.service.access.authorizer import Access
 from node.service.metadata.statuses import log_of
 from node.service.pulls.attention.facts import FAILED, Attention
 from node.service.pulls.attention.owner_pulls import OwnerPulls
-from node.service.pulls.reads import PullReader, tip_of
+from node.service.pulls.reads import PullReader, head_tip, tip_of
 from node.service.pulls.store import OPEN_REFS, Entry
 from node.service.read.reads import Consistency, Reads
 
@@ -346,7 +346,7 @@ class OpenPulls:
         changed = []
         for entry in await self._reader.store.entries(register, OPEN_REFS):
             summary = entry.summary
-            head = tip_of(register, summary.head)
+            head = head_tip(register, summary)
             has_base = tip_of(register, summary.base) is not None
             log = register.refs.get(log_of(head or summary.head_oid))
             statuses = log.oid if log else None

@@ -153,7 +153,7 @@ class OwnerRequests:
             try:
                 await self._ask(name, register, each.number)
             except NodeError:
-                failed.add(each.head)
+                failed.add(str(each.head))
         return failed
 
     async def _ask(self, name: RepositoryName, register: Register, number: int) -> None:
