@@ -18,6 +18,7 @@ from node.service.pulls.attention.inbox import Inbox
 from node.service.pulls.attention.open_pulls import OpenPulls
 from node.service.pulls.attention.owner_requests import OwnerRequests
 from node.service.pulls.branches import Branches
+from node.service.pulls.built_commits import BuiltCommits
 from node.service.pulls.cross_references import CrossReferences
 from node.service.pulls.events import PullEvents
 from node.service.pulls.former_history import FormerHistory
@@ -88,17 +89,19 @@ def pull_service(
     checks = IntentChecks(history, access)
     steps = QueueSteps(env, reader, writer, merges, candidates, checks, access)
     owners = OwnerRequests(env.config.me, reads, reader, writer, access, commits_for)
+    requests = Requests(reader, writer, pushers, access, owners)
     return PullService(
         reader=reader,
         events=PullEvents(history, former),
         cross_references=CrossReferences(store, access, base.tasks),
         advice=Advice(reader, access),
-        requests=Requests(reader, writer, pushers, access, owners),
+        requests=requests,
         owners=owners,
         readings=readings,
         reviews=Reviews(reader, writer, FormerBases(history), readings, access),
         merges=merges,
         suggestions=Suggestions(reader, writer, merges, access),
+        built_commits=BuiltCommits(reader, writer, requests, pushes, git.writes, access),
         branches=branches,
         auto_merges=AutoMerges(env.clock, reader, writer, checks, candidates),
         queue=QueueRunner(env, storage, cluster, steps, access),

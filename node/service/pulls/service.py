@@ -14,6 +14,7 @@ from node.service.pulls.attention.facts import Attention
 from node.service.pulls.attention.inbox import Inbox
 from node.service.pulls.attention.owner_requests import OwnerRequests
 from node.service.pulls.branches import Branches
+from node.service.pulls.built_commits import BuiltCommits
 from node.service.pulls.cross_references import CrossReferences
 from node.service.pulls.events import PullEvents
 from node.service.pulls.keeper import CommitKeeper
@@ -48,6 +49,7 @@ class PullService:
     reviews: Reviews
     merges: Merges
     suggestions: Suggestions
+    built_commits: BuiltCommits
     branches: Branches
     auto_merges: AutoMerges
     queue: QueueRunner
