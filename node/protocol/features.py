@@ -28,6 +28,7 @@ class Feature(Enum):
     OWNER_PULLS = 10, "searching the pull requests of an owner"
     CODE_SEARCH = 10, "the index and the queries for searching all repositories"
     SHARED_REQUESTS = 10, "moving and copying many small repositories with one request"
+    PROPOSALS = 10, "proposing changes without a branch"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

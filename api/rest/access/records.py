@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 from itertools import islice
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any
 
 import msgspec
 from fastapi import Header, Query, Request, Response
@@ -52,7 +52,7 @@ from node.config import Config
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import FULL_NAME_LENGTH_MAX, RESTORE_KEY_PREFIX, check_owner
 from node.records.access import changes
-from node.records.access.credentials.tokens import MINUTES_MAX
+from node.records.access.credentials.tokens import MINUTES_MAX, TokenScope
 from node.records.access.descriptions import shown_change
 from node.records.access.log import RecordChange, concerns
 from node.records.access.offboarding import effects
@@ -163,10 +163,10 @@ class CreateToken(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     )
     name: Annotated[str, described(pattern=NAME_PATTERN)]
     may: Annotated[
-        Literal["read", "write", "all"] | msgspec.UnsetType,
+        TokenScope | msgspec.UnsetType,
         described(
-            "all adds settings and other tokens, for accounts only. Default: write, "
-            "or unchanged with rotate."
+            "propose adds proposals to read, and all adds settings and other tokens to write. "
+            "Both are for accounts only. Default: write, or unchanged with rotate."
         ),
     ] = msgspec.UNSET
     days: Annotated[

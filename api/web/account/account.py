@@ -1,8 +1,6 @@
 """The account page: the viewer's identity, groups, mail, tokens and keys.
 A new token's secret is shown only once."""
 
-from typing import Literal
-
 from starlette.responses import Response
 
 from api.web import autolinks, forms, merge_settings, offspring, paging, shown
@@ -11,13 +9,15 @@ from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from api.web.settings import rules
 from node.protocol.model.names import check_token_name
+from node.records.access.credentials.tokens import TokenScope
 from node.records.access.edit import TokenExists
 from node.records.access.records import Record, keys_of, tokens_of
 from node.records.access.rules import SELF, Right
 from node.service.records.access_edits import TokenRequest
 
-MAY: dict[Literal["read", "write", "all"], str] = {
+MAY: dict[TokenScope, str] = {
     "read": "read",
+    "propose": "read and propose changes",
     "write": "read and push",
     "all": "use all permissions of the account",
 }

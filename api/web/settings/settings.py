@@ -25,7 +25,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.reserved_refs import without_candidates
 from node.records.access.merge_settings import inherited_settings
 from node.records.access.protection.protect import rules_of
-from node.records.access.records import SYSTEM, Record, RepositoryRecord
+from node.records.access.records import SYSTEM, Proposers, Record, RepositoryRecord
 from node.records.access.removals import Json
 from node.records.access.roles import ACCOUNTS, Holder, roles_of
 from node.records.access.rules import Right
@@ -38,6 +38,11 @@ _READERS = {
     "public": "Anyone who can reach this server",
     "internal": "Everyone who has an account",
     "private": "Only those who are listed under Permissions",
+}
+_PROPOSERS: dict[Proposers, str] = {
+    "members": "Accounts with a role",
+    "accounts": "Every account that can read",
+    "off": "Nobody",
 }
 
 
@@ -82,6 +87,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         MAY=account.MAY,
         trash_days=_trash_days(req),
         readers=_READERS,
+        proposers=_PROPOSERS,
         ROWS_MAX=ROWS_MAX,
     )
 
@@ -226,6 +232,16 @@ async def _set_visibility(req: PageRequest, fields: Fields) -> None:
     await forms.edit(req, patch_for(to))
 
 
+async def _set_proposers(req: PageRequest, fields: Fields) -> None:
+    to = fields.get("to")
+    if to not in _PROPOSERS:
+        raise NotDone("Not done: choose who can propose changes.")
+    if to == "accounts":
+        message = "While it is internal or public, every account can then store commits in it."
+        forms.confirm(req, fields, f"Open {req.name} to proposals", message, opens=True)
+    await forms.edit(req, {"proposals": to})
+
+
 _OF_THE_REPOSITORY: dict[str, forms.Change] = {
     "branch": _set_head,
     "rename": _rename,
@@ -235,6 +251,7 @@ _OF_THE_RECORD: dict[str, forms.Change] = {
     "about": _describe,
     "topics": _set_topics,
     "visibility": _set_visibility,
+    "proposals": _set_proposers,
     "hook": remove_hook,
     "adopt": adopt_hook,
     "revoke": account.CHANGES["revoke"],

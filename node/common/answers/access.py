@@ -37,7 +37,7 @@ class WhoAmI(TypedDict):
         str, "The name that history records: account and token, operator and node, or anonymous."
     ]
     account: Annotated[str, "Empty for operators and anonymous callers."]
-    may: Annotated[str, "The most that the token allows: read, write or admin."]
+    may: Annotated[str, "The most that the token allows: read, propose, write or admin."]
     cluster_admin: bool
     ends: Annotated[Day | None, "The last day on which the token works."]
     expires_at: Annotated[Time | None, "The expiry time, if the lifetime was given in minutes."]

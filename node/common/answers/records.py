@@ -93,6 +93,7 @@ class ShownRecord(TypedDict, total=False):
     public: bool
     internal: bool
     archived: bool
+    proposals: Annotated[str, "Who may propose: off, accounts, or by default members."]
     grants: dict[str, str]
     jobs: dict[str, ShownJob]
     archive_lfs: bool

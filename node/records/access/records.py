@@ -41,6 +41,9 @@ Quota = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 """The maximum number of bytes that a repository, or all repositories of an owner, may store
 (``service/write/quotas.py``)."""
 
+Proposers = Literal["off", "members", "accounts"]
+"""Who may propose changes: nobody, the accounts with a role, or every account that may read."""
+
 Topic = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,49}\Z")]
 _LostFile = Annotated[str, msgspec.Meta(pattern=r"\A(?:[0-9a-f]{16}|[0-9a-f]{64})\Z")]
 _PullKey = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{16}\Z")]
@@ -226,6 +229,7 @@ class RepositoryRecord(_Strict, frozen=True):
     The credentials of other repositories may not."""
     archived: bool = False
     """Whether the repository refuses pushes."""
+    proposals: Proposers = "members"
     grants: Mapping[str, Role] = {}
     """The role of each account or group."""
     protect: Mapping[str, Protection] = {}
@@ -265,10 +269,10 @@ class RepositoryRecord(_Strict, frozen=True):
         check_forbidden(self.forbidden_methods)
         check_autolinks(self.autolinks)
         _check_labels(inline(self.tokens), self.keys, self.jobs)
-        if any(token.may == "all" for token in inline(self.tokens).values()):
+        if any(token.may in ("propose", "all") for token in inline(self.tokens).values()):
             raise ValueError(
                 "a repository's token must have scope read or write: "
-                "use an account's token to change settings"
+                "use an account's token to propose, or to change settings"
             )
 
     @property
@@ -328,10 +332,22 @@ def check_level(record: Record | None, level: int) -> None:
         _require(Feature.MERGE_SETTINGS, "choosing how pull requests are merged", level)
     if isinstance(record, User) and record.commit_email:
         _require(Feature.MERGE_SETTINGS, "choosing an address for commits", level)
+    if isinstance(record, RepositoryRecord) and record.proposals != "members":
+        _require(Feature.PROPOSALS, "choosing who may propose", level)
+    if any(token.may == "propose" for token in _written_tokens(record)):
+        _require(Feature.PROPOSALS, "a token that is limited to proposing", level)
     rules = protect_of(record).values()
     for field in FIELDS.values():
         if field.feature and any(field.is_set(rule.as_json()) for rule in rules):
             _require(field.feature, f"a rule with {field.label}", level)
+
+
+def _written_tokens(record: Record | None) -> Iterable[Token]:
+    """Returns the tokens that a write of this record stores. It reads no part."""
+    tokens = tokens_of(record)
+    if not isinstance(tokens, Entries):
+        return tokens.values()
+    return (tokens[name] for name in tokens.edits if name in tokens)
 
 
 def _require(feature: Feature, what: str, level: int) -> None:

@@ -12,6 +12,7 @@ from enum import Enum, IntEnum
 from typing import NamedTuple
 
 from node.common.ports.errors import NodeError
+from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.times import UNDECIDED
@@ -68,7 +69,15 @@ class Report:
         return self.about if isinstance(self.about, str) else self.about.key
 
 
-Target = Name | RepositoryName | Creation | Report
+@dataclass(frozen=True, slots=True)
+class Proposing:
+    """The target that stands for making proposals in a repository, on which a client needs
+    ``PROPOSE``. Unlike the repository itself, it may be closed to a writer."""
+
+    key: RepoId
+
+
+Target = Name | RepositoryName | Creation | Report | Proposing
 """The object on which a right is required.
 A repository is given by its id, or as a name returned by ``Access.resolve``."""
 
@@ -88,19 +97,28 @@ class Right(IntEnum):
     """Clone, fetch and list refs. A public repository grants this right to anonymous clients."""
     READ = 2
     """Fetch, and also read the history of pushes, which identifies people and machines."""
-    WRITE = 3
+    PROPOSE = 3
+    """Send objects and large files, as a proposal needs. No role has exactly this right, but
+    ``decide`` gives it to the readers who may propose."""
+    WRITE = 4
     """Push."""
-    ADMIN = 4
+    ADMIN = 5
     """Manage settings, grants and tokens, and delete the repository. An admin of an account or
     group may also create repositories under it, and a cluster admin may do everything."""
-    OPERATOR = 5
+    OPERATOR = 6
     """The right to run operations that require a node's private key."""
 
     def __str__(self) -> str:
         return "read" if self is Right.FETCH else self.name.lower()
 
 
-RIGHTS = {"read": Right.READ, "write": Right.WRITE, "admin": Right.ADMIN, "all": Right.ADMIN}
+RIGHTS = {
+    "read": Right.READ,
+    "propose": Right.PROPOSE,
+    "write": Right.WRITE,
+    "admin": Right.ADMIN,
+    "all": Right.ADMIN,
+}
 """Maps the role and scope names used in records to rights."""
 
 
@@ -177,6 +195,33 @@ def _closed(access: AccessState, who: Who, right: Right, on: Name) -> str:
         return (
             f"the repository {on} is archived, and accepts no pushes until an admin unarchives it"
         )
+    if right is Right.PROPOSE:
+        return _closed_to_proposals(access, who, on)
+    return ""
+
+
+def _closed_to_proposals(access: AccessState, who: Who, on: Name) -> str:
+    settings = access.named(on)
+    if refusal := Feature.PROPOSALS.refusal("a proposal", access.level):
+        return refusal
+    if "/" not in on:
+        return "only a repository accepts proposals"
+    if settings.archived:
+        return (
+            f"the repository {on} is archived, and accepts no proposals "
+            "until an admin unarchives it"
+        )
+    if settings.proposals == "off":
+        return (
+            f"{on} accepts no proposals: ask an admin to run "
+            f"'gitquorum repo edit {on} --proposals members'"
+        )
+    if not access.user(who.holder):
+        return f"a proposal needs an account, and {who.name} has none: use an account's token"
+    if who.refs:
+        return f"the {who.noun} {who.name} is limited to refs, and cannot propose: use another"
+    if settings.proposals == "members" and not _cached_roles(access, who.holder, on):
+        return f"a proposal needs a role in {on}, and {who.holder} has none: ask an admin"
     return ""
 
 
@@ -534,6 +579,19 @@ def decide(
     Creating a repository requires ``ADMIN`` on ``Creation``, because grants on the name may be left
     from a deleted repository.
     """
+    if right is Right.PROPOSE and not isinstance(on, Proposing):
+        writing = _decide(access, credential, now, Right.WRITE, on)
+        if writing.answer not in (Ruling.FORBIDDEN, Ruling.UNKNOWN):
+            return writing
+        proposing = _decide(access, credential, now, right, on)
+        is_meant = proposing.answer is Ruling.ALLOWED or proposing.who.may is Right.PROPOSE
+        return proposing if is_meant else writing
+    return _decide(access, credential, now, right, on)
+
+
+def _decide(
+    access: AccessState, credential: Credential, now: datetime, right: Right, on: Target
+) -> Decision:
     is_report = isinstance(on, Report)
     on = on.about if isinstance(on, Report) else on
     key = on if isinstance(on, str) else on.key
@@ -556,6 +614,8 @@ def decide(
         group = access.records.get(on)
         if isinstance(group, Group) and group.writers_create:
             has = Right.ADMIN
+    if right is Right.PROPOSE and has is Right.READ:
+        has = Right.PROPOSE  # ``closed`` has the conditions
     # A repository's credentials count as its owner, and only their scope keeps them from reports.
     # A token that is limited to refs is meant for a job.
     is_personal = is_report and access.user(who.holder) and not who.refs
@@ -565,7 +625,8 @@ def decide(
 
     # The request is refused. The rest chooses what the client is told.
     target = "the cluster" if key == CLUSTER else shown
-    needs = "this needs an account" if key == SELF else f"this needs {right} on {target}"
+    needed = "the right to propose" if right is Right.PROPOSE else right
+    needs = "this needs an account" if key == SELF else f"this needs {needed} on {target}"
     if who is ANONYMOUS:
         return Decision(Ruling.UNIDENTIFIED, who, f"{needs}: sign in with a token")
     if credential.unsure:

@@ -64,6 +64,7 @@ from node.records.access.rules import (
     AccessRefused,
     Credential,
     Decision,
+    Proposing,
     Right,
     Ruling,
     Target,
@@ -409,16 +410,8 @@ class Access:
         """Applies ``rules.decide``, refreshing the records first if they are too old for the
         decision to be trusted."""
         if self.open:
-            if (
-                right > Right.READ
-                and (on if isinstance(on, str) else on.key) == ACCESS_REPOSITORY.key
-            ):
-                return Decision(
-                    Ruling.FORBIDDEN,
-                    EVERYBODY,
-                    f"{ACCESS_REPOSITORY} is reserved for the lists of nodes and repositories",
-                )
-            return Decision(Ruling.ALLOWED, EVERYBODY)
+            reason = self._closed_although_open(right, on)
+            return Decision(Ruling.FORBIDDEN if reason else Ruling.ALLOWED, EVERYBODY, reason)
         if self.known or credential.operator or credential.flaw:
             decision = self.judge(credential, right, on)
             if (
@@ -440,6 +433,13 @@ class Access:
             "this node cannot confirm access rights with its peers: try again, or use another node"
         )
         return Decision(Ruling.UNKNOWN, rules.ANONYMOUS, reason)
+
+    def _closed_although_open(self, right: Right, on: Target) -> str:
+        if right > Right.READ and (on if isinstance(on, str) else on.key) == ACCESS_REPOSITORY.key:
+            return f"{ACCESS_REPOSITORY} is reserved for the lists of nodes and repositories"
+        if isinstance(on, Proposing):
+            return Feature.PROPOSALS.refusal("a proposal", self.state.level)
+        return ""
 
     def judge(self, credential: Credential, right: Right, on: Target) -> Decision:
         """Decides from the local records, without refreshing them."""
@@ -464,6 +464,8 @@ class Access:
 
     def allows(self, credential: Credential, right: Right, on: Target) -> bool:
         """Whether the cluster is open, or the local records give the right."""
+        if self.open and isinstance(on, Proposing):
+            return not self._closed_although_open(right, on)
         return self.open or self.judge(credential, right, on).answer is Ruling.ALLOWED
 
     def is_guest(self, credential: Credential, repository: RepoId) -> bool:

@@ -7,21 +7,22 @@ the restore undoes, or come from a stolen node, so no account, credential or rig
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, cast
+from typing import Any, cast, get_args
 
 from node.cli.backup.restore.protection import without_interim_rules
 from node.cli.client.records import renames_in
 from node.common.answers.records import ShownRecord
 from node.records.access.credentials.links import issuer_of
+from node.records.access.credentials.tokens import TokenScope
 from node.records.access.former_names import ROLE_FIELDS, with_names
 from node.records.access.hooks.hook_events import EVENTS
 from node.records.access.hooks.hooks import PREFIX, patterns_of
 from node.records.access.protection.fields import CREDENTIAL_PREFIX, FIELDS, NAME_LISTS
-from node.records.access.records import ROLES
+from node.records.access.records import ROLES, Proposers
 
 Json = dict[str, Any]
 
-_SCOPES = ("read", "write", "all")
+_SCOPES = get_args(TokenScope)
 _IDENTITIES = {"tokens": ("sha256",), "keys": ("key",), "jobs": ("issuer", "sub")}
 """The fields by which a credential is recognized. Its label changes when it is rotated."""
 _EVERY_WRITER = {"read", "write"}
@@ -111,6 +112,7 @@ class _Narrowing:
             result[flag] = saved.get(flag) and later.get(flag)
         is_shared = all(each.get("public") or each.get("internal") for each in (saved, later))
         result["internal"] = is_shared and not result["public"]
+        result["proposals"] = _fewer_proposers(saved, later)
 
         for field in ROLE_FIELDS:
             result[field] = self._roles(saved.get(field, {}), later.get(field, {}))
@@ -220,6 +222,13 @@ def _credentials(
             by = maker(each.get("by", ""), matches[0].get("by", ""))
             kept[label] = _with_limits(each | {"by": by}, matches[0])
     return {label: each for label, each in kept.items() if each}
+
+
+def _fewer_proposers(*records: Mapping[str, Any]) -> str:
+    """Returns an empty string for the default, which stored records omit."""
+    choices = (each.get("proposals", "members") for each in records)
+    narrowest: str = min(choices, key=get_args(Proposers).index)
+    return "" if narrowest == "members" else narrowest
 
 
 def _with_limits(saved: Json, later: Json) -> Json:

@@ -29,6 +29,7 @@ _FLAGS = {
     "internal": "internal visibility",
     "writers_create": "writers' right to create repositories",
     "archived": "archived flag",
+    "proposals": "choice of who may propose",
     "about": "description",
     "topics": "topics",
     "quota_bytes": "quota",
@@ -108,7 +109,8 @@ def losses(before: Mapping[str, ShownRecord], after: Mapping[str, ShownRecord]) 
 def _giving(name: str, record: ShownRecord) -> ShownRecord:
     if name.startswith(PREFIX):
         return record
-    return cast("ShownRecord", {field: each for field, each in record.items() if field in _GIVING})
+    giving = (*_GIVING, "proposals") if record.get("proposals") == "accounts" else _GIVING
+    return cast("ShownRecord", {field: each for field, each in record.items() if field in giving})
 
 
 def relations(

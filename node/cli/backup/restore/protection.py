@@ -210,6 +210,7 @@ def _restrictions(record: ShownRecord, names: Collection[str]) -> ShownRecord:
         about=record.get("about", ""),
         topics=record.get("topics", []),
         archived=record.get("archived", False),
+        proposals="off" if record.get("proposals") == "off" else "members",
         archive_lfs=record.get("archive_lfs", False),
         autolinks=record.get("autolinks", {}),
         forbidden_methods=record.get("forbidden_methods", []),

@@ -24,7 +24,7 @@ Setting = tuple[str, ...]
 counts as a whole."""
 
 _ADDRESSES = ("email", "email_issuer", "commit_email")
-_FLAGS = ("admin", "disabled", "public", "internal", "writers_create", *_ADDRESSES)
+_FLAGS = ("admin", "disabled", "public", "internal", "proposals", "writers_create", *_ADDRESSES)
 _TABLES = (*GIVING, "protect")
 
 

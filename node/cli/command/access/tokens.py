@@ -8,7 +8,7 @@ works. The rest of the line goes to stderr.
 import os
 import sys
 from contextlib import suppress
-from typing import Annotated, Literal
+from typing import Annotated
 
 import typer
 
@@ -30,6 +30,7 @@ from node.common.answers.access import TokenMade, WhoAmI
 from node.common.answers.records import ShownToken
 from node.common.text.shell import quoted
 from node.records.access.basis import basis_of
+from node.records.access.credentials.tokens import TokenScope
 from node.records.access.descriptions import expiry_of, scope_of
 
 Name = Annotated[
@@ -116,10 +117,11 @@ def create(
         bool, typer.Option("--read", description="Read-only access: short for --may read.")
     ] = False,
     may: Annotated[
-        Literal["read", "write", "all"],
+        TokenScope,
         typer.Option(
             description=(
-                "What the token may do. With all, it can also manage settings and other tokens."
+                "What the token may do. With propose, it can read and make proposals. "
+                "With all, it can also manage settings and other tokens."
             )
         ),
     ] = "write",

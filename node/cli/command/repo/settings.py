@@ -18,6 +18,7 @@ from node.cli.command.repo import outposts
 from node.common.answers.common import Noted
 from node.common.answers.outcomes import Edited
 from node.common.answers.repositories import Repository
+from node.records.access.records import Proposers
 from node.records.access.removals import Removal, removed_by
 
 Who = Annotated[str, typer.Argument(description="An account or a group.", metavar="NAME")]
@@ -101,6 +102,15 @@ def edit_command(
             "--archived/--no-archived", description="An archived repository rejects pushes."
         ),
     ] = None,
+    proposals: Annotated[
+        Proposers | None,
+        typer.Option(
+            description=(
+                "Who may propose changes: nobody, the accounts with a role, or every account that "
+                "may read the repository."
+            )
+        ),
+    ] = None,
     archive_lfs: Annotated[
         bool | None,
         typer.Option(
@@ -166,6 +176,7 @@ def edit_command(
         "internal": internal or None,
         "about": about,
         "archived": archived,
+        "proposals": proposals,
         "archive_lfs": archive_lfs,
     }
     others = any(value is not None for value in (*wanted.values(), default_branch))

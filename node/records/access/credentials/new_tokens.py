@@ -5,11 +5,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta
 from itertools import filterfalse, islice
-from typing import Literal
 
 from node.records.access.credentials.expiry import WARNING_DAYS
 from node.records.access.credentials.makers import parents_of, rotated_by, with_parents
-from node.records.access.credentials.tokens import Token
+from node.records.access.credentials.tokens import Token, TokenScope
 from node.records.access.edit import Changed, TokenExists, edited
 from node.records.access.records import RecordRefused
 from node.records.access.state import AccessState
@@ -29,7 +28,7 @@ class TokenRequest:
     holder: str
     """The account or repository that the token belongs to."""
     name: str
-    may: Literal["read", "write", "all"] | None
+    may: TokenScope | None
     """The scope. If ``None``, a rotated token keeps its scope, and a new token gets ``write``."""
     days: int | None
     """The lifetime in days, or ``None`` if the token does not expire."""
@@ -72,7 +71,8 @@ def new_token(
         # Otherwise a token could outlive its parent by replacing itself.
         maker = with_parents(maker, parents_of(old.by))
     may = wish.may or (replaced.may if replaced else "write")
-    refs = replaced.refs if replaced and wish.refs is None and may != "read" else wish.refs or ()
+    keeps_refs = wish.refs is None and may not in ("read", "propose")
+    refs = replaced.refs if replaced and keeps_refs else wish.refs or ()
     try:
         return Token(sha256, may, ends, maker, expires_at, refs)
     except ValueError as error:

@@ -18,14 +18,17 @@ from node.records.access.protection.ref_patterns import check_limit
 RANDOM_BYTES = 24
 MINUTES_MAX = 525_600
 
+TokenScope = Literal["read", "propose", "write", "all"]
+
 
 class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """A token as stored in a record."""
 
     sha256: str
-    may: Literal["read", "write", "all"] = "write"
+    may: TokenScope = "write"
     """The token's scope. A token never has more rights than its holder.
-    ``all`` also allows managing settings and tokens."""
+    ``propose`` allows reading and making proposals, and ``all`` also allows managing settings and
+    tokens."""
     ends: date | None = None
     """The last day on which the token works (UTC), or ``None`` if no last day is set."""
     by: str = ""
@@ -40,8 +43,8 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
         check_limit(self.refs, self.may)
         if self.expires_at and self.may == "all":
             raise ValueError(
-                "a token with a lifetime in minutes must have scope read or write: "
-                "scope all would let it renew itself"
+                "a token with a lifetime in minutes cannot have scope all, "
+                "which would let it renew itself: use read, propose or write"
             )
 
     def ended(self, now: datetime) -> bool:

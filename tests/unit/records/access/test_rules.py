@@ -61,7 +61,7 @@ def asked(who: Credential | str, right: Right, on: str, world: AccessState = WOR
         ("bob-all", Right.ADMIN, Right.ADMIN, Right.ADMIN, Right.NONE),
         ("bob-read", Right.READ, Right.READ, Right.READ, Right.NONE),
         ("carol-all", Right.WRITE, Right.WRITE, Right.WRITE, Right.NONE),
-        ("dave-all", Right.READ, Right.READ, Right.NONE, Right.NONE),
+        ("dave-all", Right.PROPOSE, Right.READ, Right.NONE, Right.NONE),
         ("eve-all", Right.NONE, Right.READ, Right.NONE, Right.NONE),
         ("acme/web-write", Right.WRITE, Right.READ, Right.NONE, Right.NONE),
         ("acme/web-read", Right.READ, Right.READ, Right.NONE, Right.NONE),
