@@ -32,7 +32,7 @@ from node.records.pulls.suggestions import Applied
 from node.service.access.authorizer import Access
 from node.service.pulls.merging import HookOutput, has_lost_a_race
 from node.service.pulls.reads import PullReader, tip_of
-from node.service.pulls.requests import Proposal, Requests
+from node.service.pulls.requests import NewPull, Requests
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.command import Command, PushRequest
@@ -172,7 +172,7 @@ class BuiltCommits:
         pushed = await self._push(caller, place, build)
         if pushed.outcome and pushed.outcome.kind is not OutcomeKind.COMMITTED:
             return pushed
-        wanted = Proposal(target.title, pushed.branch, target.base, target.body)
+        wanted = NewPull(target.title, pushed.branch, target.base, target.body)
         try:
             # Another node would begin again, and without a key make a second branch.
             opened = await self.requests.open(replace(caller, elsewhere=None), wanted)
