@@ -102,9 +102,9 @@ class Served(Enum):
     """A route for the cluster that is not about the node that was asked."""
 
 
-GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
+GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.PROPOSE}
 """The right that each git service requires, both for the advertisement and for the requests that
-follow it."""
+follow it. A push needs ``WRITE`` too, unless it is to a proposal."""
 
 PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
 """Routes that are not tied to a repository and are requested very often, for example by every CLI

@@ -5,6 +5,7 @@ from starlette.types import Scope
 
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import Credential, Right
 from node.records.catalog.repositories import Resolved
 from node.service.access.authorizer import Access
 
@@ -44,6 +45,17 @@ def nearest(access: Access, name: RepositoryName, scope: Scope) -> RepositoryNam
         if header == _MIN_VERSION or (header == _CONSISTENCY and value.strip().lower() != b"local"):
             return name
     return access.nearest(name)
+
+
+def nearest_for(
+    access: Access, name: RepositoryName, scope: Scope, by: Credential, right: Right
+) -> RepositoryName:
+    """Like ``nearest``, for a request that needs this right. A client that may only propose sends
+    its objects home, because an outpost has no pull requests."""
+    has_outposts = isinstance(name, Resolved) and name.has_outposts
+    if has_outposts and right is Right.PROPOSE and not access.allows(by, Right.WRITE, name.key):
+        return name
+    return nearest(access, name, scope)
 
 
 def region_of(name: RepositoryName) -> str:

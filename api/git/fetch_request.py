@@ -19,7 +19,7 @@ from api.git.pkt import BadPktLine, Run, Special, framed, packets, pkt
 from api.request_log import ReadKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
-from node.records.pulls.records import PULL_REF_PREFIX
+from node.protocol.model.proposal_refs import PULL_REF_PREFIX
 
 if TYPE_CHECKING:
     from hashlib import _Hash

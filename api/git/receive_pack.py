@@ -10,12 +10,14 @@ from contextlib import aclosing, suppress
 from dataclasses import replace
 from http import HTTPStatus
 from time import monotonic
+from typing import NamedTuple
 
 from api.git.body import ClientGone
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.pkt import FLUSH_PKT, TooManyBytes, pkt
 from api.git.problems import FAILURES
+from api.git.proposals import instead_of_push, propose
 from api.git.pull_hints import hints
 from api.git.push_parser import BadPushRequest, CommandList, PushRequestParser
 from api.git.report_status import LimitExceeded, remark, report, unknown_notice
@@ -49,8 +51,9 @@ from node.protocol.model.names import (
 )
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.records.access.protection.shown_refs import ShownRefs
-from node.records.access.rules import AccessRefused, Credential, Ruling
+from node.records.access.rules import AccessRefused, Credential, Right, Ruling
 from node.service.facade import Service
+from node.service.pulls.proposals import is_for_proposal
 from node.service.read.reads import Consistency
 from node.service.write.client_wait import ClientLeft
 from node.service.write.command import Arrival, Command, PushRequest
@@ -85,6 +88,13 @@ _RESULTS: Mapping[OutcomeKind, RequestResult] = {
     OutcomeKind.ABORTED: "failed",
     OutcomeKind.UNKNOWN: "unknown",
 }
+
+
+class _Result(NamedTuple):
+    outcome: Outcome | NodeError
+    written_as: Mapping[str, str | None] = frozendict()
+    """See ``Translated``."""
+    hint: str = ""
 
 
 async def receive_pack(
@@ -147,9 +157,8 @@ async def answer_push(
     ``head`` is the part of the pack already read, and ``pieces`` is the rest."""
     band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
     pack = _pack(exchange, request, head, pieces, band)
-    outcome, written_as = await _push(exchange, service, name, by, request, pack=pack, band=band)
-    hint = ""
-    if exchange.config.pages and request.side_band and isinstance(outcome, Outcome):
+    outcome, written_as, hint = await _push(exchange, service, name, by, request, pack, band)
+    if not hint and exchange.config.pages and request.side_band and isinstance(outcome, Outcome):
         hint = await hints(service, name, by, request.commands, outcome, exchange.site_url)
     await _answer(exchange, name, request, band, outcome, written_as, hint)
 
@@ -251,28 +260,28 @@ async def _push(
     request: CommandList,
     pack: AsyncIterator[bytes],
     band: SideBand,
-) -> tuple[Outcome | NodeError, Mapping[str, str | None]]:
-    """Returns the outcome or error, and ``Translated.written_as``. If the response has not started,
-    most errors are raised instead. For stock git they are always returned, because stock git hides
-    the text of an HTTP error."""
+) -> _Result:
+    """If the response has not started, most errors are raised. For stock git they are always
+    returned, because stock git hides the text of an HTTP error."""
     commands: Sequence[Command] = request.commands
     written_as: Mapping[str, str | None] = {}
+    is_proposal = is_for_proposal(commands)
     repeats = service.writes.repeats
     arrival = _arrival(exchange, name, by, request)
     try:
         if request.refusal:
-            return LimitExceeded(request.refusal), {}
+            return _Result(LimitExceeded(request.refusal))
 
-        if any(map(needs_translation, commands)) or await _is_withheld(service, name, commands):
+        if not is_proposal and await _must_translate(service, name, by, commands):
             try:
                 async with repeats.receiving(arrival):
                     commands, written_as = await _translated(exchange, service, name, commands)
             except NodeError as error:
                 if not exchange.may_be_repeat:
                     raise
-                return await repeats.after_error(arrival, error), {}
+                return _Result(await repeats.after_error(arrival, error))
             if not commands:
-                return _NOTHING_TO_WRITE, written_as
+                return _Result(_NOTHING_TO_WRITE, written_as)
             arrival = replace(arrival, commands=commands)
 
         push = PushRequest(
@@ -289,24 +298,39 @@ async def _push(
             arrival=arrival if exchange.may_be_repeat else None,
             txn=exchange.txn,
         )
-        outcome = await service.pushes.push(push, by)
+        if is_proposal:
+            site_url = exchange.site_url if exchange.config.pages else ""
+            outcome, hint = await propose(service, push, by, site_url)
+        else:
+            outcome, hint = await service.pushes.push(push, by), ""
     except ClientLeft:
         raise ClientGone(
             "the client hung up while its push was waiting; nothing was written"
         ) from None
     except PackTooLarge as error:
-        return PackRefused(f"{error}; {USE_IMPORT}"), {}
+        return _Result(error if is_proposal else PackRefused(f"{error}; {USE_IMPORT}"))
     except (PackRefused, DiskRefused, PreReceiveFailed) as error:
-        return error, {}
+        return _Result(error)
     except NodeError as error:
-        if exchange.started or exchange.stock_git:
-            return error, {}
-        raise
+        if not (exchange.started or exchange.stock_git):
+            raise
+        instead = instead_of_push(service, name, by, commands, error)
+        return _Result(instead.outcome, hint=instead.hint) if instead else _Result(error)
     finally:
         await band.close()
 
     exchange.position = outcome.position or exchange.position
-    return outcome, written_as
+    return _Result(outcome, written_as, hint)
+
+
+async def _must_translate(
+    service: Service, name: RepositoryName, by: Credential, commands: Sequence[Command]
+) -> bool:
+    """A translation may answer the push by itself, so it needs the right to write."""
+    if not (any(map(needs_translation, commands)) or await _is_withheld(service, name, commands)):
+        return False
+    await service.access.require(by, Right.WRITE, name.key)
+    return True
 
 
 async def _is_withheld(service: Service, name: RepositoryName, commands: Sequence[Command]) -> bool:

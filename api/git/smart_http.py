@@ -28,7 +28,7 @@ from api.git.receive_pack import answer_repeat, receive_pack
 from api.git.refusals import refuse
 from api.git.upload_pack import send_pieces, upload_pack
 from api.hosts import check_host
-from api.outpost_routing import nearest
+from api.outpost_routing import nearest, nearest_for
 from api.problems import problem
 from api.rate_limiter import RateLimiter
 from api.request_log import ReadKind
@@ -162,7 +162,7 @@ class SmartHttp:
         access = self._service.access
         by = await self._credential(exchange)
         resolved = await access.resolve(name, by)
-        name = nearest(access, resolved, scope)
+        name = nearest_for(access, resolved, scope, by, GIT[service])
         who = await admitted(access, by, GIT[service], name, scope, self.rate_limiter)
 
         exchange.client = client_of(access, who, scope)

@@ -92,7 +92,7 @@ class Call:
             ssh_context.rate_limiter.count(exchange.client)
             if shows:
                 what = f"ssh {self.program}"
-                only_reads = self.right is not Right.WRITE
+                only_reads = self.right <= Right.READ
                 note(access, who, what, self.name.key, scope, reads=only_reads, kind=kind)
             yield exchange
         except (ClientGone, ClientStalled) as gone:

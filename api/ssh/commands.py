@@ -7,7 +7,7 @@ import msgspec
 
 from api.git import moved, reads
 from api.lfs.batch import RIGHTS, action
-from api.outpost_routing import nearest
+from api.outpost_routing import nearest_for
 from api.ssh.archive import archive
 from api.ssh.call import Call, Failed, SshContext, not_found
 from api.ssh.channel import Channel
@@ -31,7 +31,7 @@ _GIT = re.compile(
 )
 _GIT_RIGHTS = {
     "upload-pack": Right.FETCH,
-    "receive-pack": Right.WRITE,
+    "receive-pack": Right.PROPOSE,
     "upload-archive": Right.READ,
 }
 _LFS = re.compile(
@@ -82,14 +82,14 @@ async def execute(
         raise Failed(REFUSAL)
     if found := _GIT.fullmatch(command.line):
         program, _, path = found.groups()
-        name = await _name(ssh_context, by, path)
+        name = await _name(ssh_context, by, path, _GIT_RIGHTS[program])
         call = Call(ssh_context, channel, by, f"git-{program}", _GIT_RIGHTS[program], name)
         hint = await _git(call, command.protocol)
         # Only an authorized command gets this far.
         channel.exit(0, hint or moved.notice(name, channel.ssh_url))
     elif found := _LFS.fullmatch(command.line):
         _, path, direction = found.groups()
-        name = await _name(ssh_context, by, path)
+        name = await _name(ssh_context, by, path, RIGHTS[direction])
         call = Call(ssh_context, channel, by, "git-lfs-authenticate", RIGHTS[direction], name)
         await _ticket(call, direction)
         channel.exit(0)
@@ -125,11 +125,11 @@ async def _ticket(call: Call, direction: str) -> None:
         await call.channel.write([msgspec.json.encode(link)])
 
 
-async def _name(ssh_context: SshContext, by: Credential, path: str) -> RepositoryName:
+async def _name(ssh_context: SshContext, by: Credential, path: str, right: Right) -> RepositoryName:
     try:
         access = ssh_context.service.access
         resolved = await access.resolve(RepositoryName.parse(path), by)
-        return nearest(access, resolved, {"headers": ()})
+        return nearest_for(access, resolved, {"headers": ()}, by, right)
     except BadRepositoryName as error:
         raise Failed(not_found(str(error))) from error
 

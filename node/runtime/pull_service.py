@@ -24,6 +24,7 @@ from node.service.pulls.events import PullEvents
 from node.service.pulls.former_history import FormerHistory
 from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.merging import Merges
+from node.service.pulls.proposals import Proposals
 from node.service.pulls.push_times import PushTimes
 from node.service.pulls.queue.auto_merges import AutoMerges
 from node.service.pulls.queue.candidates import Candidates
@@ -84,7 +85,8 @@ def pull_service(
     )
     readings = Readings(store, writer, metadata, access)
     branches = Branches(reads, reader, pushes, access)
-    merges = Merges(reader, writer, pushes, statuses, branches, access)
+    proposals = Proposals(reads, reader, writer, pushes, access)
+    merges = Merges(reader, writer, pushes, statuses, branches, proposals, access)
     candidates = Candidates(store, writer, git.pushes, git.protector, statuses, access)
     checks = IntentChecks(history, access)
     steps = QueueSteps(env, reader, writer, merges, candidates, checks, access)
@@ -100,6 +102,7 @@ def pull_service(
         readings=readings,
         reviews=Reviews(reader, writer, FormerBases(history), readings, access),
         merges=merges,
+        proposals=proposals,
         suggestions=Suggestions(reader, writer, merges, access),
         built_commits=BuiltCommits(reader, writer, requests, pushes, git.writes, access),
         branches=branches,

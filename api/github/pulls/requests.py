@@ -43,7 +43,7 @@ class _NewPull(Body):
     draft: bool = False
     head_repo: str | None = None
     maintainer_can_modify: bool = False
-    """This has no meaning without forks: every writer can push to the branch."""
+    """This has no meaning for a branch, to which every writer can push."""
 
 
 class _Changes(Body):
@@ -52,7 +52,7 @@ class _Changes(Body):
     base: str | None = None
     state: Literal["open", "closed"] | None = None
     draft: bool | None = None
-    maintainer_can_modify: bool = False
+    maintainer_can_modify: bool | None = None
 
 
 class _Update(Body):
@@ -189,7 +189,9 @@ async def create(req: ApiRequest) -> Response:
 async def update(req: ApiRequest) -> Response:
     asked = req.decode_body(_Changes)
     base = asked.base and asked.base.removeprefix("refs/heads/")
-    changes = Changes(asked.title, asked.body, base, asked.draft, asked.state)
+    changes = Changes(
+        asked.title, asked.body, base, asked.draft, asked.state, asked.maintainer_can_modify
+    )
     requests = req.service.pulls.requests
     pull = (await written(req, lambda by: requests.edit(by, number_in(req), changes))).pull
     size = await req.service.pulls.reader.size_of(req.register, pull, commits_of(req))

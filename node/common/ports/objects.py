@@ -84,6 +84,14 @@ class Quarantine(Protocol):
         """
         ...
 
+    async def fork(self, old: Oid, new: Oid) -> Oid | None:
+        """Returns a merge base of the two commits, or ``None`` if they have none."""
+        ...
+
+    async def message(self, commit: Oid) -> str:
+        """Returns the beginning of a commit's message."""
+        ...
+
     async def run_pre_receive(
         self,
         program: Path,

@@ -13,12 +13,14 @@ from node.records.pulls.records import (
     COMMENTS_BYTES_MAX,
     COMMENTS_MAX,
     IDS_PER_REQUEST,
+    NUMBER_MAX,
     RECEIPTS_MAX,
     REVIEWS_MAX,
     TITLE_LENGTH_MAX,
     VERDICTS_RESERVED,
     Comment,
     CommentEntry,
+    Counter,
     Pull,
     Receipt,
     Resolution,
@@ -90,6 +92,12 @@ class Edited:
         receipt = Receipt(key, self.pull.number * IDS_PER_REQUEST + first_new)
         self.change(receipts=(*self.pull.receipts, receipt)[-RECEIPTS_MAX:])
         return receipt
+
+
+def with_next_number(counter: Counter) -> Counter:
+    if counter.last >= NUMBER_MAX:
+        raise EditRefused(f"a pull request's number can be at most {NUMBER_MAX:,}")
+    return replace(counter, last=counter.last + 1, revision=counter.revision + 1)
 
 
 def with_base(pull: Pull, base: str) -> Pull:

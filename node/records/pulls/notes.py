@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid
+from node.protocol.model.proposal_refs import UnstoredUpdate
 from node.records.access.hooks.hook_events import RequestEventName
 from node.records.pulls.edits import Edited
 from node.records.pulls.records import Comment, Departure, Head, Pull, State, WithHead
@@ -119,7 +120,7 @@ def moves(request: Request) -> Sequence[RefUpdate]:
     note = of(request) if request.note and _MOVED in request.note else None
     if note is None or note.former_head is None:
         return request.updates
-    return (RefUpdate(note.head_ref, note.former_head, note.head_oid), *request.updates)
+    return (UnstoredUpdate(note.head_ref, note.former_head, note.head_oid), *request.updates)
 
 
 def actors_of(request: Request) -> Sequence[str]:

@@ -133,6 +133,20 @@ def is_proposer(access: AccessState, login: str, pull: Pull) -> bool:
     return pull.proposal is not None and is_among(access, login, [pull.author])
 
 
+def why_not_merger(access: AccessState, who: Who, pull: Pull) -> str:
+    """No exemption lets an author merge a proposal. An open cluster cannot tell who that is."""
+    if is_account(access, who) and is_proposer(access, login_of(who), pull):
+        return "Somebody other than its author must merge a proposal"
+    return ""
+
+
+def is_same(access: AccessState, head: Head, other: Head) -> bool:
+    """Whether two heads are one branch, or the same author's topic."""
+    if isinstance(head, str) or isinstance(other, str):
+        return head == other
+    return head.topic == other.topic and is_among(access, head.author, [other.author])
+
+
 def why_not_pushable(access: AccessState, who: Who, repository: RepoId, pull: Pull) -> str:
     """Returns why this client may not push to a proposal, or an empty string."""
     assert pull.proposal is not None

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Literal
 from msgspec import Struct
 
 from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.proposal_refs import pull_ref
 from node.records.access.merge_methods import Method as Method
 from node.records.access.visibility import Visibility
 
@@ -40,7 +41,6 @@ READINGS_MAX = 200
 """For how many people one pull request remembers the diff. The oldest reading gives way."""
 WHOLE_FILE = 0
 """The line of a comment about a whole file."""
-PULL_REF_PREFIX = "refs/pull/"
 
 State = Literal["open", "closed", "merged"]
 Verdict = Literal["approved", "changes_requested", "commented"]
@@ -480,10 +480,6 @@ class Slot(Struct, frozen=True, array_like=True):
 
 def branch_ref(name: str) -> RefName:
     return RefName(f"refs/heads/{name}")
-
-
-def pull_ref(number: int) -> RefName:
-    return RefName(f"{PULL_REF_PREFIX}{number}/head")
 
 
 def number_of_id(identifier: int) -> int:

@@ -43,6 +43,8 @@ class Requirement(Enum):
     BEHIND = "behind"
     STATUSES = "statuses"
     LOCK = "lock"
+    MERGER = "merger"
+    """The client is the author of the proposal."""
 
 
 class Unmet(NamedTuple):
@@ -179,6 +181,8 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
         unmet.append(Unmet(Requirement.STATUSES, f"The head lacks required statuses{which}"))
     if facts.lock:
         unmet.append(Unmet(Requirement.LOCK, facts.lock))
+    if refusal := people.why_not_merger(access, who, pull):
+        unmet.append(Unmet(Requirement.MERGER, refusal))
     unmet = list(dict.fromkeys(unmet))
     return Judgment(
         unmet,
@@ -469,7 +473,8 @@ def _missing_author(access: AccessState, who: Who, pull: Pull, approvers: Sequen
     if people.is_among(access, people.login_of(who), [pull.author]):
         return ""
     author = people.present(access, pull.author)
+    merges = "" if pull.proposal else "merges the pull request or "
     return (
         f"The base was changed without {author}, so a second approving review is required, "
-        f"unless {author} merges the pull request or asks for a review again"
+        f"unless {author} {merges}asks for a review again"
     )

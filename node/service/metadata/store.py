@@ -44,7 +44,7 @@ from node.service.routing import Elsewhere
 from node.service.write.command import Command
 from node.service.write.quotas import QuotaService
 from node.service.write.races import Races
-from node.service.write.request import WriteRequest, aborted, new_header
+from node.service.write.request import Staged, WriteRequest, aborted, new_header
 from node.service.write.writes import Writes
 
 BATCH_MAX = 64
@@ -322,6 +322,7 @@ class MetadataStore:
         *,
         atomic: bool,
         note: str = "",
+        staged: Staged | None = None,
     ) -> Outcome:
         """Submits the pack. A concurrent garbage collection is harmless, because the pack depends
         only on the refs' current commits (K3)."""
@@ -353,17 +354,16 @@ class MetadataStore:
             if problem:
                 return aborted(self._env, txn, problem)
         after = register.deleted_at_version
-        return await self._writes.submit(
-            WriteRequest(
-                ChangeKind.UPDATE,
-                name,
-                request,
-                admit,
-                atomic=atomic,
-                inline_bytes=inline_bytes,
-                after=after,
-            )
+        write = WriteRequest(
+            ChangeKind.UPDATE,
+            name,
+            request,
+            admit,
+            atomic=atomic,
+            inline_bytes=inline_bytes,
+            after=after,
         )
+        return await self._writes.submit(staged.added_to(write) if staged else write)
 
 
 def _built(

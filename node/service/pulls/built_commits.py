@@ -30,12 +30,13 @@ from node.records.pulls.errors import AlreadyWritten
 from node.records.pulls.records import branch_ref
 from node.records.pulls.suggestions import Applied
 from node.service.access.authorizer import Access
-from node.service.pulls.merging import HookOutput, has_lost_a_race
+from node.service.pulls.merging import has_lost_a_race
 from node.service.pulls.reads import PullReader, tip_of
 from node.service.pulls.requests import NewPull, Requests
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.command import Command, PushRequest
+from node.service.write.hook_output import HookOutput
 from node.service.write.push import as_stream
 from node.service.write.writes import Writes
 

@@ -30,6 +30,7 @@ from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
+from node.protocol.model.proposal_refs import PULL_REF_PREFIX
 from node.protocol.model.register import Register
 from node.records.pulls.kept import latest_commits, named_commits
 from node.service.metadata.store import MetadataStore
@@ -202,6 +203,9 @@ class CommitKeeper:
             return set()
         refs = {ref: register.refs[ref] for ref in visible(register.refs)}
         tips = {ref: value.peeled or value.oid for ref, value in refs.items()}
+        for each, _ in await self.store.entries(register, OPEN_REFS):
+            if each.proposal:
+                tips[each.head_ref] = each.head_oid
         candidates = {*named, *tips.values()}
 
         async def containing(oid: Oid) -> set[Oid]:
@@ -288,7 +292,6 @@ def _require_unreached(prefix: str, containing: Set[Oid], tips: Mapping[RefName,
     refs = sorted(ref for ref, tip in tips.items() if tip in containing)
     if refs:
         more = f" and {len(refs) - 1:,} more refs" if len(refs) > 1 else ""
-        raise EditRefused(
-            f"{prefix} is still in the history of {refs[0]}{more}: "
-            "rewrite or delete each such ref first"
-        )
+        is_proposal = refs[0].startswith(PULL_REF_PREFIX)
+        advice = "close each such proposal" if is_proposal else "rewrite or delete each such ref"
+        raise EditRefused(f"{prefix} is still in the history of {refs[0]}{more}: {advice} first")

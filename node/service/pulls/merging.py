@@ -12,6 +12,8 @@ An automatic merge is the same push, with its giver's credential. From a queue, 
 the candidate, whose branch is deleted. The merge is still computed and judged as if it were direct,
 and the candidate must have its tree. It only makes up for the branch being behind.
 
+A proposal has no branch to compare, because its record has its commit.
+
 If the repository wants that, another push then deletes the merged branch (``branches.py``).
 """
 
@@ -45,17 +47,18 @@ from node.service.metadata.commits import joined_packs
 from node.service.metadata.required import RequiredStatuses
 from node.service.pulls.attention.announcements import note_for
 from node.service.pulls.branches import Branches
+from node.service.pulls.proposals import Proposals
 from node.service.pulls.reads import PullReader
 from node.service.pulls.store import StoredPull
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.command import Command, PushRequest
+from node.service.write.hook_output import HookOutput
 from node.service.write.lfs_pointers import OPTION as MISSING_FILES_OPTION
 from node.service.write.push import as_stream
 
 STATUSES_KEPT = 100
 """How many statuses the evidence keeps, besides the required ones."""
-HOOK_OUTPUT_MAX = 300
 RIGHTS_FRESH_S = 1.0
 """For so long, a merge's later attempts rely on its own query of the access records. A node pauses
 between such queries, so a second one would take longer than the whole merge."""
@@ -84,19 +87,6 @@ class Move:
     recheck: Callable[[Who], None] = lambda who: None
 
 
-class HookOutput:
-    """Keeps the beginning of what ``pre_receive`` prints."""
-
-    def __init__(self) -> None:
-        self._text = ""
-
-    def add(self, text: str) -> None:
-        self._text = (self._text + text)[:HOOK_OUTPUT_MAX]
-
-    def after(self, refusal: str) -> str:
-        return f"{refusal}. {' '.join(self._text.split())}".rstrip(". ")
-
-
 @dataclass(frozen=True, slots=True)
 class Merges:
     """Methods raise ``NodeError``."""
@@ -106,6 +96,7 @@ class Merges:
     pushes: ClientPushes
     statuses: RequiredStatuses
     branches: Branches
+    proposals: Proposals
     access: Access
 
     async def merge(self, caller: Caller, number: int, options: MergeOptions) -> Written[Edited]:
@@ -191,7 +182,8 @@ class Merges:
         edited.change(
             state="merged", closed_ms=attempt.now_ms, size=landing.size, evidence=evidence
         )
-        move = Move(pull.base_ref, pull.base_oid, landing, pull.head_ref, True, recheck)
+        other = None if pull.proposal else pull.head_ref
+        move = Move(pull.base_ref, pull.base_oid, landing, other, True, recheck)
         written = await self.push(attempt, stored, edited, move)
         is_merged = written and written.outcome and written.outcome.kind is OutcomeKind.COMMITTED
         if is_merged and merge_settings(self.access.state, register.repository).deletes_branches:
@@ -277,6 +269,7 @@ class Merges:
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
             stored = await self.writer.read(attempt, number)
+            await self.writer.require_pusher(attempt, stored.pull)
             await self.writer.take_branch(attempt, stored.pull.head_ref)
             pull = await self.reader.with_pushers(register, stored.pull)
             check_open(pull, "its branch cannot be updated")
@@ -303,12 +296,15 @@ class Merges:
             move = Move(pull.head_ref, pull.head_oid, landing, pull.base_ref, is_merge=False)
             return await self.push(attempt, stored, edited, move)
 
-        return await self.writer.run(caller, Right.WRITE, once)
+        return await self.writer.run(caller, Right.READ, once)
 
     async def push(
         self, attempt: Attempt, stored: StoredPull, edited: Edited, move: Move
     ) -> Written[Edited] | None:
-        """Moves a branch together with the record. Returns ``None`` after a lost race."""
+        """Moves a branch, or a proposal, together with the record. Returns ``None`` after a lost
+        race."""
+        if edited.pull.proposal and not move.is_merge:
+            return await self.proposals.move(attempt, stored, edited, move.landing.pack)
         caller = attempt.caller
         register = attempt.register
         prepared = await self.writer.prepare(attempt, stored, edited)
@@ -326,7 +322,7 @@ class Merges:
             commands,
             as_stream(pack),
             atomic=True,
-            options=(MISSING_FILES_OPTION,) if move.other else (),
+            options=(MISSING_FILES_OPTION,) if move.other or move.is_merge else (),
             say=output.add,
             note=await note_for(self.reader.store, register, stored, edited),
             txn=caller.take_txn(),

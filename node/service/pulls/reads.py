@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from node.cluster.peers.identity import ClusterIdentity
 from node.common.ports.errors import EditRefused, HistorySkipped
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.proposal_refs import PULL_REF_PREFIX, pull_ref
 from node.protocol.model.register import Register
 from node.records.access.actors import Actor
 from node.records.access.protection.fields import Protection
@@ -31,14 +32,12 @@ from node.records.pulls.edits import joined, with_base
 from node.records.pulls.queue import without_exemptions
 from node.records.pulls.records import (
     NUMBER_MAX,
-    PULL_REF_PREFIX,
     Method,
     Origin,
     Pull,
     Size,
     Summary,
     branch_ref,
-    pull_ref,
 )
 from node.records.pulls.requirements import (
     Judgment,

@@ -20,12 +20,12 @@ from node.records.pulls.edits import (
     Edited,
     check_body,
     check_open,
-    check_unwritten,
     checked_title,
     custom,
     invalid,
     joined,
     with_base,
+    with_next_number,
 )
 from node.records.pulls.records import NUMBER_MAX, OPEN_MAX, REVIEWERS_MAX, Pull, branch_ref
 from node.records.pulls.review_requests import OWNERS_ASKED_MAX, TOO_MANY, with_asked, without_asked
@@ -34,12 +34,10 @@ from node.service.access.authorizer import Access
 from node.service.pulls.approvals.former_bases import adds_commits
 from node.service.pulls.approvals.pushers import Pushers
 from node.service.pulls.attention.owner_requests import OwnerRequests
-from node.service.pulls.reads import PullReader, Selection, tip_of
+from node.service.pulls.reads import PullReader, tip_of
 from node.service.pulls.store import StoredPull
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 
-SEARCHED_MAX = 10
-"""How many of a branch's latest requests are searched for the key of a new one."""
 COMPARED_MAX = 16
 """How many of a branch's earliest pushers are excused if the base has what they have pushed."""
 
@@ -64,6 +62,8 @@ class Changes:
     base: str | None = None
     draft: bool | None = None
     state: Literal["open", "closed"] | None = None
+    writers_may_push: bool | None = None
+    """It means nothing to a branch, to which every writer can push."""
     seen: Mapping[str, str] = field(default_factory=dict)
     """The fingerprints of the values that ``title``, ``body`` and ``base`` are meant to replace."""
 
@@ -91,11 +91,8 @@ class Requests:
                 reason = "only an account can open a pull request: give the bot an account"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
             attempt.require_branch(new.head)
-            await self._check_unopened(attempt, new.head)
-            counter = await self.reader.store.counter(register)
-            if counter.last >= NUMBER_MAX:
-                raise EditRefused(f"a pull request's number can be at most {NUMBER_MAX:,}")
-            counter = replace(counter, last=counter.last + 1, revision=counter.revision + 1)
+            await self.writer.check_unopened(attempt, new.head)
+            counter = with_next_number(await self.reader.store.counter(register))
             pull = Pull(
                 number=counter.last,
                 author=attempt.login,
@@ -120,22 +117,14 @@ class Requests:
 
         return await self.writer.run(caller, Right.WRITE, once)
 
-    async def _check_unopened(self, attempt: Attempt, head: str) -> None:
-        """The pull request that this key has opened may be closed by now."""
-        if not attempt.caller.key:
-            return
-        wanted = Selection("all", head=head)
-        latest = await self.reader.select(attempt.register, wanted, slice(SEARCHED_MAX))
-        for pull in latest.pulls:
-            check_unwritten(pull, attempt.caller.key)
-
     async def edit(self, caller: Caller, number: int, changes: Changes) -> Written[Edited]:
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
             stored = await self.writer.read(attempt, number)
-            attempt.require_branch(stored.pull.head)
+            await self.writer.require_editor(attempt, stored.pull)
             pull = await self.reader.with_pushers(register, stored.pull)
             edited = Edited(_with_fields(pull, changes))
+            self._set_who_pushes(attempt, edited, changes.writers_may_push)
             check_seen(changes.seen, editable_fields(pull), editable_fields(edited.pull))
             if edited.pull == pull:
                 return Written(edited, register, None)
@@ -145,6 +134,8 @@ class Requests:
 
             counter = None
             is_reopened = edited.pull.is_open and not pull.is_open
+            if is_reopened and pull.proposal:
+                await self._check_reopening(attempt, stored)
             if is_reopened or (edited.pull.is_open and edited.pull.base != pull.base):
                 counter = await self.reader.store.counter(register)
                 counter = replace(counter, revision=counter.revision + 1)
@@ -163,7 +154,24 @@ class Requests:
                 attempt, value=edited, before=stored, edited=edited, counter=counter
             )
 
-        return await self.writer.run(caller, Right.WRITE, once)
+        return await self.writer.run(caller, Right.READ, once)
+
+    def _set_who_pushes(self, attempt: Attempt, edited: Edited, wanted: bool | None) -> None:
+        proposal = edited.pull.proposal
+        if proposal is None or wanted in (None, proposal.writers_may_push):
+            return
+        if not people.is_proposer(self.access.state, attempt.login, edited.pull):
+            reason = "only its author decides whether writers may push to a proposal"
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
+        edited.change(head=replace(proposal, writers_may_push=wanted))
+
+    async def _check_reopening(self, attempt: Attempt, stored: StoredPull) -> None:
+        """An author who may no longer propose cannot do that by reopening."""
+        pull = stored.pull
+        if pull.head_oid not in stored.kept:
+            raise EditRefused(f"the commits of #{pull.number} were removed: propose them again")
+        if people.is_proposer(self.access.state, attempt.login, pull):
+            await self.writer.require_pusher(attempt, pull)
 
     def _keep_merged_title(self, edited: Edited, title: str) -> None:
         evidence = edited.pull.evidence
@@ -174,11 +182,7 @@ class Requests:
         """Checks that the branches can have this pull request, and returns their merge bases."""
         register = attempt.register
         pull = edited.pull
-        head = (
-            _required_tip(register, pull.branch, "head")
-            if pull.branch is not None
-            else pull.head_oid
-        )
+        head = pull.head_oid if pull.proposal else _required_tip(register, str(pull.head), "head")
         base = _required_tip(register, pull.base, "base")
         others = [
             each
@@ -186,7 +190,7 @@ class Requests:
             if each.number != pull.number
         ]
         for other in others:
-            if (other.head, other.base) == (pull.head, pull.base):
+            if other.base == pull.base and people.is_same(self.access.state, other.head, pull.head):
                 raise custom(f"A pull request already exists for {pull.head}: #{other.number}")
         if len(others) >= OPEN_MAX:
             raise EditRefused(f"a repository can have {OPEN_MAX:,} open pull requests: close some")
@@ -255,7 +259,7 @@ class Requests:
         """Requests reviews from these accounts, groups or ``ORGANIZATION/TEAM``."""
 
         async def change(attempt: Attempt, _: StoredPull, edited: Edited) -> Edited:
-            attempt.require_branch(edited.pull.head)
+            await self.writer.require_editor(attempt, edited.pull)
             check_open(edited.pull, "it needs no review")
             repository = attempt.register.repository
             edited.pull = with_asked(self.access.state, repository, edited.pull, logins)
@@ -264,7 +268,7 @@ class Requests:
 
         if len(logins) > REVIEWERS_MAX:
             raise EditRefused(TOO_MANY)
-        return await self.writer.edit(caller, Right.WRITE, number, change)
+        return await self.writer.edit(caller, Right.READ, number, change)
 
     async def stop_asking(
         self, caller: Caller, number: int, logins: Collection[str]
@@ -272,12 +276,12 @@ class Requests:
         named = list(logins)[: REVIEWERS_MAX + OWNERS_ASKED_MAX]
 
         async def change(attempt: Attempt, _stored: StoredPull, edited: Edited) -> Edited:
-            attempt.require_branch(edited.pull.head)
+            await self.writer.require_editor(attempt, edited.pull)
             repository = attempt.register.repository
             edited.pull = without_asked(self.access.state, repository, edited.pull, named)
             return edited
 
-        return await self.writer.edit(caller, Right.WRITE, number, change)
+        return await self.writer.edit(caller, Right.READ, number, change)
 
     async def skip_to(self, caller: Caller, last: int) -> Written[int]:
         """Lets the next number be above ``last``, so that an imported commit's "#12" never means a

@@ -19,6 +19,7 @@ from node.service.pulls.cross_references import CrossReferences
 from node.service.pulls.events import PullEvents
 from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.merging import Merges
+from node.service.pulls.proposals import Proposals
 from node.service.pulls.queue.auto_merges import AutoMerges
 from node.service.pulls.queue.runner import QueueRunner
 from node.service.pulls.reads import PullReader
@@ -49,6 +50,7 @@ class PullService:
     reviews: Reviews
     merges: Merges
     suggestions: Suggestions
+    proposals: Proposals
     built_commits: BuiltCommits
     branches: Branches
     auto_merges: AutoMerges

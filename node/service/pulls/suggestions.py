@@ -41,7 +41,7 @@ class Suggestions:
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
             stored = await self.writer.read(attempt, number)
-            attempt.require_branch(stored.pull.head)
+            await self.writer.require_pusher(attempt, stored.pull)
             await self.writer.take_branch(attempt, stored.pull.head_ref)
             pull = await self.reader.with_pushers(register, stored.pull)
             check_open(pull, "its suggestions cannot be applied")
@@ -65,7 +65,7 @@ class Suggestions:
             move = Move(pull.head_ref, pull.head_oid, applied)
             return await self.merges.push(attempt, stored, edited, move)
 
-        return await self.writer.run(caller, Right.WRITE, once)
+        return await self.writer.run(caller, Right.READ, once)
 
     def _commit_options(self, login: str, comments: Sequence[Comment]) -> CommitOptions:
         authors = (people.present(self.access.state, each.author) for each in comments)

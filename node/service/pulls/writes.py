@@ -31,23 +31,24 @@ from node.records.access.rules import (
     AccessRefused,
     Credential,
     Decision,
+    Proposing,
     Right,
     Ruling,
     Who,
     client_of,
     right_of,
 )
-from node.records.pulls import intents
+from node.records.pulls import intents, people
 from node.records.pulls.commits import Commits
 from node.records.pulls.edits import Edited, check_unwritten
 from node.records.pulls.people import limit_of_refs, login_of
-from node.records.pulls.records import IDS_PER_REQUEST, Counter, Head, Receipt
+from node.records.pulls.records import IDS_PER_REQUEST, Counter, Head, Pull, Receipt
 from node.records.pulls.unanswered import without_ended_requests
 from node.service.access.authorizer import Access
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.attention.announcements import note_for
 from node.service.pulls.attention.mentions import Mentions, NewMentions
-from node.service.pulls.reads import PullReader
+from node.service.pulls.reads import PullReader, Selection
 from node.service.pulls.remembered_commits import RememberedCommits
 from node.service.pulls.store import Prepared, StoredPull, written_refs
 from node.service.pulls.turns import HeldTurns, RefTurns
@@ -55,6 +56,7 @@ from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency, Reads
 from node.service.routing import Elsewhere
 from node.service.write.quotas import QuotaService
+from node.service.write.request import Staged
 
 WAITING_MAX = 512
 OWN_AT_ONCE = 4
@@ -67,6 +69,8 @@ READER_SHARE = 0.2
 READER_INTERVAL_S_MAX = 2.0
 """Where writes are slow, the interval grows until they take only this share of the time."""
 READER_WAIT_S_MAX = 10.0
+SEARCHED_MAX = 10
+"""How many of a head's latest pull requests are searched for the key of a new one."""
 BACKOFF = Backoff(first_s=0.02, longest_s=0.3)
 """The longest pauses after a lost race."""
 
@@ -93,7 +97,7 @@ class Attempt:
 
     caller: Caller
     right: Right
-    """What the caller needs for this write."""
+    """What the caller needs for this write. The record that it changes may raise that."""
     register: Register
     who: Who
     now_ms: int
@@ -239,14 +243,16 @@ class PullWriter:
         )
 
     async def admit(self, caller: Caller, right: Right) -> Who:
-        """Readers may comment, but not with a credential that is only for reading."""
+        """Readers may comment, but not with a credential that is only for reading. One that is only
+        for proposing gets no further than its account's proposals (``read``)."""
         if caller.is_cluster:
             return await as_cluster()
         repository = caller.name.key
-        who = await self._access.require(caller.by, right, repository)
+        target = Proposing(repository) if right is Right.PROPOSE else repository
+        who = await self._access.require(caller.by, right, target)
         if self._access.open:
             return who
-        if who.may < Right.WRITE:
+        if who.may < Right.PROPOSE:
             reason = f"the {who.noun} {who.name} allows only read: use another one"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         if self._access.state.repository(repository).archived:
@@ -259,10 +265,47 @@ class PullWriter:
     async def read(self, attempt: Attempt, number: int) -> StoredPull:
         """Returns the record that the attempt is to change. Raises ``AlreadyWritten`` too."""
         stored = await self._reader.get(attempt.register, number)
+        who = attempt.who
+        if who.may is Right.PROPOSE and not self._is_proposer(attempt, stored.pull):
+            reason = f"the {who.noun} {who.name} can change only its account's own proposals"
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         if attempt.caller.key:
             check_unwritten(stored.pull, attempt.caller.key)
             attempt.receipt = Receipt(attempt.caller.key, number * IDS_PER_REQUEST)
         return stored
+
+    async def check_unopened(self, attempt: Attempt, head: Head) -> None:
+        """Raises ``AlreadyWritten``. The pull request that the key has opened may be closed."""
+        if not attempt.caller.key:
+            return
+        wanted = Selection("all", head=str(head))
+        latest = await self._reader.select(attempt.register, wanted, slice(SEARCHED_MAX))
+        for pull in latest.pulls:
+            check_unwritten(pull, attempt.caller.key)
+
+    async def require_editor(self, attempt: Attempt, pull: Pull) -> None:
+        """Writers may edit, close and reopen a pull request, and so may a proposal's author."""
+        if not self._is_proposer(attempt, pull):
+            await self._require(attempt, Right.WRITE)
+        attempt.require_branch(pull.head)
+
+    async def require_pusher(self, attempt: Attempt, pull: Pull) -> None:
+        """The push to a branch checks that branch's rules itself."""
+        if not pull.proposal:
+            await self._require(attempt, Right.WRITE)
+            attempt.require_branch(pull.head)
+            return
+        await self._require(attempt, Right.PROPOSE)
+        repository = attempt.register.repository
+        if reason := people.why_not_pushable(self._access.state, attempt.who, repository, pull):
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
+
+    async def _require(self, attempt: Attempt, right: Right) -> None:
+        await self.admit(attempt.caller, right)
+        attempt.right = right
+
+    def _is_proposer(self, attempt: Attempt, pull: Pull) -> bool:
+        return people.is_proposer(self._access.state, attempt.login, pull)
 
     async def edit[Value](
         self,
@@ -297,7 +340,9 @@ class PullWriter:
         before: StoredPull | None,
         edited: Edited | None,
         counter: Counter | None = None,
+        staged: Staged | None = None,
     ) -> Written[Value] | None:
+        """``staged`` has the objects of a proposal's new commit."""
         caller = attempt.caller
         register = attempt.register
         who = attempt.who
@@ -307,10 +352,11 @@ class PullWriter:
         prepared = await self.prepare(attempt, before, edited, counter)
         note = await note_for(self._reader.store, register, before, edited, mentions.names)
         size_bytes = size_of(prepared.built.pack) if _adds_text(before, edited) else 0
+        size_bytes += sum(map(size_of, staged.packs)) if staged else 0
         with await self._quotas.reserve(caller.name.key, size_bytes):
             admit = partial(self.admit, caller, attempt.right)
             outcome = await self._metadata.submit(
-                caller.name, admit, register, prepared.built, atomic=True, note=note
+                caller.name, admit, register, prepared.built, atomic=True, note=note, staged=staged
             )
         if outcome.kind is OutcomeKind.REJECTED:
             return None

@@ -2,7 +2,8 @@
 branch is admitted here too, because the same protection rules apply to it. Only releases,
 pull requests and restores may push the hidden refs of metadata."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 
@@ -23,13 +24,22 @@ from node.protocol.model.metadata_refs import (
 from node.protocol.model.names import RESTORED_REFS_OPTION, RepositoryName
 from node.protocol.model.reasons import Reason
 from node.protocol.model.reserved_refs import NAMES_RESERVED
-from node.records.access.rules import AccessRefused, Credential, Decision, Right, Ruling, Who
+from node.records.access.rules import (
+    AccessRefused,
+    Credential,
+    Decision,
+    Proposing,
+    Right,
+    Ruling,
+    Who,
+)
 from node.records.catalog.repositories import Resolved
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Command, CopySearch, PushRequest, Refusals
+from node.service.write.proposal_pushes import ProposalPusher
 from node.service.write.protection import ProtectionVerdict, Protector, StatusRequirement
-from node.service.write.push import Pushes
+from node.service.write.push import Pushes, Received
 from node.service.write.pusher import ClientPusher, Pusher
 from node.service.write.request import Admit
 from node.service.write.restores import RESTORED_PACK_BYTES, continues_restore, is_from_backup
@@ -128,6 +138,16 @@ class ClientPushes:
         pusher.head = head
         pusher.recheck = recheck
         return await self._pushes.run(request, pusher)
+
+    @asynccontextmanager
+    async def receive_proposal(
+        self, request: PushRequest, by: Credential
+    ) -> AsyncIterator[Received]:
+        """``request`` has one command, whose ref is a proposal's. Raises ``PushRefused`` too."""
+        who = await self._access.require(by, Right.PROPOSE, Proposing(request.name.key))
+        pusher = ProposalPusher(self._access, self._protector, request, by, who)
+        async with self._pushes.receive(request, pusher) as received:
+            yield received
 
     async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
         """Changes the default branch. Returns REJECTED if that branch does not exist, or if its tip

@@ -29,9 +29,11 @@ from node.protocol.model.judged_locks import slot_of
 from node.protocol.model.lfs import Lock
 from node.protocol.model.lock_paths import folded
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.proposal_refs import PULL_REF_PREFIX
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.records.access.rules import Right, Who, client_of, owns_lock
+from node.records.pulls import notes
 from node.service.access.authorizer import Access
 from node.service.write.command import Refusals
 from node.service.write.revalidation import Revalidation
@@ -160,7 +162,7 @@ class LockedFiles:
         return owns_lock(self.access.state, Who(actor, Right.WRITE), holder)
 
     async def pushes_of(self, holder: str, ends: Sequence[Register]) -> list[RefUpdate]:
-        """Returns the holder's recent updates of branches."""
+        """Returns the holder's recent updates of branches and proposals."""
         owns = cache(self.owns)
         updates = list[RefUpdate]()
         for register in ends:
@@ -171,8 +173,9 @@ class LockedFiles:
                     async for entry in entries:
                         for request in entry.change.requests:
                             if owns(request.actor, holder):
-                                updates += request.updates
-        return [each for each in updates if each.ref.startswith(_BRANCHES) and not each.deletes]
+                                updates += notes.moves(request)
+        heads = _BRANCHES, PULL_REF_PREFIX
+        return [each for each in updates if each.ref.startswith(heads) and not each.deletes]
 
     def reason(self, lock: Lock) -> str:
         holder = self.access.state.present_owner(lock.holder)

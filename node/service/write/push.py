@@ -15,6 +15,8 @@ The modules for ``receive``, ``examine`` and ``complete`` are in ``storage/git/r
 
 The ``Pusher`` says which refs the sender may name, and which rules and quotas apply to it.
 
+A push to a proposal stops before ``submit``, and its packs join a record's write (``receive``).
+
 If a step refuses a command, the other commands continue, unless the push is atomic. Before
 ``submit``, nothing is visible or sent. A push whose client leaves is dropped, unless it has been
 proposed (``client_wait.py``).
@@ -24,6 +26,7 @@ client can prolong; when the push gets a write slot; and every second after that
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence, Set
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -40,12 +43,13 @@ from node.common.ports.errors import (
     NodeError,
     PackRefused,
     QuotaExceeded,
+    ReadUnavailable,
 )
 from node.common.ports.objects import EMPTY_PACK, Quarantine
 from node.common.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.change import ChangeKind, RefUpdate, Request
-from node.protocol.model.ids import Digest, RefName, TxnId
+from node.protocol.model.change import ChangeKind, PackRef, RefUpdate, Request
+from node.protocol.model.ids import Digest, Oid, RefName, TxnId
 from node.protocol.model.judged_locks import JudgedLocks
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
@@ -59,6 +63,7 @@ from node.records.access.rules import AccessRefused, client_of
 from node.service.health.disk import Disk
 from node.service.read.reads import Reads
 from node.service.write.command import PushRequest, Refusals
+from node.service.write.hook_output import PushRefused
 from node.service.write.lfs_pointers import (
     Adopter,
     keeps_files_elsewhere,
@@ -69,7 +74,7 @@ from node.service.write.lfs_pointers import (
 from node.service.write.locked_files import LockedFiles, may_change_files
 from node.service.write.pusher import Pusher
 from node.service.write.quotas import QuotaService
-from node.service.write.request import WriteRequest, aborted, new_header
+from node.service.write.request import Staged, WriteRequest, aborted, new_header
 from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Writes
 
@@ -165,6 +170,39 @@ class Pushes:
                 node is not a member now.
             Exceptions from ``request.pack`` propagate.
         """
+        push = await self._begin(request, pusher)
+        if isinstance(push, Outcome):
+            return push
+        async with self._examined(push) as quarantine:
+            if _nothing_left(request, push.updates, push.refusals):
+                return _rejected(push.txn, push.refusals)
+            if pusher.obeys_quotas and self._quotas.limits(request.name.key):
+                return await self._decide_within_quotas(push, quarantine)
+            return await self._decide(push, quarantine)
+
+    @asynccontextmanager
+    async def receive(self, request: PushRequest, pusher: Pusher) -> AsyncIterator[Received]:
+        """Receives and examines a push of one command, but submits nothing.
+        Raises what ``run`` raises, and ``PushRefused``."""
+        push = await self._begin(request, pusher)
+        if isinstance(push, Outcome):
+            raise _as_error(push)
+        async with self._examined(push) as quarantine:
+            if push.refusals:
+                raise _as_error(_rejected(push.txn, push.refusals))
+            yield Received(push, quarantine, partial(self._stage_received, push, quarantine))
+
+    async def _stage_received(self, push: _Push, quarantine: Quarantine) -> None:
+        refused = await self._check_objects(push, quarantine)
+        if refused:
+            raise _as_error(refused)
+        if problem := await self._copy(push, quarantine):
+            raise ReadUnavailable(f"{problem}; nothing was written")
+        if push.lacking:
+            push.request.say(warning(push.lacking))
+
+    async def _begin(self, request: PushRequest, pusher: Pusher) -> _Push | Outcome:
+        """Takes the steps before the pack is read. Returns the push's state, or a refusal."""
         txn = request.txn or self._env.entropy.txn_id()
         updates, refusals = pusher.select(request.commands)
         if _nothing_left(request, updates, refusals):
@@ -195,7 +233,12 @@ class Pushes:
             reason = await self._refuses_format(push)
             if reason:
                 return _rejected(txn, refusals | {update.ref: reason for update in updates}, reason)
+        return push
 
+    @asynccontextmanager
+    async def _examined(self, push: _Push) -> AsyncIterator[Quarantine]:
+        request = push.request
+        pusher = push.pusher
         try:
             async with request.wait.interruptible("the check of its pack"):
                 quarantine = await self._receive(push)
@@ -207,11 +250,7 @@ class Pushes:
             await pusher.admit()
             with request.wait.on("the check of its refs"):
                 await self._examine(push, quarantine)
-            if _nothing_left(request, push.updates, push.refusals):
-                return _rejected(txn, push.refusals)
-            if pusher.obeys_quotas and self._quotas.limits(request.name.key):
-                return await self._decide_within_quotas(push, quarantine)
-            return await self._decide(push, quarantine)
+            yield quarantine
 
     async def _admit(self, name: RepositoryName) -> ReplicaHost:
         """Refuses a push that this node cannot accept now, before its pack is read."""
@@ -371,15 +410,9 @@ class Pushes:
     async def _prepare(self, push: _Push, quarantine: Quarantine) -> WriteRequest | Outcome:
         """Takes the steps that a garbage collection makes outdated, and stages the pack. Returns
         the write to submit, or a refusal."""
-        if push.may_use_garbage:
-            await self._complete(push, quarantine)
-
-        push.lacking = await self._lacking_files(push, quarantine)
-        if push.lacking and await self._requires_files(push, quarantine):
-            reason = refusal(push.lacking) + push.revalidation.lag_note
-            if not push.updates:
-                return _rejected(push.txn, {}, reason)
-            return _rejected(push.txn, {update.ref: reason for update in push.updates})
+        refused = await self._check_objects(push, quarantine)
+        if refused:
+            return refused
 
         write = self._write_request(push, quarantine)
         push.watch.enter("stage", self._env.clock.now())
@@ -393,6 +426,19 @@ class Pushes:
             return aborted(self._env, push.txn, error.sentence)
         push.watch.enter("queue", self._env.clock.now())
         return refused or write
+
+    async def _check_objects(self, push: _Push, quarantine: Quarantine) -> Outcome | None:
+        """Completes the pack, and looks for its large files. Returns a refusal, or ``None``."""
+        if push.may_use_garbage:
+            await self._complete(push, quarantine)
+
+        push.lacking = await self._lacking_files(push, quarantine)
+        if not (push.lacking and await self._requires_files(push, quarantine)):
+            return None
+        reason = refusal(push.lacking) + push.revalidation.lag_note
+        if not push.updates:
+            return _rejected(push.txn, {}, reason)
+        return _rejected(push.txn, {update.ref: reason for update in push.updates})
 
     async def _prepare_again(
         self, push: _Push, quarantine: Quarantine, txn: TxnId, cause: Reason
@@ -487,7 +533,7 @@ class Pushes:
             request,
             push.pusher.admit,
             atomic=push.request.atomic,
-            inline_bytes=sum(len(pack.pack) + len(pack.index) for pack in quarantine.inline),
+            inline_bytes=_inline_bytes(quarantine),
             after=push.deleted_at_version,
             judged_head=push.head,
             searched_to=push.request.searched_to,
@@ -503,31 +549,33 @@ class Pushes:
     async def _stage(
         self, push: _Push, quarantine: Quarantine, write: WriteRequest
     ) -> Outcome | None:
-        """Stages the packs on this node, and on a quorum those that the prepare cannot carry (O3).
-        Returns a refusal, or ``None``."""
-        small = {pack.sha256: pack for pack in quarantine.inline}
-        tiny = {pack.sha256 for pack in carried(quarantine.inline)}
-        large = tuple(pack for pack in quarantine.packs if pack.sha256 not in tiny)
-        if large:
+        """Returns a refusal, or ``None``."""
+        if _uncarried(quarantine):
             rejection = await self._writes.reject_if_stale(write)
             if rejection:
                 return rejection
+        problem = await self._copy(push, quarantine)
+        return aborted(self._env, push.txn, problem) if problem else None
 
-        with write.wait.on("this node's disk"):
+    async def _copy(self, push: _Push, quarantine: Quarantine) -> str:
+        """Stages the packs on this node, and on a quorum those that the prepare cannot carry (O3).
+        Returns why that has failed, or an empty string."""
+        wait = push.request.wait
+        small = {pack.sha256: pack for pack in quarantine.inline}
+        large = _uncarried(quarantine)
+        with wait.on("this node's disk"):
             await quarantine.promote()
         inline = [(pack, small[pack.sha256]) for pack in quarantine.packs if pack.sha256 in small]
         await self._storage.store.stage_inline(inline, own=True)
 
-        if large:
-            register = (await self._replicas.get(write.name.key)).register
-            # A small pack is usually copied too quickly to be worth a message.
-            is_small = len(inline) == len(quarantine.packs)
-            progress = (lambda line: None) if is_small else push.request.progress
-            async with write.wait.interruptible("other nodes to copy its pack"):
-                problem = await self._distributor.on_peers(register, large, progress)
-            if problem:
-                return aborted(self._env, push.txn, problem)
-        return None
+        if not large:
+            return ""
+        register = (await self._replicas.get(push.request.name.key)).register
+        # A small pack is usually copied too quickly to be worth a message.
+        is_small = len(inline) == len(quarantine.packs)
+        progress = (lambda line: None) if is_small else push.request.progress
+        async with wait.interruptible("other nodes to copy its pack"):
+            return await self._distributor.on_peers(register, large, progress)
 
     async def _submit(self, push: _Push, write: WriteRequest) -> Outcome:
         try:
@@ -536,6 +584,52 @@ class Pushes:
             raise
         except NodeError as error:
             return aborted(self._env, push.txn, error.sentence)
+
+
+class Received:
+    """The examined objects of a push that a write of metadata is to bring. That write may need
+    several attempts, so the answers are remembered. Methods raise ``NodeError``."""
+
+    def __init__(
+        self, push: _Push, quarantine: Quarantine, stage: Callable[[], Awaitable[None]]
+    ) -> None:
+        self.quarantine = quarantine
+        self._push = push
+        self._stage = stage
+        self._txn = push.request.txn
+        self._is_staged = False
+        self._forks: dict[tuple[Oid, Oid], Oid | None] = {}
+        self._messages: dict[Oid, str] = {}
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(map(size_of, self.quarantine.packs))
+
+    async def fork_of(self, old: Oid, new: Oid) -> Oid | None:
+        if (old, new) not in self._forks:
+            self._forks[old, new] = await self.quarantine.fork(old, new)
+        return self._forks[old, new]
+
+    async def message_of(self, commit: Oid) -> str:
+        if commit not in self._messages:
+            self._messages[commit] = await self.quarantine.message(commit)
+        return self._messages[commit]
+
+    async def staged(self, register: Register) -> Staged:
+        """Returns the packs for a write that has read this version. They are checked again if a
+        garbage collection has begun since their last check (K3, L5)."""
+        push = self._push
+        if register.deleted_at_version != push.deleted_at_version:
+            raise PackRefused("the repository was deleted meanwhile: push again")
+        is_outdated = push.marked < register.marked or push.dropped < register.dropped
+        if is_outdated or not self._is_staged:
+            push.may_use_garbage |= is_outdated
+            await self._stage()
+            self._is_staged = True
+        txn, self._txn = self._txn, None
+        packs = self.quarantine.packs
+        inline_bytes = _inline_bytes(self.quarantine)
+        return Staged(packs, inline_bytes, push.marked, push.dropped, txn, push.request.wait)
 
 
 class _Arriving(AsyncIterator[bytes]):
@@ -551,6 +645,19 @@ class _Arriving(AsyncIterator[bytes]):
         chunk = await anext(self._pack)
         self._watch.since = self._clock.now()
         return chunk
+
+
+def _inline_bytes(quarantine: Quarantine) -> int:
+    return sum(len(pack.pack) + len(pack.index) for pack in quarantine.inline)
+
+
+def _uncarried(quarantine: Quarantine) -> tuple[PackRef, ...]:
+    tiny = {pack.sha256 for pack in carried(quarantine.inline)}
+    return tuple(pack for pack in quarantine.packs if pack.sha256 not in tiny)
+
+
+def _as_error(rejection: Outcome) -> PushRefused:
+    return PushRefused(next((reason for _, reason in rejection.rejections), rejection.reason))
 
 
 def _nothing_left(request: PushRequest, updates: Sequence[RefUpdate], refusals: Refusals) -> bool:

@@ -2,12 +2,12 @@
 may be committed."""
 
 from collections.abc import Awaitable, Callable
-from dataclasses import KW_ONLY, dataclass, field
+from dataclasses import KW_ONLY, dataclass, field, replace
 
 from node.cluster.replica.parts import Environment
 from node.cluster.replica.transactions.times import Stopwatch
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.change import ChangeKind, PackRef, Request
 from node.protocol.model.ids import NodeId, Oid, RefName, TxnId
 from node.protocol.model.judged_locks import JudgedLocks
 from node.protocol.model.names import RepositoryName
@@ -55,6 +55,37 @@ class WriteRequest:
     watch: Stopwatch | None = None
     """Times a push, and must be in its ``queue`` phase."""
     wait: ClientWait = field(default_factory=ClientWait)
+
+
+@dataclass(frozen=True, slots=True)
+class Staged:
+    """A client's checked packs, which are to become a part of the node's own write."""
+
+    packs: tuple[PackRef, ...]
+    inline_bytes: int
+    marked: int
+    dropped: int
+    """These two are as in ``Request``."""
+    txn: TxnId | None
+    """See ``PushRequest.txn``."""
+    wait: ClientWait
+
+    def added_to(self, write: WriteRequest) -> WriteRequest:
+        own = write.request
+        request = replace(
+            own,
+            txn=self.txn or own.txn,
+            packs=(*self.packs, *own.packs),
+            marked=min(self.marked, own.marked),
+            dropped=min(self.dropped, own.dropped),
+        )
+        return replace(
+            write,
+            request=request,
+            inline_bytes=write.inline_bytes + self.inline_bytes,
+            keeps_txn=self.txn is not None,
+            wait=self.wait,
+        )
 
 
 async def always() -> None:

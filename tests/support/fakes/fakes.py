@@ -443,6 +443,12 @@ class FakeQuarantine:
     async def containing(self, commit: Oid, tips: Collection[Oid]) -> list[Oid]:
         return sorted(tip for tip in set(tips) if commit <= tip)
 
+    async def fork(self, old: Oid, new: Oid) -> Oid | None:
+        return min(old, new)
+
+    async def message(self, commit: Oid) -> str:
+        return ""
+
     async def run_pre_receive(
         self,
         program: Path,

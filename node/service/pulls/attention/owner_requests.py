@@ -1,8 +1,8 @@
 """Asks the code owners for a review of what they own.
 
 The request is an ordinary one, so lists, webhooks and mail need not know ``CODEOWNERS``. A write
-that opens a pull request or makes it ready includes the owners. A push knows nothing of pull
-requests, so a write of the cluster follows it. The push's coordinator makes that write. The other
+that opens a pull request for a branch, or makes one ready, includes the owners. A push cannot find
+them, so a write of the cluster follows it. The push's coordinator makes that write. The other
 voters check later, and find nothing to do unless the coordinator has failed.
 """
 
@@ -15,10 +15,12 @@ from node.common.jobs import WorkQueue
 from node.common.ports.errors import Busy, EditRefused, HistorySkipped, NodeError, RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.effects import Apply
-from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.proposal_refs import PULL_REF_PREFIX
 from node.protocol.model.register import Register
 from node.records.access.rules import Credential, Right
+from node.records.pulls import notes
 from node.records.pulls.commits import Commits
 from node.records.pulls.edits import Edited
 from node.records.pulls.records import Pull
@@ -40,7 +42,7 @@ BRANCHES_MAX = 2000
 """Beyond so many waiting repositories, or branches of one, a push asks no owner."""
 AT_ONCE = 2
 _CLIENT = "code owners"
-_HEADS = "refs/heads/"
+_HEADS = ("refs/heads/", PULL_REF_PREFIX)
 
 
 class _Batch(NamedTuple):
@@ -50,7 +52,7 @@ class _Batch(NamedTuple):
 
 @dataclass(slots=True)
 class _Pushed:
-    branches: set[str] = field(default_factory=set)
+    branches: set[RefName] = field(default_factory=set)
     version: int = 0
 
 
@@ -108,10 +110,10 @@ class OwnerRequests:
         if not (has_pulls and self._me in register.voters.nodes and not self._access.open):
             return
         branches = [
-            update.ref.removeprefix(_HEADS)
+            update.ref
             for request in effect.change.requests
             if not copied_by(register, request)
-            for update in request.updates[:BRANCHES_MAX]
+            for update in notes.moves(request)[:BRANCHES_MAX]
             if update.ref.startswith(_HEADS) and not update.deletes and update.old != update.new
         ]
         is_coordinator = effect.certificate and effect.certificate.ballot.node == self._me
@@ -138,22 +140,24 @@ class OwnerRequests:
         if self.job.failures_of(batch) >= ATTEMPTS_MAX:
             del self._pushed[batch]
 
-    async def _ask_all(self, repository: RepoId, version: int, branches: set[str]) -> set[str]:
+    async def _ask_all(
+        self, repository: RepoId, version: int, branches: set[RefName]
+    ) -> set[RefName]:
         """Returns the branches that need another attempt."""
         name = RepositoryName.parse(repository)
         try:
             register = await self._reads.read(name, Consistency.LOCAL, version)
-            summaries = await self._reader.store.open_on(register, branches)
+            summaries = await self._reader.open_summaries(register)
         except RepositoryAbsent:
             return set()
         except NodeError:
             return branches
         failed = set()
-        for each in summaries:
+        for each in (each for each in summaries if each.head_ref in branches):
             try:
                 await self._ask(name, register, each.number)
             except NodeError:
-                failed.add(str(each.head))
+                failed.add(each.head_ref)
         return failed
 
     async def _ask(self, name: RepositoryName, register: Register, number: int) -> None:

@@ -38,11 +38,12 @@ from node.service.metadata.summary import Summarizer
 from node.service.pulls.attention.announcements import note_for
 from node.service.pulls.attention.facts import FAILED
 from node.service.pulls.checks import ShownCheck, checks_of
-from node.service.pulls.merging import HookOutput, has_lost_a_race
+from node.service.pulls.merging import has_lost_a_race
 from node.service.pulls.reads import tip_of
 from node.service.pulls.store import PullStore, StoredPull
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written, as_cluster
 from node.service.write.command import Command, PushRequest
+from node.service.write.hook_output import HookOutput
 from node.service.write.protection import ProtectionVerdict, Protector
 from node.service.write.push import Pushes, as_stream
 from node.service.write.pusher import Pusher

@@ -92,6 +92,8 @@ class IntentChecks:
         """Returns why this writer may not merge anything into the base, or an empty string."""
         if self._access.open:
             return ""
+        if refusal := people.why_not_merger(self._access.state, who, pull):
+            return refusal
         base = pull.base_ref
         found = refused(
             self._access.state,

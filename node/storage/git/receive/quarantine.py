@@ -34,7 +34,7 @@ from node.storage.git.packs.scratch_repository import ScratchRepository, in_scra
 from node.storage.git.packs.stage import DiskStage
 from node.storage.git.process import READ_BYTES, Git, GitProcess
 from node.storage.git.read import lfs_pointers as pointers
-from node.storage.git.receive import pointer_scan, pushed_files
+from node.storage.git.receive import pointer_scan, pushed_commits, pushed_files
 from node.storage.git.receive.ancestry import containing, descends, leads_to
 from node.storage.git.receive.completion import completed
 from node.storage.git.receive.hook import run_pre_receive
@@ -295,6 +295,14 @@ class ReceivedObjects:
         await self._intake.write_out()
         async with self._shared.turn(self._intake.client, small=True):
             return await containing(self._shared.git, self._repository, self._folder, commit, tips)
+
+    async def fork(self, old: Oid, new: Oid) -> Oid | None:
+        if leads_to(self._parents, old, new):
+            return old
+        return await self._query(partial(pushed_commits.fork, old, new))
+
+    async def message(self, commit: Oid) -> str:
+        return await self._query(partial(pushed_commits.message, commit))
 
     async def run_pre_receive(
         self,

@@ -13,11 +13,14 @@ from pathlib import Path
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.object_format import ObjectFormat
+from node.protocol.model.proposal_refs import PROPOSAL_PREFIXES
 from node.protocol.model.reasons import Reason
 from node.storage.git.packs.packfile import EntryKind, MalformedPack, Pack
 from node.storage.git.refs import storable
 
 TAG_DEPTH_MAX = 32
+
+_OF_COMMITS = ("refs/heads/", *PROPOSAL_PREFIXES)
 
 
 class ObjectLookup:
@@ -65,7 +68,7 @@ class ObjectLookup:
         kind = self.kind(update.new)
         if kind is None:
             raise _Refused(Reason.OBJECTS_MISSING.sentence())
-        if update.ref.startswith("refs/heads/") and kind is not EntryKind.COMMIT:
+        if update.ref.startswith(_OF_COMMITS) and kind is not EntryKind.COMMIT:
             raise _Refused(
                 f"cannot update ref: trying to write non-commit object {update.new} to "
                 f"branch '{update.ref}'"

@@ -1,0 +1,266 @@
+"""Opens and updates proposals, which are pull requests without a branch.
+
+A push to a proposal is one write. It has the client's pack and that of the record, whose parent is
+the pushed commit, and it moves only hidden refs. The pack is received once, and stays in its
+quarantine while lost races are decided again.
+
+No worker can read the commits before that write. So the quarantine answers the few questions that
+it needs, and code owners are asked afterwards, as after a push to a branch.
+
+Pushing the commit that a proposal already has writes nothing. So git may send its request twice.
+"""
+
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from node.common.ports.errors import EditRefused
+from node.protocol.model.candidate_refs import is_candidate
+from node.protocol.model.ids import ZERO_OID, Oid
+from node.protocol.model.proposal_refs import PROPOSAL_PREFIXES
+from node.protocol.model.register import Register
+from node.protocol.model.reserved_refs import NAMES_RESERVED
+from node.records.access.rules import Right
+from node.records.pulls import people
+from node.records.pulls.destinations import (
+    Destination,
+    Options,
+    ToNumber,
+    ToTopic,
+    check_topic,
+    destination_of,
+    title_and_body,
+)
+from node.records.pulls.edits import (
+    Edited,
+    check_body,
+    check_open,
+    checked_title,
+    joined,
+    with_next_number,
+)
+from node.records.pulls.errors import HeadMoved
+from node.records.pulls.records import OPEN_MAX, Counter, Proposal, Pull, branch_ref
+from node.service.access.authorizer import Access
+from node.service.pulls.reads import PullReader, tip_of
+from node.service.pulls.store import StoredPull
+from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
+from node.service.read.reads import Consistency, Reads
+from node.service.write.client_pushes import ClientPushes
+from node.service.write.command import Command, PushRequest
+from node.service.write.hook_output import HookOutput
+from node.service.write.push import Received, as_stream
+
+
+@dataclass(frozen=True, slots=True)
+class Offer:
+    """A commit for a proposal."""
+
+    commit: Oid
+    pack: bytes | AsyncIterator[bytes]
+    title: str | None = None
+    body: str | None = None
+    """A new proposal takes what is missing of these two from the commit's message."""
+    force: bool = False
+    """Whether the commit may drop what the proposal has."""
+    expected: Oid | None = None
+    """If it is given, the proposal must be at this commit, or be new if this consists of zeros."""
+
+
+def is_for_proposal(commands: Sequence[Command]) -> bool:
+    return any(command.ref.startswith(PROPOSAL_PREFIXES) for command in commands)
+
+
+@dataclass(frozen=True, slots=True)
+class Proposals:
+    """Methods raise ``NodeError``, and return the pull request as it is stored."""
+
+    reads: Reads
+    reader: PullReader
+    writer: PullWriter
+    pushes: ClientPushes
+    access: Access
+
+    async def push(self, caller: Caller, request: PushRequest) -> Written[Edited]:
+        """Serves a push with git, one of whose commands is for a proposal."""
+        command, *others = request.commands
+        if others:
+            raise EditRefused("a push to a proposal must name no other ref: push each by itself")
+        if command.deletes:
+            raise EditRefused("a proposal has no ref to delete: close its pull request instead")
+        options = Options.parse(request.options)
+        offer = Offer(command.new, request.pack, options.title, options.description, options.force)
+        await self.writer.admit(caller, Right.PROPOSE)
+        destination = await self._destination(caller, command.ref, options.topic)
+        return await self._offer(caller, destination, offer, request)
+
+    async def _destination(self, caller: Caller, ref: str, topic: str) -> Destination:
+        """Only a refusal needs the newest refs, because each attempt checks the base again."""
+        try:
+            register = await self.reads.read(caller.name, Consistency.LOCAL)
+            return destination_of(ref, topic, register.refs)
+        except EditRefused:
+            register = await self.reads.read(caller.name, Consistency.LINEARIZABLE)
+            return destination_of(ref, topic, register.refs)
+
+    async def offer(
+        self, caller: Caller, destination: Destination, offer: Offer
+    ) -> Written[Edited]:
+        """Proposes a commit that the server has built. Raises ``HeadMoved`` too."""
+        output = HookOutput()
+        request = _request(caller, destination, offer, output)
+        with output.explaining():
+            return await self._offer(caller, destination, offer, request)
+
+    async def move(
+        self, attempt: Attempt, stored: StoredPull, edited: Edited, pack: bytes
+    ) -> Written[Edited] | None:
+        """Writes a record whose new head the server has built on the former one.
+        Returns ``None`` after a lost race."""
+        output = HookOutput()
+        offer = Offer(edited.pull.head_oid, pack)
+        request = _request(attempt.caller, ToNumber(edited.pull.number), offer, output)
+        with output.explaining():
+            async with self.pushes.receive_proposal(request, attempt.caller.by) as received:
+                return await self._write(attempt, stored, edited, received)
+
+    async def _offer(
+        self, caller: Caller, destination: Destination, offer: Offer, request: PushRequest
+    ) -> Written[Edited]:
+        if isinstance(destination, ToTopic):
+            check_topic(destination)
+        if offer.title is not None:
+            checked_title(offer.title)
+        check_body(offer.body)
+
+        async def once(attempt: Attempt) -> Written[Edited] | None:
+            stored = await self._find(attempt, destination)
+            if offer.expected not in (None, stored.pull.head_oid if stored else ZERO_OID):
+                raise HeadMoved("The proposal has just been changed. Try again")
+            if stored:
+                return await self._update(attempt, stored, offer, received)
+            assert isinstance(destination, ToTopic)
+            return await self._open(attempt, destination, offer, received)
+
+        async with self.pushes.receive_proposal(request, caller.by) as received:
+            return await self.writer.run(caller, Right.PROPOSE, once)
+
+    async def _find(self, attempt: Attempt, destination: Destination) -> StoredPull | None:
+        """Raises ``AlreadyWritten`` too."""
+        if isinstance(destination, ToNumber):
+            return await self.writer.read(attempt, destination.number)
+        head = Proposal(attempt.login, destination.topic)
+        await self.writer.check_unopened(attempt, head)
+        for each in await self.reader.open_summaries(attempt.register):
+            if each.base == destination.base and people.is_same(self.access.state, each.head, head):
+                return await self.writer.read(attempt, each.number)
+        return None
+
+    async def _open(
+        self, attempt: Attempt, destination: ToTopic, offer: Offer, received: Received
+    ) -> Written[Edited] | None:
+        register = attempt.register
+        base = await _required_base(register, destination.base, offer.commit, received)
+        title, body = offer.title, offer.body
+        if title is None or body is None:
+            subject, rest = title_and_body(await received.message_of(offer.commit))
+            title = title or subject or destination.topic
+            body = rest if body is None else body
+
+        counter = with_next_number(await self.reader.store.counter(register))
+        pull = Pull(
+            number=counter.last,
+            author=attempt.login,
+            title=checked_title(title),
+            head=Proposal(attempt.login, destination.topic),
+            base=destination.base,
+            head_oid=offer.commit,
+            base_oid=base,
+            created_ms=attempt.now_ms,
+            updated_ms=0,
+            body=body or None,
+        )
+        return await self._write(attempt, None, Edited(pull), received, counter)
+
+    async def _update(
+        self, attempt: Attempt, stored: StoredPull, offer: Offer, received: Received
+    ) -> Written[Edited] | None:
+        pull = stored.pull
+        if pull.branch is not None:
+            raise EditRefused(f"#{pull.number} has a branch: push to {pull.head_ref}")
+        await self.writer.require_pusher(attempt, pull)
+        check_open(pull, "it takes no more commits")
+
+        edited = Edited(pull)
+        if offer.title is not None:
+            edited.change(title=checked_title(offer.title))
+        if offer.body is not None:
+            edited.change(body=offer.body or None)
+        if edited.pull == pull and offer.commit == pull.head_oid:
+            return Written(edited, attempt.register, None)
+        if offer.commit == pull.head_oid:
+            return await self.writer.submit(attempt, value=edited, before=stored, edited=edited)
+
+        if offer.force:
+            await _required_base(attempt.register, pull.base, offer.commit, received)
+        elif await received.fork_of(pull.head_oid, offer.commit) != pull.head_oid:
+            raise EditRefused(
+                f"#{pull.number} has commits that this push lacks: take them in with "
+                f"'git pull origin {pull.head_ref}', or replace them with '-o force-push'"
+            )
+        edited.change(head_oid=offer.commit)
+        return await self._write(attempt, stored, edited, received)
+
+    async def _write(
+        self,
+        attempt: Attempt,
+        before: StoredPull | None,
+        edited: Edited,
+        received: Received,
+        counter: Counter | None = None,
+    ) -> Written[Edited] | None:
+        """Every new commit of a proposal passes here."""
+        pull = edited.pull
+        assert pull.proposal is not None
+        if pull.pushed_oid != pull.head_oid:
+            edited.change(pushers=joined(pull.pushers, [attempt.login]), pushed_oid=pull.head_oid)
+        author = people.present(self.access.state, pull.author)
+        size_bytes = pull.proposal.size_bytes + received.size_bytes
+        edited.change(head=replace(pull.proposal, author=author, size_bytes=size_bytes))
+        await self._check_limits(attempt, before.pull if before else None, edited, received)
+
+        staged = await received.staged(attempt.register)
+        return await self.writer.submit(
+            attempt, value=edited, before=before, edited=edited, counter=counter, staged=staged
+        )
+
+    async def _check_limits(
+        self, attempt: Attempt, before: Pull | None, edited: Edited, received: Received
+    ) -> None:
+        """Runs before anything is copied to another node."""
+        if before is None and len(await self.reader.open_summaries(attempt.register)) >= OPEN_MAX:
+            raise EditRefused(f"a repository can have {OPEN_MAX:,} open pull requests: close some")
+
+
+async def _required_base(register: Register, base: str, commit: Oid, received: Received) -> Oid:
+    """Returns the tip of the base, if the commit can be proposed for it."""
+    tip = tip_of(register, base)
+    if tip is None:
+        raise EditRefused(f"there is no branch {base}: choose another base")
+    if is_candidate(branch_ref(base)):
+        raise EditRefused(f"{NAMES_RESERVED}: choose another base")
+    fork = await received.fork_of(tip, commit)
+    if fork is None:
+        raise EditRefused(f"the commit has no history in common with {base}: rebase it")
+    if fork == commit:
+        raise EditRefused(f"{base} already has this commit: commit a change first")
+    return tip
+
+
+def _request(
+    caller: Caller, destination: Destination, offer: Offer, output: HookOutput
+) -> PushRequest:
+    pack = as_stream(offer.pack) if isinstance(offer.pack, bytes) else offer.pack
+    command = Command(destination.ref, ZERO_OID, offer.commit)
+    return PushRequest(caller.name, [command], pack, say=output.add)
