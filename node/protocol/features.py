@@ -27,6 +27,7 @@ class Feature(Enum):
     WAITING_REASONS = 10, "listing declined reviews, group mentions and idle pull requests"
     OWNER_PULLS = 10, "searching the pull requests of an owner"
     CODE_SEARCH = 10, "the index and the queries for searching all repositories"
+    FORMER_REPLICAS = 10, "remembering that repositories may still lack some of their voters"
     SHARED_REQUESTS = 10, "moving and copying many small repositories with one request"
     PROPOSALS = 10, "proposing changes without a branch"
 

@@ -220,7 +220,7 @@ class Administration:
 
         self.backups = BackupSchedules(env, levels, cluster, writer)
 
-        self.node_list = NodeListKeeper(env, storage.fence, cluster, writer)
+        self.node_list = NodeListKeeper(env, storage, cluster, activity.transfers, writer)
         self.shared_keys = SharedKeyService(config, cluster.nodes, env.signer, self.node_list)
         self.probe = base.adapters.probe or (
             lambda node, _: cluster.peers.request(node, Ping(), timeout_s=config.suspect_after_s)

@@ -17,10 +17,11 @@ from msgspec.structs import replace
 from node.cluster.peers.catalog import Edit
 from node.cluster.peers.choice import Alive, by_name, is_chosen
 from node.cluster.peers.fan_out import ask_each
-from node.cluster.peers.fencing import Fence
-from node.cluster.replica.parts import ClusterView, Environment
+from node.cluster.replica.parts import ClusterView, Environment, Storage
+from node.cluster.replica.transfer.moves import Transfers
 from node.common.jobs import Periodic
 from node.common.ports.errors import NodeError
+from node.protocol.features import Feature
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId
 from node.protocol.model.reasons import Reason
@@ -39,7 +40,7 @@ from node.records.catalog.repositories import Lists
 
 ANSWER_S = 2.0
 CHECK_S = 5.0
-JOINING_CHECK_S = 0.5
+GROWING_CHECK_S = 0.5
 UPDATE_ERRORS = (NodeError, NodeChangeRefused, RecordRefused)
 
 log = structlog.get_logger()
@@ -53,10 +54,17 @@ class Writer(Protocol):
 
 class NodeListKeeper:
     def __init__(
-        self, env: Environment, fence: Fence, cluster: ClusterView, writer: Writer
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        transfers: Transfers,
+        writer: Writer,
     ) -> None:
         self._env = env
-        self._fence = fence
+        self._fence = storage.fence
+        self._levels = storage.journal.levels
+        self._transfers = transfers
         self._cluster = cluster
         self._nodes = cluster.nodes
         self._writer = writer
@@ -97,6 +105,8 @@ class NodeListKeeper:
             stored = decode_nodes(lists.cluster.get(NODES_KEY, b""))
             before = self._nodes.current if self._nodes.current.supersedes(stored) else stored
             after = edit(before)
+            if self._levels.current.allows(Feature.FORMER_REPLICAS):
+                after = node_edits.with_former_replicas(before, after)
             if after == stored:
                 return {}
             blob = encode_nodes(replace(after, version=max(before.version, stored.version) + 1))
@@ -152,7 +162,9 @@ class NodeListKeeper:
     def _pause_s(self) -> float:
         if not self._nodes.from_list:
             return inf
-        return JOINING_CHECK_S if self._nodes.current.having("joining") else CHECK_S
+        current = self._nodes.current
+        is_growing = current.having("joining") or current.former_replicas
+        return GROWING_CHECK_S if is_growing else CHECK_S
 
     async def _check_peers(self) -> None:
         current = self._nodes.current
@@ -184,6 +196,20 @@ class NodeListKeeper:
                 if all(node in pong.unheard for pong in pongs.values()):
                     await self.change(SYSTEM, edit)
                     log.warning("node marked as gone", peer=node)
+        if current.former_replicas and self._has_all_voters(current):
+            edit = partial(node_edits.without_former_replicas, version=current.version)
+            await self.change(SYSTEM, edit)
+
+    def _has_all_voters(self, nodes: NodeList) -> bool:
+        """Whether the nodes report that every repository has the voters that this list wants."""
+        told = {node: pong.progress for node, pong in self._cluster.peers.pongs.items()}
+        told[self._env.config.me] = self._transfers.progress
+        reports = map(told.get, nodes.having("active", "draining"))
+        if not all(
+            each and each.version == nodes.version and not each.incoming for each in reports
+        ):
+            return False
+        return not self._nodes.may_hold_all(nodes.having("gone"))
 
     async def _publish_keys(self) -> None:
         """Copies this node's rotated keys from ``members`` to the node list, because some peers'

@@ -12,7 +12,7 @@ overrides both until the list records it (``membership/addresses.py``).
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from dataclasses import dataclass
 
 import structlog
@@ -137,7 +137,8 @@ class Nodes:
             self._candidates.setdefault(self.region_of(node), []).append(candidate)
         self.regions = tuple(self._candidates)
         """The regions with an active node, the home region first."""
-        self.copies = self._copies(self.home)
+        self._wanted_voters = {region: current.wanted_voters(region) for region in self.regions}
+        self.copies = self._wanted_voters[self.home]
         """The target number of voters for a repository in the home region."""
 
     def quorum_rule(self, repository: RepoId) -> str:
@@ -155,21 +156,15 @@ class Nodes:
         return tuple(node for node in self.members if self.region_of(node) == region)
 
     def may_hold_majority(self, nodes: Collection[NodeId]) -> bool:
-        """Whether placement allows these nodes to be a majority of some repository's voters."""
-        return any(len(nodes) > count // 2 for count in self._copies_near(nodes))
+        """Whether these nodes may be a majority of some repository's voters."""
+        return any(len(nodes) > count // 2 for count in self._fewest_voters_near(nodes))
 
     def may_hold_all(self, nodes: Collection[NodeId]) -> bool:
-        """Whether placement allows these nodes to be all of some repository's voters."""
-        return any(len(nodes) >= count for count in self._copies_near(nodes))
+        """Whether these nodes may be all of some repository's voters."""
+        return any(len(nodes) >= count for count in self._fewest_voters_near(nodes))
 
-    def _copies_near(self, nodes: Collection[NodeId]) -> list[int]:
-        """Returns how many voters a repository has in the region of each of these nodes."""
-        regions = {self.region_of(node) for node in nodes}
-        return [self._copies(each if each in self.regions else self.home) for each in regions]
-
-    def _copies(self, region: str) -> int:
-        active = len(self._candidates[region])
-        return min(self.replicas or active, active)
+    def _fewest_voters_near(self, nodes: Collection[NodeId]) -> Iterator[int]:
+        return map(self.current.fewest_voters, set(map(self.region_of, nodes)))
 
     def __contains__(self, sender: object) -> bool:
         """Whether messages from this sender are accepted."""
@@ -192,7 +187,7 @@ class Nodes:
         """Returns the target voters for this placement id, best first. If the region has no active
         node, the voters are chosen from the home region."""
         region = region if region in self._candidates else self.home
-        copies = self._copies(region)
+        copies = self._wanted_voters[region]
         if key == ACCESS_REPOSITORY.key:
             copies = max(copies, ACCESS_VOTERS)
         return place(key, self._candidates[region], copies)

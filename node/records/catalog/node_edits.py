@@ -163,6 +163,23 @@ def set_replicas(nodes: NodeList, replicas: int | None) -> NodeList:
     return replace(nodes, replicas=replicas)
 
 
+def with_former_replicas(before: NodeList, after: NodeList) -> NodeList:
+    """Notes in ``after`` the regions whose repositories may have fewer voters than it wants."""
+    before = replace(before, former_replicas=after.former_replicas)
+    former: dict[str, int] = {}
+    for node in before.having("active"):
+        region = after.region_of(node)
+        count = before.fewest_voters(before.region_of(node))
+        if count < former.get(region, after.wanted_voters(region)):
+            former[region] = count
+    return replace(after, former_replicas=former)
+
+
+def without_former_replicas(nodes: NodeList, version: int) -> NodeList:
+    """Records that every repository has the voters that this version of the list wants."""
+    return replace(nodes, former_replicas={}) if nodes.version == version else nodes
+
+
 def set_read_replicas(nodes: NodeList, count: int) -> NodeList:
     if not 0 <= count <= MEMBERS_MAX:
         raise RecordRefused(f"the number of read replicas must be between 0 and {MEMBERS_MAX}")

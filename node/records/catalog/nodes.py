@@ -68,6 +68,9 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     region of its own."""
     read_replicas: int = 1
     """How many nodes of each other region keep a copy of a repository."""
+    former_replicas: Mapping[str, int] = {}
+    """For each region whose repositories are getting further voters, how few they may still have.
+    A repository gets none while most of its present voters are down."""
 
     def __post_init__(self) -> None:
         for node in (*self.nodes, *self.invitations):
@@ -132,6 +135,17 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def within(self, region: str, *states: NodeRecordState) -> tuple[NodeId, ...]:
         """Like ``having``, but limited to one region."""
         return tuple(node for node in self.having(*states) if self.region_of(node) == region)
+
+    def wanted_voters(self, region: str) -> int:
+        """How many voters placement gives a repository of this region.
+        The home region stands in for a region without an active node."""
+        active = len(self.within(region, "active") or self.within(self.home, "active"))
+        return min(self.replicas or active, active)
+
+    def fewest_voters(self, region: str) -> int:
+        """How few voters a repository of this region may have at present."""
+        wanted = self.wanted_voters(region)
+        return min(wanted, self.former_replicas.get(region, wanted))
 
 
 def encode_nodes(nodes: NodeList) -> bytes:

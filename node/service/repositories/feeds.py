@@ -57,7 +57,7 @@ class NodeFeeds:
             if node not in replies.missing and cluster.nodes.region_of(node) == cluster.nodes.region
         )
         is_whole = covers_every_repository(peers, missing)
-        return FeedPages(replies.by_node, members, tuple(near), is_whole, cluster.nodes.copies)
+        return FeedPages(replies.by_node, members, tuple(near), is_whole)
 
     async def report(self, query: FeedQuery) -> FeedReport:
         """Returns a page of this node's feed. Raises ``NodeError``."""

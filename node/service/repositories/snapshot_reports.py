@@ -73,10 +73,7 @@ class FeedPages:
     near: tuple[NodeId, ...]
     """The members in this node's region that have answered, beginning with this node."""
     is_whole: bool
-    """Whether every acknowledged change is on a node that has answered, now or before.
-    This assumes that each repository has as many voters as placement wants."""
-    replicas: int
-    """How many voters that is."""
+    """Whether every acknowledged change is on a node that has answered, now or before."""
 
 
 class BatchWanted(msgspec.Struct, forbid_unknown_fields=True):

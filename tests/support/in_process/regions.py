@@ -25,6 +25,7 @@ class Regions(Placed):
         await self.place(home="us")
         for _ in range(self._count):
             self.far.append(await self.add_node(region="eu"))
+        await self.wait_for(lambda: not self[A].runtime.nodes.current.former_replicas)
         await self.rebalanced()
         self.replica, self.neighbor, *_ = (
             *sorted(self.far, key=lambda node: node not in self.read_replicas()),

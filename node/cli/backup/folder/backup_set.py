@@ -227,8 +227,6 @@ class FeedRecords:
     checksums: dict[NodeId, int] = field(default_factory=dict)
     copies: Page = field(default_factory=Page)
     """For each repository, the fingerprint of each node's copy."""
-    replicas: int = 0
-    """How many voters placement wanted for a repository."""
 
 
 @dataclass(frozen=True, slots=True)

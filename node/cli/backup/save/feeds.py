@@ -63,7 +63,6 @@ class Feeds:
         before = before or FeedRecords()
         self._cursors = dict(before.cursors)
         self._checksums = dict(before.checksums)
-        self._replicas = before.replicas
         self._copies = Edited[RepoId, _Copies](
             _Copies, Table(folder.stored, _Copies, before.copies, has_spares=False)
         )
@@ -90,13 +89,9 @@ class Feeds:
                 break
             progress.report(f"{count:,} entries of the nodes' feeds read")
 
-        # A repository gets no further voters while most of its present ones are down.
-        may_lack_voters = bool(failed) and pages.replicas > self._replicas
-        is_whole = pages.is_whole and not may_lack_voters
-        self.is_whole &= is_whole
-        self._replicas = pages.replicas
+        self.is_whole &= pages.is_whole
         self._near = pages.near
-        self._answering = ended if is_whole and not self._has_mismatch else ()
+        self._answering = ended if pages.is_whole and not self._has_mismatch else ()
         for node in self._cursors.keys() - set(pages.members):
             self._forget(node)
 
@@ -184,4 +179,4 @@ class Feeds:
 
     def written(self) -> FeedRecords:
         copies = self._copies.written(self._folder.stored, INLINE_BYTES)
-        return FeedRecords(self._cursors, self._checksums, copies, self._replicas)
+        return FeedRecords(self._cursors, self._checksums, copies)

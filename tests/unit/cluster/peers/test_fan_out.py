@@ -14,13 +14,23 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.queries import FileQuery
 from node.protocol.wire import DirectRequest
 from node.records.access.rules import Credential
+from node.service.cluster.nodes import PlacementUpdate
 from node.service.cluster.peer_requests import PeerService
 from tests.support.fakes.fakes import LATENCY_S
 from tests.support.in_process.moves import Placed
 from tests.support.in_process.regions import Regions
-from tests.support.in_process.runtime import NAME, A, B, C, cluster_with_repository, simulated
+from tests.support.in_process.runtime import (
+    NAME,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    cluster_with_repository,
+    simulated,
+)
 from tests.support.values.broker import EVERY_KIND
 from tests.support.values.lfs import file_of
+from tests.support.waiting import until
 
 
 def answering_after(delays_s):
@@ -88,6 +98,39 @@ async def test_one_of_three_voters_may_be_missing_but_not_two():
         assert replies.missing == {C}
         assert covers_every_repository(peers, {C})
         assert not covers_every_repository(peers, {B, C})
+
+
+@simulated
+async def test_raising_the_replicas_covers_nothing_until_the_copies_exist():
+    async with Placed(3, replicas=1) as cluster:
+        only_voter, other = cluster.first, cluster[cluster.second]
+        await cluster[only_voter].crash()
+        await other.service.nodes.set_placement("operator", PlacementUpdate(replicas=3))
+        await other.crash()
+        await other.start()
+        await cluster.settle(60)
+        peers = other.runtime.cluster.peers
+        assert peers.nodes.copies == 3
+        assert not covers_every_repository(peers, {only_voter})
+
+        await cluster[only_voter].start()
+        await cluster.wait_for(lambda: not peers.nodes.current.former_replicas)
+        assert len(cluster.voters().nodes) == 3
+        assert covers_every_repository(peers, {only_voter})
+
+
+@simulated
+async def test_added_nodes_cover_nothing_until_they_have_their_copies():
+    async with InProcessCluster([A], replicas=3) as cluster:
+        await cluster.create()
+        await cluster.add_node()
+        newest = cluster[await cluster.add_node()]
+        nodes = newest.runtime.nodes
+        assert nodes.copies == 3
+        assert nodes.may_hold_majority({A})
+
+        await until(lambda: not nodes.may_hold_majority({A}), timeout_s=200, every_s=0.05)
+        assert len((await cluster.read(A)).voters.nodes) == 3
 
 
 @simulated
