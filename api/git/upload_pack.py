@@ -103,7 +103,7 @@ async def answer_fetch(
             await service.published.advertised(register)
         heads = {}
         if asked.pull_prefixes:
-            heads = await service.pulls.reader.head_refs(register, asked.pull_prefixes)
+            heads = await service.pulls.reader.head_refs(register, asked.pull_prefixes, by)
         access = service.access.state
         pieces = await prepared(lambda each: ls_refs(each, asked, heads), access, register)
         await send_pieces(exchange, RESULT, pieces)

@@ -263,7 +263,8 @@ class ApiRequest(ClientRequest):
         """Resolves a revision that may end in git's suffixes for ancestors and trees, such as
         ``main~2`` or ``v1^{tree}``. It may also be a pull request's head."""
         if _PULL_HEAD.fullmatch(word):
-            for head in (await self.service.pulls.reader.head_refs(self.register, [word])).values():
+            heads = await self.service.pulls.reader.head_refs(self.register, [word], self.by)
+            for head in heads.values():
                 return Rev(head, head)
         found = _WITH_SUFFIX.fullmatch(word)
         if not found:

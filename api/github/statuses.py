@@ -54,6 +54,7 @@ async def create(req: ApiRequest) -> Response:
         if not commit:
             raise problem("invalid-request", f"No commit found for SHA: {word}")
         _check_names_one_commit(word, commit)
+    await req.service.pulls.build_releases.check_reporter(req.register, req.who, commit)
     context = asked.context or "default"
     rights = await rights_of_report(req.service.access, req.by, name.key)
     status = Status(

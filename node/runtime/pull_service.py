@@ -18,6 +18,7 @@ from node.service.pulls.attention.inbox import Inbox
 from node.service.pulls.attention.open_pulls import OpenPulls
 from node.service.pulls.attention.owner_requests import OwnerRequests
 from node.service.pulls.branches import Branches
+from node.service.pulls.build_releases import BuildReleases
 from node.service.pulls.built_commits import BuiltCommits
 from node.service.pulls.cross_references import CrossReferences
 from node.service.pulls.events import PullEvents
@@ -106,6 +107,7 @@ def pull_service(
         suggestions=Suggestions(reader, writer, merges, access),
         built_commits=BuiltCommits(reader, writer, requests, pushes, git.writes, access),
         branches=branches,
+        build_releases=BuildReleases(reader, writer, access),
         auto_merges=AutoMerges(env.clock, reader, writer, checks, candidates),
         queue=QueueRunner(env, storage, cluster, steps, access),
         report=ReviewReport(

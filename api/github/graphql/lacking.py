@@ -9,7 +9,7 @@ _FALSE = {
         "hasIssuesEnabled hasWikiEnabled hasProjectsEnabled hasDiscussionsEnabled isTemplate "
         "hasVulnerabilityAlertsEnabled isMirror"
     ),
-    "PullRequest": "isCrossRepository maintainerCanModify",
+    "PullRequest": "maintainerCanModify",
     "IssueComment": "isMinimized",
     "PullRequestReview": "includesCreatedEdit",
 }

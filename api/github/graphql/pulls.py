@@ -32,6 +32,7 @@ def pull(shown: Json) -> Json:
     repository = repositories.repository(shown["base"]["repo"], listed=True)
     path = repository["path"]
     landed = shown["merge_commit_sha"]
+    proposal = shown["proposal"]
     return renamed(shown, _PULL) | {
         "__typename": "PullRequest",
         "fullDatabaseId": str(shown["id"]),
@@ -40,9 +41,14 @@ def pull(shown: Json) -> Json:
         "merged": bool(shown["merged_at"]),
         "body": shown["body"] or "",
         "author": owners.actor(shown["user"]),
-        **renamed(shown["head"], "headRefName:ref headRefOid:sha"),
+        "headRefName": proposal["topic"] if proposal else shown["head"]["ref"],
+        "headRefOid": shown["head"]["sha"],
+        "isCrossRepository": bool(proposal),
+        # Without a repository, gh fetches and tracks refs/pull/N/head.
+        "headRepository": None if proposal else repository,
+        "headOwner": shown["head"]["user"]["login"],
         **renamed(shown["base"], "baseRefName:ref baseRefOid:sha"),
-        **dict.fromkeys(("repository", "baseRepository", "headRepository"), repository),
+        **dict.fromkeys(("repository", "baseRepository"), repository),
         "mergeCommit": landed and commits.commit(path, landed),
         "autoMerge": shown["auto_merge"],
         "reviewers": shown["requested_reviewers"],
@@ -133,7 +139,12 @@ async def _merged_by(work: Work, source: Json) -> Json | None:
 
 
 def _head_owner(work: Work, source: Json) -> Json:
-    return owners.owner(work, source["repository"]["shown"]["owner"]["login"])
+    return owners.owner(work, source["headOwner"])
+
+
+async def _head_branch(work: Work, source: Json) -> Json | None:
+    """A branch with the name of a proposal's topic has nothing to do with it."""
+    return None if source["isCrossRepository"] else await _branch("headRefName", work, source)
 
 
 async def _branch(field: str, work: Work, source: Json) -> Json | None:
@@ -166,7 +177,7 @@ RESOLVERS: Resolvers = {
     "PullRequest.reviewDecision": _review_decision,
     "PullRequest.mergedBy": _merged_by,
     "PullRequest.headRepositoryOwner": _head_owner,
-    "PullRequest.headRef": partial(_branch, "headRefName"),
+    "PullRequest.headRef": _head_branch,
     "PullRequest.baseRef": partial(_branch, "baseRefName"),
     "StatusContext.isRequired": _is_required,
 }

@@ -126,7 +126,11 @@ async def _page(work: Work, items: Sequence[Item], first: int, after: str | None
     nodes = []
     for each in items[part]:
         name = req.access_state.lists.name_of(each.repository)
-        nodes.append(await pulls.numbered(work, {"path": f"/repos/{name}"}, each.pull.number))
+        try:
+            nodes.append(await pulls.numbered(work, {"path": f"/repos/{name}"}, each.pull.number))
+        except RestFailed as failed:
+            if failed.status != 403:  # CI does not get a held proposal
+                raise
     return connection(nodes, part.start, part.stop < len(items)) | {"issueCount": len(items)}
 
 

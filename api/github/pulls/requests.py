@@ -7,6 +7,7 @@ from starlette.responses import Response
 
 from api.github.contents import commit as show_commit
 from api.github.pulls import auto_merges, shapes
+from api.github.pulls.build_releases import check_not_hidden
 from api.github.pulls.calls import (
     Body,
     commit_in,
@@ -83,7 +84,7 @@ async def index(req: ApiRequest) -> Response:
         ascending=direction == "asc",
     )
     paging = req.paging()
-    page = await req.service.pulls.reader.select(req.register, wanted, paging.window)
+    page = await req.service.pulls.reader.select(req.register, wanted, paging.window, req.by)
     req.link(paging, page.total)
     return req.answer(await shapes.summaries(req, page.pulls))
 
@@ -129,6 +130,7 @@ def _is_own_repository(req: ApiRequest, name: str) -> bool:
 
 async def show(req: ApiRequest) -> Response:
     pull = (await stored_pull(req)).pull
+    check_not_hidden(req, pull)
     if req.media in ("diff", "patch"):
         diff = await _compared(req, pull, "compare")
         await note_reading(req, await req.target(), pull)

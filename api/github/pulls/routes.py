@@ -8,6 +8,7 @@ from starlette.responses import Response
 from api.authorization import ADMIN, FETCH, READ, WRITE, Needs
 from api.github.pulls import (
     auto_merges,
+    build_releases,
     checks,
     code_owners,
     comments,
@@ -43,6 +44,7 @@ ROUTES: tuple[tuple[str, str, Needs, Callable[[ApiRequest], Awaitable[Response]]
     ("PUT", _PULL + "/auto_merge", WRITE, auto_merges.enable),
     ("DELETE", _PULL + "/auto_merge", WRITE, auto_merges.disable),
     ("PUT", _PULL + "/update-branch", READ, requests.update_branch),
+    ("PUT", _PULL + "/release", WRITE, build_releases.create),
     ("GET", _PULL + "/requested_reviewers", FETCH, requests.reviewers),
     ("POST", _PULL + "/requested_reviewers", READ, requests.add_reviewers),
     ("DELETE", _PULL + "/requested_reviewers", READ, requests.remove_reviewers),

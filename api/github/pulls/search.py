@@ -5,6 +5,7 @@ from dataclasses import replace
 from starlette.responses import Response
 
 from api.github.pulls import shapes
+from api.github.pulls.build_releases import check_not_hidden
 from api.github.request import ApiRequest
 from node.records.pulls.records import NUMBER_MAX
 from node.records.pulls.search import PullSearch
@@ -25,6 +26,7 @@ async def _found(req: ApiRequest) -> Found:
     reader = req.service.pulls.reader
     if req.query("number"):
         stored = await reader.get(req.register, req.number("number", 0, NUMBER_MAX))
+        check_not_hidden(req, stored.pull)
         return Found([stored.pull], 1, 1, False)
 
     wanted = PullSearch.parse(req.query("q"), req.login)
@@ -35,4 +37,5 @@ async def _found(req: ApiRequest) -> Found:
     wanted = replace(wanted, head=head, base=base)
     if req.service.access.is_guest(req.by, req.register.repository):
         wanted = wanted.by_guest(req.access_state, req.login)
-    return await search(reader, req.access_state, req.register, wanted, slice(start, start + count))
+    window = slice(start, start + count)
+    return await search(reader, req.access_state, req.register, wanted, window, req.by)

@@ -111,7 +111,13 @@ def shown_row(row: report.Row) -> ReviewRow:
         ],
         asked_by=(evidence and evidence.asked_by) or None,
         tested=_tested(pull) if pull else None,
+        released_by=_releaser(pull) if pull else None,
     )
+
+
+def _releaser(pull: Pull) -> str | None:
+    proposal = pull.proposal
+    return proposal.released_by if proposal and proposal.released == pull.head_oid else None
 
 
 def _tested(pull: Pull) -> str | None:

@@ -28,6 +28,7 @@ from node.common.ports.errors import Busy, HistorySkipped
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.records.access.rules import client_of
+from node.records.pulls.building import is_held
 from node.records.pulls.commits import REBASED_MAX
 from node.records.pulls.owners import wording
 from node.records.pulls.people import is_among, may_be_asked
@@ -97,6 +98,9 @@ class Box:
     ended_base: EndedBase | None = None
     other_base: str = ""
     """The base with which a closed pull request can be reopened, if its own was deleted."""
+    is_held: bool = False
+    """Whether this is a proposal that waits to be released for building."""
+    can_release: bool = False
     auto: AutoMerge = field(default_factory=AutoMerge)
 
     @property
@@ -147,6 +151,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         each.requirement is Requirement.CONFLICT for each in judgment.unmet
     )
     access = req.service.access.state
+    releases = req.service.pulls.build_releases
     must_squash = needs_squash(access, req.who, facts)
     if not judgment.unmet:
         methods = allowed_methods(access, req.who, facts, view.size)
@@ -169,6 +174,8 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         must_squash=must_squash,
         methods=methods,
         commands=_conflict_commands(facts) if has_conflict else "",
+        is_held=is_held(pull),
+        can_release=view.viewer.may_write and not releases.refusal(req.who, pull),
         auto=auto,
     )
 
@@ -282,6 +289,12 @@ async def _update(req: PageRequest, form: PullForm) -> Response:
     return back(req)
 
 
+async def _release(req: PageRequest, form: PullForm) -> Response:
+    releases = req.service.pulls.build_releases
+    await form.write(lambda caller: releases.release(caller, number_of(req), form.get("head")))
+    return back(req)
+
+
 async def _set_draft(is_draft: bool, req: PageRequest, form: PullForm) -> Response:
     requests = req.service.pulls.requests
     await form.write(
@@ -352,6 +365,7 @@ CHANGES: dict[str, pull_forms.Change] = {
     "auto-merge": _merge_when_ready,
     "cancel-auto-merge": _cancel_auto_merge,
     "update": _update,
+    "release": _release,
     "ready": partial(_set_draft, False),
     "draft": partial(_set_draft, True),
     "ask": _ask,

@@ -33,6 +33,10 @@ _WORDS = {
     Reason.APPROVAL_OUTDATED: ("Changed since you approved", "changed since their approval"),
     Reason.MERGE_ENDED: ("The automatic merge has ended", "the automatic merge has ended"),
     Reason.STATUS_FAILED: ("A required status has failed", "a required status has failed"),
+    Reason.UNRELEASED: (
+        "The automatic merge needs a release for building",
+        "the automatic merge needs a release for building",
+    ),
     Reason.VETOED: ("{by} requested changes", "{by} requested changes"),
     Reason.APPROVED: ("{by} approved", "{by} approved"),
     Reason.WITHDRAWN: ("{by} withdrew a review", "{by} withdrew a review"),

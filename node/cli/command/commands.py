@@ -128,6 +128,10 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             prune="lfs:prune",
             missing="repo.missing_files:missing",
         ),
+        "proposal": _group(
+            "Manage proposals, which are pull requests without a branch.",
+            release="proposals:release",
+        ),
         "hook": _group(
             "Manage webhooks, which notify other services of repository changes.",
             add="hooks.webhooks:add",

@@ -25,6 +25,7 @@ _ROW = {
     "owners": [_OWNED],
     "asked_by": "bob",
     "tested": SHA1,
+    "released_by": None,
 }
 
 
@@ -75,6 +76,7 @@ class ReviewRow(TypedDict):
     owners: NotRequired[Annotated[list[MergedPaths], "Empty unless a rule required code owners."]]
     asked_by: NotRequired[Annotated[str | None, "Who asked for the merge, if it was automatic."]]
     tested: NotRequired[Annotated[str | None, "The commit that had the statuses."]]
+    released_by: NotRequired[Annotated[str | None, "Who released a proposal's head for building."]]
 
 
 @example({"repo_id": "acme/web", "branch": "main", "tip": SHA1, "rows": [_ROW], "next": None})

@@ -41,6 +41,8 @@ class Reason(Enum):
     APPROVAL_OUTDATED = "approval-outdated"
     MERGE_ENDED = "merge-ended"
     STATUS_FAILED = "status-failed"
+    UNRELEASED = "unreleased"
+    """The automatic merge of a proposal waits for its release for building."""
     VETOED = "vetoed"
     APPROVED = "approved"
     WITHDRAWN = "withdrawn"

@@ -30,6 +30,7 @@ Kind = Literal[
     "auto-merge-enabled",
     "enqueued",
     "departed",
+    "released",
 ]
 
 
@@ -130,6 +131,8 @@ def _acts(note: notes.Note, request: Request) -> Iterator[Event]:
         yield _event("base-changed", request, note.former_base[0], note.base)
     if "closed" in actions and note.state == "closed":
         yield _event("closed", request)
+    if "released" in actions:
+        yield _event("released", request, new=note.head_oid)
     if "auto_merge_enabled" in actions:
         yield _event("auto-merge-enabled", request)
     if "enqueued" in actions:

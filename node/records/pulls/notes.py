@@ -43,6 +43,7 @@ Action = Literal[
     "auto_merge_disabled",
     "enqueued",
     "dequeued",
+    "released",
 ]
 
 
@@ -86,6 +87,8 @@ class Note(Struct, WithHead, frozen=True, omit_defaults=True):
     """The admins for whom the request has begun to wait. Such a note has no acts either."""
     former_head: Oid | None = None
     """The commit from which this write has moved a proposal, or zeros at its opening."""
+    former_release: Oid | None = None
+    """With ``released``, the commit that was released for building before, if there was one."""
 
     @property
     def was_open(self) -> bool:
@@ -145,6 +148,7 @@ def encode(
     pull = edited.pull
     acts = [Act("pull_request", "opened"), *_of_requests(pull.reviewers, pull.reviewer_groups)]
     former_base = None
+    former_release = None
     departure = None
     if before:
         departure = _new_departure(before, pull)
@@ -157,6 +161,8 @@ def encode(
         ]
         if before.base != pull.base:
             former_base = before.base, before.base_oid
+        if _released(before) != _released(pull):
+            former_release = _released(before)
     admins = [each for each in pull.told_admins if before and each not in before.told_admins]
     former_head = _former_head(before, pull)
     if not (acts or edited.is_decline or admins or former_head):
@@ -177,6 +183,7 @@ def encode(
         is_decline=edited.is_decline and not acts,
         admins=tuple(admins),
         former_head=former_head,
+        former_release=former_release,
     )
     return msgspec.json.encode(note).decode()
 
@@ -186,7 +193,13 @@ def _former_head(before: Pull | None, pull: Pull) -> Oid | None:
     return former if pull.proposal and former != pull.head_oid else None
 
 
+def _released(pull: Pull) -> Oid | None:
+    return pull.proposal.released if pull.proposal else None
+
+
 def _actions(before: Pull, pull: Pull) -> Iterator[Action]:
+    if _released(pull) != _released(before):
+        yield "released"
     if pull.is_open and not before.is_open:
         yield "reopened"
     if (pull.title, pull.body, pull.base) != (before.title, before.body, before.base):

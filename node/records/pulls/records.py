@@ -80,6 +80,7 @@ class Proposal(_Record, frozen=True):
     writers_may_push: bool = False
     released: Oid | None = None
     """The commit that a writer has last released for building. A push leaves it as it is."""
+    released_by: str = ""
     size_bytes: int = 0
     """The size of all packs that were pushed to it."""
     files_bytes: int = 0

@@ -57,6 +57,8 @@ def evidence(row: ReviewRow) -> str:
     more = list(_owners(row))
     if giver := row.get("asked_by"):
         more.append(f"automatic merge for {giver}")
+    if releaser := row.get("released_by"):
+        more.append(f"released for building by {releaser}")
     if tested := row.get("tested"):
         more.append(f"tested commit: {tested[:12]}")
     rest = "".join(f"; {each}" for each in more)

@@ -41,6 +41,8 @@ class Requirement(Enum):
     APPROVALS = "approvals"
     OWNERS = "owners"
     BEHIND = "behind"
+    RELEASE = "release"
+    """CI must build the proposal, and no writer has released its head for that."""
     STATUSES = "statuses"
     LOCK = "lock"
     MERGER = "merger"
@@ -82,6 +84,8 @@ class MergeFacts:
     """Whether a rule keeps this writer from pushing to the head branch, and so from updating it."""
     head_rules: Sequence[Rule] = ()
     """The rules that cover the head branch."""
+    needs_release: bool = False
+    """Whether a held proposal lacks statuses, or would get a candidate."""
 
 
 class Judgment(NamedTuple):
@@ -176,6 +180,9 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
             unmet.append(Unmet(Requirement.BEHIND, _behind(facts)))
     if must_fast_forward and not (method == "rebase" and facts.assessment.can_fast_forward):
         unmet.append(Unmet(Requirement.BEHIND, _only_fast_forward(pull, settings.methods)))
+    if facts.needs_release:
+        reason = f"Checks wait until a writer releases {pull.head_oid[:7]} for building"
+        unmet.append(Unmet(Requirement.RELEASE, reason))
     if facts.lacking_statuses:
         which = "" if for_guest else f": {facts.lacking_statuses}"
         unmet.append(Unmet(Requirement.STATUSES, f"The head lacks required statuses{which}"))

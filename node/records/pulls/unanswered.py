@@ -26,6 +26,7 @@ from node.protocol.model.ids import Oid, RepoId
 from node.records.access.state import AccessState
 from node.records.pulls import attention, intents, people
 from node.records.pulls.attention import Notice, Reason, Remark
+from node.records.pulls.building import is_held
 from node.records.pulls.owners.names import MEMBERS_EXAMINED
 from node.records.pulls.records import DONE_MAX, Done, Pull, Review
 from node.records.pulls.requirements import standing_verdicts
@@ -247,6 +248,8 @@ def _of_merging(access: AccessState, facts: Facts) -> Iterator[Notice]:
 
     if facts.failed_ms is not None:
         yield from unless_done(attention.of_failed_status(pull, merger_of(pull)), facts.failed_ms)
+    if pull.intent and facts.awaits_ci and is_held(pull):
+        yield from unless_done([Notice(pull.intent.giver, Reason.UNRELEASED)], pull.intent.asked_ms)
     end = intents.last_ending(pull)
     if end and end.has_ended:
         notices = attention.of_ended_merge(pull, end.giver, end.by)

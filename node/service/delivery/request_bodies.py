@@ -76,6 +76,8 @@ def _subject(event: RequestEvent, present: Present) -> Subject | None:
     departure = None
     if isinstance(cause, Pushed):
         before = ObjectFormat.of(cause.new).spelled(cause.old)
+    elif act.action == "synchronize":
+        before = cause.former_release or ""
     elif act.action == "edited":
         former_base = cause.former_base
     elif act.action in ("dequeued", "auto_merge_disabled"):
@@ -103,6 +105,7 @@ def _at_the_time(event: RequestEvent, pull: Pull) -> Pull:
         pull,
         state=cause.state,
         draft=cause.draft,
+        head=cause.head,
         head_oid=cause.head_oid,
         base_oid=cause.base_oid,
         closed_ms=event.at_ms if is_closing else min(pull.closed_ms or event.at_ms, event.at_ms),
@@ -133,6 +136,8 @@ def _data(identifier: str, shapes: PullShapes, subject: Subject, event: RequestE
             "merge_commit": pull.evidence.commit if pull.evidence else None,
         },
     }
+    if pull.proposal:
+        data["pull_request"]["proposal"] = True
     if subject.review:
         data["review"] = {
             "id": act.id,

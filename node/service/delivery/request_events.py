@@ -5,10 +5,15 @@ and knows nothing of pull requests: it gives a ``synchronize`` event for each re
 on that branch at that version. So does the note of a push to a proposal. The move of a candidate's
 branch gives a ``merge_group`` event. A restore, a recovery and an import write no notes, so they
 announce nothing.
+
+A receiver may build whatever it hears of, so it hears nothing of a held proposal
+(``pulls/building.py``). For it, the first release opens the pull request, and later ones push.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence, Set
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from node.protocol.model.candidate_refs import CandidateName
 from node.protocol.model.change import Change, Request
@@ -20,10 +25,12 @@ from node.records.access.hooks.hooks import Hook
 from node.records.access.protection.ref_patterns import lookup
 from node.records.access.rules import client_of
 from node.records.pulls import notes
+from node.records.pulls.building import is_held
 from node.records.pulls.notes import Act, Note
 from node.records.pulls.records import Summary, branch_ref
 from node.service.delivery.events import EventHistory
 
+_OPENED = Act("pull_request", "opened")
 _SYNCHRONIZE = Act("pull_request", "synchronize")
 _BUILT = Act(MERGE_GROUP, "created")
 _REMOVED = Act(MERGE_GROUP, "deleted")
@@ -61,6 +68,8 @@ class RequestHistory:
     def __init__(self, hook: Hook, start: int) -> None:
         self.end = start
         self._wanted = hook.request_events
+        is_mail = not hook.url
+        self._is_for_people = is_mail or hook.format == "slack"
         self._matches = lookup(dict.fromkeys(hook.refs or ("refs/*",), "reported"))
         self._bases: dict[RefName, dict[int, str]] = {}
         """For each branch, the numbers and the bases of its pull requests that are open at
@@ -122,12 +131,15 @@ class RequestHistory:
         if note := notes.of(request):
             self._set(note.number, note.head_ref, note.base, is_open=note.state == "open")
             for index, act in enumerate(note.acts, start=1):
-                yield note.number, index, act, note
+                if told := (act, note) if self._is_for_people else _for_programs(act, note):
+                    yield note.number, index, *told
 
         if is_copy(request):
             return
         if MERGE_GROUP in self._wanted:
             yield from _of_candidates(request)
+        if note and is_held(note) and not self._is_for_people:
+            return
         for update in notes.moves(request):
             if note and note.former_head == ZERO_OID:  # the opening of a proposal
                 break
@@ -142,6 +154,17 @@ class RequestHistory:
             del bases[number]
         if not bases:
             del self._bases[head]
+
+
+def _for_programs(act: Act, note: Note) -> tuple[Act, Note] | None:
+    """A receiver that knows a proposal learns of its end, with the commit that it knows."""
+    if act.action == "released":
+        return _SYNCHRONIZE if note.former_release else _OPENED, note
+    if not (note.proposal and is_held(note)):
+        return act, note
+    if act.action == "closed" and note.proposal.released:
+        return act, replace(note, head_oid=note.proposal.released)
+    return None
 
 
 def _of_candidates(request: Request) -> Iterator[tuple[int, int, Act, Pushed]]:

@@ -24,6 +24,7 @@ _DONE = {
     "auto_merge_disabled": "ended the automatic merge of",
     "enqueued": "queued",
     "dequeued": "dequeued",
+    "released": "let CI build",
     "review_requested": "asked {login} to review",
     "review_request_removed": "no longer asks {login} to review",
 }

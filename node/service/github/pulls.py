@@ -10,8 +10,9 @@ from node.records.access.rules import Right, client_of
 from node.records.access.state import AccessState
 from node.records.access.teams import team_of
 from node.records.pulls import people
+from node.records.pulls.building import is_held
 from node.records.pulls.commits import Moved
-from node.records.pulls.records import Comment, Intent, Pull, Review, Size
+from node.records.pulls.records import Comment, Intent, Proposal, Pull, Review, Size
 from node.records.pulls.requirements import Judgment, Requirement
 from node.records.pulls.review_requests import as_guests_see
 from node.service.github import repositories
@@ -91,9 +92,38 @@ class PullShapes:
             **{name: [] for name in ("labels", "assignees")},
             **dict.fromkeys(("milestone", "assignee", "active_lock_reason")),
             "auto_merge": self._auto_merge(pull.intent) if pull.intent else None,
-            "head": _branch(self.repository, str(pull.head), pull.head_oid),
+            "head": self._head(pull),
+            "proposal": pull.proposal and self._proposal(pull, pull.proposal),
             "base": _branch(self.repository, pull.base, pull.base_oid),
             "_links": {name: {"href": link} for name, link in links.items()},
+        }
+
+    def _head(self, pull: Pull) -> Json:
+        """A proposal comes from a fork, by each field that CI servers compare. No repository can
+        have the fork's name. Its addresses are this repository's, from which ``ref`` is fetched."""
+        if pull.proposal is None:
+            return _branch(self.repository, str(pull.head), pull.head_oid)
+        author = self.user(pull.author)
+        name = f"{self.repository['name']}+proposals"
+        identifier = number_of(f"{self.key}+{pull.number}")
+        fork = self.repository | {
+            "id": identifier,
+            "node_id": f"R_{identifier}",
+            "name": name,
+            "full_name": f"{author['login']}/{name}",
+            "owner": author,
+            "fork": True,
+        }
+        label = f"{author['login']}:{pull.proposal.topic}"
+        return _branch(fork, pull.head_ref, pull.head_oid) | {"label": label}
+
+    def _proposal(self, pull: Pull, proposal: Proposal) -> Json:
+        """GitHub lacks this field."""
+        return {
+            "topic": proposal.topic,
+            "awaits_release": pull.is_open and is_held(pull),
+            "released_sha": proposal.released,
+            "released_by": self.user(proposal.released_by) if proposal.released else None,
         }
 
     def _auto_merge(self, intent: Intent) -> Json:

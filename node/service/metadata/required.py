@@ -24,6 +24,8 @@ from node.records.access.protection.reporters import (
 )
 from node.records.access.rules import Credential, Right
 from node.records.access.state import AccessState
+from node.records.pulls.people import is_proposer
+from node.records.pulls.records import Pull
 from node.service.access.authorizer import Access
 from node.service.metadata import statuses
 from node.service.metadata.statuses import Status
@@ -69,25 +71,41 @@ class RequiredStatuses:
             if (reason := _refusal(each, found[each.commit], judge))
         }
 
-    async def of(self, register: Register, commit: Oid, after: int = 0) -> list[Status]:
-        """Returns a commit's statuses whose IDs are above ``after``, newest first."""
+    async def of(
+        self, register: Register, commit: Oid, after: int = 0, pull: Pull | None = None
+    ) -> list[Status]:
+        """Returns a commit's statuses whose IDs are above ``after``, newest first.
+        If ``pull`` is a proposal, its author's reports are left out."""
         found = (await statuses.of_commits(self.metadata, register, [commit]))[commit]
+        if pull and pull.proposal and not self.access.open:
+            state = self.access.state
+            found = [each for each in found if not is_proposer(state, each.creator, pull)]
         return [each for each in found if each.id > after]
 
     async def lacking(
-        self, register: Register, commit: Oid, contexts: Sequence[RequiredStatus], after: int = 0
+        self,
+        register: Register,
+        commit: Oid,
+        contexts: Sequence[RequiredStatus],
+        after: int = 0,
+        pull: Pull | None = None,
     ) -> str:
         """Names the contexts that a commit lacks at this version, if there are any."""
         if not contexts:
             return ""
-        found = await self.of(register, commit, after)
+        found = await self.of(register, commit, after, pull)
         return _lacking(contexts, found, judge_of(self.access.state, register.repository))
 
     async def counted(
-        self, register: Register, commit: Oid, contexts: Sequence[RequiredStatus], after: int = 0
+        self,
+        register: Register,
+        commit: Oid,
+        contexts: Sequence[RequiredStatus],
+        after: int = 0,
+        pull: Pull | None = None,
     ) -> tuple[list[Status], list[Status]]:
         """Returns the statuses that count for these contexts, and the latest of all others."""
-        found = await self.of(register, commit, after)
+        found = await self.of(register, commit, after, pull)
         judge = judge_of(self.access.state, register.repository)
         wanted = {(context.casefold(), reporters) for context, reporters in contexts}
         required = [

@@ -199,8 +199,8 @@ class Merges:
             raise NotMergeable("The candidate is not what a merge would give now: ask again")
         register = attempt.register
         contexts = self.reader.required_statuses(register, attempt.who, facts.rules)
-        after = candidate.after_status
-        if lacking := await self.statuses.lacking(register, candidate.commit, contexts, after):
+        question = register, candidate.commit, contexts, candidate.after_status, facts.pull
+        if lacking := await self.statuses.lacking(*question):
             raise NotMergeable(f"The candidate lacks required statuses: {lacking}")
         return replace(landing, commit=candidate.commit, pack=b"")
 
@@ -240,7 +240,9 @@ class Merges:
         candidate = intent.candidate if intent else None
         tested = candidate.commit if candidate else facts.pull.head_oid
         after = candidate.after_status if candidate else 0
-        required, others = await self.statuses.counted(register, tested, contexts, after)
+        required, others = await self.statuses.counted(
+            register, tested, contexts, after, facts.pull
+        )
         statuses = tuple(
             CountedStatus(each.context, each.state, each.creator)
             for each in (*required, *others[:STATUSES_KEPT])

@@ -25,8 +25,9 @@ from node.records.access.protection.protect import (
     needs_review,
     required_by,
 )
-from node.records.access.rules import Right, Who, right_of
+from node.records.access.rules import Credential, Right, Who, right_of
 from node.records.pulls import intents, people
+from node.records.pulls.building import IsHidden, hidden_from, is_held
 from node.records.pulls.commits import Assessment, Commits
 from node.records.pulls.edits import joined, with_base
 from node.records.pulls.queue import without_exemptions
@@ -53,6 +54,7 @@ from node.service.metadata.store import MetadataStore
 from node.service.metadata.summary import Summarizer
 from node.service.pulls.approvals.makers import CredentialMakers
 from node.service.pulls.approvals.pushers import PusherFacts, Pushers
+from node.service.pulls.checks import must_be_up_to_date
 from node.service.pulls.deleted_bases import DeletedBases
 from node.service.pulls.push_times import PushTimes
 from node.service.pulls.store import (
@@ -197,9 +199,22 @@ class PullReader:
             for summary, oid in entries
         ]
 
-    async def select(self, register: Register, wanted: Selection, window: slice) -> Page:
+    def hidden_from(self, register: Register, by: Credential) -> IsHidden:
+        """Returns the test for the proposals that this client must not get yet."""
+        if self._access.open:
+            return lambda _: False
+        who = self._access.judge(by, Right.FETCH, register.repository).who
+        return hidden_from(self._access.state, who, register.repository)
+
+    async def select(
+        self, register: Register, wanted: Selection, window: slice, by: Credential | None = None
+    ) -> Page:
+        """With ``by``, the open proposals that are hidden from that client are left out."""
         opened = await self._open(register)
         entries = [] if wanted.state == "closed" else opened
+        if by:
+            is_hidden = self.hidden_from(register, by)
+            entries = [entry for entry in entries if not is_hidden(entry.summary)]
         total = None
         if wanted.state != "open":
             is_newest_first = wanted == Selection(wanted.state)
@@ -231,19 +246,23 @@ class PullReader:
             found += [each for each in entries if each.summary.number // BLOCK == block]
         return found if len(found) >= count else await self.store.entries(register, CLOSED_REFS)
 
-    async def head_refs(self, register: Register, prefixes: Sequence[str]) -> dict[RefName, Oid]:
+    async def head_refs(
+        self, register: Register, prefixes: Sequence[str], by: Credential
+    ) -> dict[RefName, Oid]:
         """Computes ``refs/pull/N/head`` for a client that asks for these prefixes. A closed pull
         request must be asked for by its number, because its head may have been removed with a
-        secret, and a fetch of all would then fail."""
+        secret, and a fetch of all would then fail. So must a held proposal, because some jobs build
+        every ref that they find."""
+        is_hidden = self.hidden_from(register, by)
         heads = {
             each.number: tip
             for each in await self.open_summaries(register)
-            if (tip := head_tip(register, each))
+            if (tip := head_tip(register, each)) and not is_held(each)
         }
         numbers = filter(None, map(_number_in, prefixes))
         for number in list(numbers)[:NUMBERS_LISTED_MAX]:
             entry = None if number in heads else await self.store.entry(register, number)
-            if entry:
+            if entry and not is_hidden(entry.summary):
                 heads[number] = entry.summary.head_oid
         refs = {pull_ref(number): oid for number, oid in heads.items()}
         wanted = set(prefixes)
@@ -340,6 +359,8 @@ class PullReader:
     ) -> MergeFacts:
         rules = self.rules(register, pull, is_automatic=is_automatic)
         contexts = self.required_statuses(register, who, rules) if assessment else ()
+        lacking = await self._statuses.lacking(register, pull.head_oid, contexts, pull=pull)
+        is_built = bool(lacking) or (is_automatic and must_be_up_to_date(rules))
         return MergeFacts(
             repository=register.repository,
             pull=pull,
@@ -347,7 +368,8 @@ class PullReader:
             head=head_tip(register, pull),
             assessment=assessment,
             rules=rules,
-            lacking_statuses=await self._statuses.lacking(register, pull.head_oid, contexts),
+            lacking_statuses=lacking,
+            needs_release=is_built and is_held(pull),
             is_passing=not assessment or await self._is_passing(register, pull.head_oid),
             makers=await self._makers_in(register, pull) if pull.reviews else {},
             method=method,

@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Literal, NamedTuple
 
 from node.protocol.model.register import Register
+from node.records.access.rules import Credential
 from node.records.access.state import AccessState
 from node.records.pulls.records import OPEN_MAX, Pull
 from node.records.pulls.search import ALL_STATES, PullSearch
@@ -32,10 +33,15 @@ class Found(NamedTuple):
 
 
 async def search(
-    reader: PullReader, access: AccessState, register: Register, wanted: PullSearch, window: slice
+    reader: PullReader,
+    access: AccessState,
+    register: Register,
+    wanted: PullSearch,
+    window: slice,
+    by: Credential | None = None,
 ) -> Found:
     """``window`` starts at an earlier page's ``end``. A page may be empty and yet not the last.
-    Raises ``NodeError``. The caller checks rights."""
+    Raises ``NodeError``. The caller checks rights. ``by`` is as in ``PullReader.select``."""
     if not (wanted.states and wanted.has_owner_of(access, register.repository)):
         return Found([], 0, 0, False)
     states = next(each for each in _INDEXED if wanted.states <= each)
@@ -49,7 +55,7 @@ async def search(
     filters = replace(wanted, owner="", repository="", head="", base="")
     filters = replace(filters, by_update=False, ascending=False)
     if filters == PullSearch(states=states):
-        page = await reader.select(register, candidates, window)
+        page = await reader.select(register, candidates, window, by)
         end = window.start + len(page.pulls)
         return Found(page.pulls, page.total, end, end < page.total)
 
@@ -60,7 +66,7 @@ async def search(
     kept: list[tuple[int, Pull]] = []
     total = 0
     for start in range(window.start, window.start + SCANNED_MAX, SCANNED_AT_ONCE):
-        page = await reader.select(register, candidates, slice(start, start + SCANNED_AT_ONCE))
+        page = await reader.select(register, candidates, slice(start, start + SCANNED_AT_ONCE), by)
         matches = await asyncio.to_thread(matching, page.pulls, start)
         total += len(matches)
         kept = (kept + matches)[: size + 1]

@@ -14,6 +14,7 @@ from node.service.pulls.attention.facts import Attention
 from node.service.pulls.attention.inbox import Inbox
 from node.service.pulls.attention.owner_requests import OwnerRequests
 from node.service.pulls.branches import Branches
+from node.service.pulls.build_releases import BuildReleases
 from node.service.pulls.built_commits import BuiltCommits
 from node.service.pulls.cross_references import CrossReferences
 from node.service.pulls.events import PullEvents
@@ -53,6 +54,7 @@ class PullService:
     proposals: Proposals
     built_commits: BuiltCommits
     branches: Branches
+    build_releases: BuildReleases
     auto_merges: AutoMerges
     queue: QueueRunner
     report: ReviewReport

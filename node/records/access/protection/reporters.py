@@ -84,7 +84,7 @@ def rights_now(access: AccessState, who: Who, repository: RepoId) -> ReportedRig
     groups = access.groups_of(who.holder) if access.user(who.holder) else ()
     if len(groups) <= GROUPS_MAX:
         return ReportedRights(is_admin, tuple(groups))
-    named = _owners_among(access, _reporters_of(access, repository))
+    named = named_reporters(access, repository)
     return ReportedRights(
         is_admin, tuple(filter(named.__contains__, groups)), has_other_groups=True
     )
@@ -94,6 +94,11 @@ def depends_on_rights(access: AccessState, repository: RepoId) -> bool:
     """Whether one of the repository's rules names a group or the role ``admin`` as a reporter."""
     reporters = _reporters_of(access, repository)
     return "admin" in reporters or not all(map(access.user, _owners_among(access, reporters)))
+
+
+def named_reporters(access: AccessState, repository: RepoId) -> set[str]:
+    """Returns the accounts and groups that the repository's rules name as reporters."""
+    return _owners_among(access, _reporters_of(access, repository))
 
 
 def limited_contexts(access: AccessState, repository: RepoId) -> dict[str, set[tuple[str, ...]]]:

@@ -19,6 +19,7 @@ from node.records.access.protection.protect import required_by
 from node.records.access.rules import Credential, Right
 from node.records.pulls import people
 from node.records.pulls.attention import Reason, Remark
+from node.records.pulls.building import is_held
 from node.records.pulls.commits import Diff
 from node.records.pulls.edits import Edited
 from node.records.pulls.mentions import mentioned_names
@@ -38,6 +39,7 @@ from node.service.metadata.records import Status
 from node.service.metadata.required import judge_of, latest_counted
 from node.service.metadata.statuses import of_commits
 from node.service.metadata.store import MetadataStore
+from node.service.pulls.checks import must_be_up_to_date
 from node.service.pulls.reads import PullReader
 from node.service.pulls.store import READ_AT_ONCE, StoredPull
 from node.service.pulls.writes import Attempt, Caller, CommitsFor, PullWriter, Written
@@ -237,6 +239,8 @@ class Attention:
     def _awaits_ci(self, register: Register, pull: Pull, found: Sequence[Status]) -> bool:
         if pull.intent is None:
             return False
+        if is_held(pull) and must_be_up_to_date(self._reader.rules(register, pull)):
+            return True
         required = self._required(register, pull, found)
         return pull.intent.is_queued or any(
             not each or each.state == "pending" for each in required

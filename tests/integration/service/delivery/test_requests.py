@@ -9,10 +9,11 @@ from githubkit.webhooks import parse
 from structlog.testing import capture_logs
 
 from node.protocol.model.names import RepositoryName
-from node.records.access.hooks.hook_events import EVENTS, REQUEST_EVENTS
+from node.records.access.hooks.hook_events import EVENTS
 from node.service.delivery import outboxes
 from node.service.pulls.attention.announcements import AnnouncedPulls
 from tests.support.github import WEB, Api, files
+from tests.support.hooks import Hooks, short_pauses  # noqa: F401
 from tests.support.in_process.forwarding import forwarding_site, switch_off
 from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
 from tests.support.in_process.git_node import git
@@ -26,53 +27,7 @@ from tests.support.pulls import propose, team
 from tests.support.waiting import until
 from tests.unit.service.delivery.hook_cluster import TARGET
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("unpaced_queries")]
-
-
-@pytest.fixture(autouse=True)
-def _short_pauses(monkeypatch):
-    monkeypatch.setattr("node.service.delivery.backlog.PAUSE_S", 0.0)
-    monkeypatch.setattr("node.service.delivery.sender.ROUND_S", 0.05)
-
-
-class Hooks:
-    """Each hook has its own path on the site's receiver."""
-
-    def __init__(self, here):
-        self.site = here
-        self.receiver = here.cluster.receiver
-
-    @property
-    def sender(self):
-        return self.site.cluster[A].runtime.placement.hooks
-
-    async def add(self, name, format_="github", events=REQUEST_EVENTS, repos=(WEB,), **fields):
-        url = f"{TARGET}/{name}"
-        await self.site.service.hooks.add(OPERATOR, name, url, repos, format_, events, **fields)
-
-    def refuse(self, is_refused=lambda posted: True):
-        self.receiver.status = lambda posted: 500 if is_refused(posted) else 200
-
-    def accept(self):
-        self.refuse(lambda posted: False)
-
-    def posts(self, name):
-        return [each for each in self.receiver.taken if each.url == f"{TARGET}/{name}"]
-
-    def bodies(self, name):
-        return [json.loads(each.body) for each in self.posts(name)]
-
-    def actions(self, name):
-        return [(body["action"], number_in(body)) for body in self.bodies(name) if "action" in body]
-
-    async def settle(self):
-        """Waits until the node has examined every change, and no event is left."""
-        await self.sender._follow_newest()
-        await until(lambda: not self.sender.backlogs.waiting(None), every_s=0.02)
-
-
-def number_in(body):
-    return body.get("pull_request", body.get("issue"))["number"]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("unpaced_queries", "short_pauses")]
 
 
 @asynccontextmanager

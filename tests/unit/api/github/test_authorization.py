@@ -36,6 +36,7 @@ ROWS = (
     (WRITERS, "PUT", "~/issues/{number}/labels"),
     (WRITERS, "PATCH", PULL),
     (WRITERS, "PUT", f"{PULL}/merge {PULL}/update-branch {PULL}/auto_merge"),
+    (WRITERS, "PUT", f"{PULL}/release"),
     (WRITERS, "DELETE", f"{PULL}/requested_reviewers {PULL}/auto_merge"),
     (ADMINS, "PUT", "~/pulls/last_number"),
     (EVERYBODY, "GET", "/ /meta /rate_limit /repositories/{id}"),
