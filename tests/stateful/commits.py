@@ -49,6 +49,10 @@ class Commit(_Immutable):
     def oid(self):
         return self.objects[-1].id.decode()
 
+    @property
+    def subject(self):
+        return self.objects[-1].message.decode().strip()
+
     @cached_property
     def sha256(self):
         return hashlib.sha256(self.content).hexdigest()
@@ -92,8 +96,9 @@ class Tag(_Immutable):
         return (ShaFile.from_raw_string(_TAG, text.encode()),)
 
 
-def push_request(ref, old, new, objects):
-    """Returns the body of a push that moves ``ref``. ``None`` stands for an absent ref."""
+def push_request(ref, old, new, objects, more=b""):
+    """Returns the body of a push that moves ``ref``. ``None`` stands for an absent ref.
+    ``more`` has the lines of further commands."""
     body = io.BytesIO()
     body.write(
         pkt(
@@ -102,6 +107,7 @@ def push_request(ref, old, new, objects):
                 f"{ref}\0report-status\n"
             ).encode()
         )
+        + more
         + FLUSH_PKT
     )
     if new:

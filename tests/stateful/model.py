@@ -41,6 +41,9 @@ class Pull:
     base: str
     state: str = "open"
     comments: dict[int, str] = field(default_factory=dict)
+    proposed: str | None = None
+    """The ID of a proposal's head."""
+    released: str | None = None
     tip: Commit | None = field(default=None, compare=False)
     """The last head, which must stay whatever happens to the branch."""
     bases: set[Commit] = field(default_factory=set, compare=False)

@@ -253,6 +253,57 @@ def test_buildbot_keeps_a_change_out_that_fails_only_behind_another_in_the_queue
         assert "success" in [each["state"] for each in team.api(path)]
 
 
+@needs("buildbot")
+def test_buildbot_builds_a_proposal_only_after_its_release_and_then_its_candidate(team):
+    team.stack.enter_context(buildbot(team, "requests"))
+    team.run(team.block("--strict --status"))
+    rita = team.cluster.cli("user", "add", "rita", "--json").json()["token"]
+    team.run("gitquorum repo grant acme/web rita read")
+    ran = team.folder / "ran"
+    ran.touch()
+
+    def propose(word):
+        team.commit(f"echo {word} >>{ran}")
+        as_rita = (
+            "-c",
+            "http.extraHeader=",
+            "-c",
+            f"http.extraHeader=Authorization: Bearer {rita}",
+        )
+        team.work.git(*as_rita, "push", "origin", "HEAD:refs/for/main/fix")
+
+    def build_another(name):
+        """Events leave in order, so Buildbot has then had any event of the proposal."""
+        team.work.git("switch", "--create", name, "origin/main")
+        team.commit(f"echo {name}")
+        team.work.git("push", "origin", name)
+        assert team.send("POST", "pulls", {"title": name, "head": name, "base": "main"})[0] == 201
+        assert team.result() == "success"
+        team.work.git("switch", "main")
+
+    def release():
+        command = team.block("proposal release").replace(" 7 COMMIT", f" 1 {team.work.tip()}")
+        team.run(f"GITQUORUM_TOKEN={team.token} {command}")
+        assert team.result() == "success"
+
+    propose("first")
+    build_another("one")
+    assert not ran.read_text()
+    release()
+    assert ran.read_text().split() == ["first"]
+
+    propose("second")
+    assert team.send("POST", "pulls/1/reviews", {"event": "APPROVE"})[0] == 200
+    assert team.send("PUT", "pulls/1/auto_merge", {"merge_method": "squash"})[0] == 200
+    build_another("two")
+    assert ran.read_text().split() == ["first"]
+    release()
+    wait(lambda: team.api("pulls/1")["merged"], 120, "the proposal has landed")
+    assert ran.read_text().split()[:3] == ["first", "second", "second"]
+    landed = team.api("pulls/1")["merge_commit_sha"]
+    assert "success" in [each["state"] for each in team.api(f"commits/{landed}/statuses")]
+
+
 @needs("goreleaser")
 def test_goreleaser_publishes_a_release_with_its_files(team):
     (team.work.path / ".goreleaser.yaml").write_text(ARCHIVE_ONLY + team.block("github_urls"))

@@ -23,8 +23,8 @@ because old history would otherwise be lost.
 
 With ``--no-broker``, the nodes use the direct transport. Other options add workloads:
 
-- ``--pulls`` races merges with vetoes and pushes, asks for automatic merges with code owners, and
-  sends mail to a server that comes and goes.
+- ``--pulls`` races merges with vetoes and pushes, asks for automatic merges with code owners, sends
+  mail to a server that comes and goes, and lets readers push proposals.
 - ``--placement`` keeps three copies on five nodes, changes the members, and renames repositories.
   Each repository must end on the voters that placement wants, and each certificate is checked
   against the voters in force. Repositories that are deleted and created again are not compared

@@ -11,6 +11,7 @@ from tests.longruns.nemesis.clients import Recorder
 from tests.longruns.nemesis.faulty_cluster import FaultyCluster
 from tests.longruns.nemesis.mail import Mails
 from tests.longruns.nemesis.merge_queue import MergeQueue
+from tests.longruns.nemesis.proposals import Proposals
 from tests.longruns.nemesis.pulls import Pulls
 
 
@@ -36,5 +37,6 @@ WORKLOADS: Sequence[Callable[[FaultyCluster, Recorder, int], PullWorkload]] = (
     Pulls,
     MergeQueue,
     Mails,
+    Proposals,
 )
 """The last argument is the seed."""

@@ -8,6 +8,7 @@
     merge_queue.py  automatic merges, and their candidates
     waiting.py   whom an open request waits for
     suggestions.py  suggestions that are applied, and what is merged afterwards
+    proposals.py  requests without a branch, and their releases
 
 The oracle, the model and their git share no code with the product. One node runs in this process,
 with real workers, and the test reaches it through smart HTTP and GitHub's API.

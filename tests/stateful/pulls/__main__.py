@@ -14,7 +14,7 @@ import structlog
 
 from node.service.access import authorizer
 from tests.simulation.planted.planting import replaced
-from tests.stateful.pulls import marks, suggestions
+from tests.stateful.pulls import marks, proposals, suggestions
 from tests.stateful.pulls.bugs import BUGS
 from tests.stateful.pulls.oracle import Violation
 from tests.stateful.pulls.run import SITUATIONS, run
@@ -39,7 +39,7 @@ def main():
     )
     parser.add_argument(
         "--favor",
-        choices=[*STEPS, marks.FAVOR, suggestions.STEP],
+        choices=[*STEPS, marks.FAVOR, proposals.STEP, suggestions.STEP],
         default="",
         metavar="STEP",
         help="Take this step much more often.",

@@ -131,6 +131,8 @@ class Request:
     opened_at: Moment
     state: str = "open"
     is_draft: bool = False
+    is_held: bool = False
+    """Whether it is a proposal whose head nobody has released."""
     reviews: list = field(default_factory=list)
     contributors: set = field(default_factory=set)
     """Who has brought commits in before the request was opened, or with a change of its base."""
@@ -303,6 +305,9 @@ class Model:
         head = self.tips[request.head]
         if self._lacks_statuses(rule, merger, head):
             unmet.add("statuses")
+        has_queue = is_automatic and rule.strict
+        if request.is_held and (has_queue or "statuses" in unmet):
+            unmet.add("release")
         if _is_strict(rule, merger) and not self.git.contains(head, self.tips[base]):
             unmet.add("behind")
 

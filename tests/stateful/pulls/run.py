@@ -2,7 +2,7 @@
 
 from contextlib import AsyncExitStack
 
-from tests.stateful.pulls import steps
+from tests.stateful.pulls import proposals, steps
 from tests.stateful.pulls.commits import Commits
 from tests.stateful.pulls.events import check_events
 from tests.stateful.pulls.forms import Forms
@@ -51,6 +51,7 @@ SITUATIONS = (
     "updated",
     "form: sent again",
     *(f"mark: {what}" for what in ("written", "refused", "ended by a mention")),
+    *proposals.SITUATIONS,
     "suggestion: applied",
     "suggestion: refused",
     *(f"viewed: {what}" for what in ("written", "kept after a push", "ended by a push")),
@@ -92,10 +93,12 @@ async def run(folder, seed, count, favored=""):
         viewed_files = ViewedFiles(scenario, seed)
         waiting = Waiting(scenario, marks, seed)
         suggestions = Suggestions(scenario, forms, seed, favored)
+        proposers = proposals.Proposals(scenario, seed, favored)
         for number in range(1, count + 1):
             try:
                 await (_take_a_step(scenario, favored) if number > 1 else _begin(scenario))
                 await suggestions.take_a_step()
+                await proposers.take_a_step()
                 await forms.take_a_step()
                 await marks.take_a_step()
                 await viewed_files.take_a_step()

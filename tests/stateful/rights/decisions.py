@@ -1,5 +1,6 @@
 """What the manual allows a caller to do. The sections are those of ``docs/reference/access.md``."""
 
+from dataclasses import replace
 from typing import NamedTuple
 
 from tests.stateful.commits import Commit
@@ -52,6 +53,19 @@ def allows(model, credential, request):
     if rank < WRITE or repository.archived:
         return False
     return request.action == "report" or _may_update(model, caller, request)
+
+
+def may_propose(model, caller, number, setting):
+    """``setting`` is the repository's choice of who may propose."""
+    repository = model[number]
+    is_able = caller.holder in model.owners and caller.may > READ and not caller.refs
+    if not is_able or repository.archived or setting == "off":
+        return False
+    if setting == "accounts":
+        return rank_of(model, caller, number) >= READ
+    private = replace(repository, visibility="private")
+    closed = replace(model, repositories=model.repositories | {number: private})
+    return rank_of(closed, caller, number) >= READ
 
 
 def kind_of(model, request):

@@ -72,6 +72,13 @@ def with_commits(s):
 
 
 def push_onto(s, name, ref, parent, *, is_large, may_be_stale=True):
+    commit = new_commit(s, name, parent, is_large=is_large)
+    push(s, name, ref, commit, commit.objects, invalid=may_be_stale and s.chance(0.03))
+    return commit
+
+
+def new_commit(s, name, parent, *, is_large):
+    """Uploads the commit's large file, if it has one."""
     content = s.rng.randbytes(s.pick((40, 2000, 20_000)))
     commit = Commit(
         next(s.numbers), parent, content, is_large, prefix="aa" if s.chance(0.9) else ""
@@ -79,7 +86,6 @@ def push_onto(s, name, ref, parent, *, is_large, may_be_stale=True):
     if is_large:
         kind = {"Content-Type": "application/octet-stream"}
         s.write(name, "PUT", _large_file_path(name, commit), content, kind, size_bytes=len(content))
-    push(s, name, ref, commit, commit.objects, invalid=may_be_stale and s.chance(0.03))
     return commit
 
 

@@ -22,6 +22,7 @@ LEFT_OUT_AS = {
     "archive_lfs": "large files in archives",
     "forbidden_methods": "choice of merge methods",
     "delete_merged_branches": "deletion of merged branches",
+    "proposals": "choice of who may propose",
     "quota_bytes": "quota",
     "grants": "grant",
     "tokens": "token",

@@ -17,6 +17,7 @@ _VALUES = {
     "archive_lfs": (True,),
     "forbidden_methods": (["merge"], ["squash", "rebase"]),
     "delete_merged_branches": (True,),
+    "proposals": ("off", "accounts"),
     "grants": ({"ada": "write"},),
     "protect": (RULES,),
 }
