@@ -9,7 +9,6 @@ _FALSE = {
         "hasIssuesEnabled hasWikiEnabled hasProjectsEnabled hasDiscussionsEnabled isTemplate "
         "hasVulnerabilityAlertsEnabled isMirror"
     ),
-    "PullRequest": "maintainerCanModify",
     "IssueComment": "isMinimized",
     "PullRequestReview": "includesCreatedEdit",
 }

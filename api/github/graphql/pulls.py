@@ -44,6 +44,7 @@ def pull(shown: Json) -> Json:
         "headRefName": proposal["topic"] if proposal else shown["head"]["ref"],
         "headRefOid": shown["head"]["sha"],
         "isCrossRepository": bool(proposal),
+        "maintainerCanModify": bool(proposal and proposal["writers_may_push"]),
         # Without a repository, gh fetches and tracks refs/pull/N/head.
         "headRepository": None if proposal else repository,
         "headOwner": shown["head"]["user"]["login"],

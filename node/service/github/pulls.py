@@ -121,6 +121,7 @@ class PullShapes:
         """GitHub lacks this field."""
         return {
             "topic": proposal.topic,
+            "writers_may_push": proposal.writers_may_push,
             "awaits_release": pull.is_open and is_held(pull),
             "released_sha": proposal.released,
             "released_by": self.user(proposal.released_by) if proposal.released else None,
@@ -147,7 +148,7 @@ class PullShapes:
             **_mergeability(judgment),
             "comments": kinds.count("conversation"),
             "review_comments": kinds.count("line"),
-            "maintainer_can_modify": False,
+            "maintainer_can_modify": bool(pull.proposal and pull.proposal.writers_may_push),
             "commits": size.commits,
             "additions": size.additions,
             "deletions": size.deletions,
