@@ -27,7 +27,7 @@ from api.web import cluster, manual, new, repositories, search, trash
 from api.web.account import account, mail, sign_in
 from api.web.admin import hooks, log, owners
 from api.web.browse import comparisons, contents, diffs, downloads, releases
-from api.web.page_request import Page, PageRequest
+from api.web.page_request import FormKind, Page, PageRequest
 from api.web.pulls import (
     commits,
     conversation,
@@ -69,6 +69,8 @@ class Address:
     for_programs: bool = False
     """Whether scripts and build tools use the route.
     If so, it ignores ``Accept``, and also accepts a token in a header."""
+    form: FormKind | None = None
+    """It is needed only for a large form that is not about a pull request."""
 
 
 def _site(path: str, needs: Needs, answer: Handler, method: str = "GET") -> Address:
@@ -76,7 +78,13 @@ def _site(path: str, needs: Needs, answer: Handler, method: str = "GET") -> Addr
 
 
 def _of(
-    path: str, needs: Needs, answer: Handler, method: str = "GET", *, for_programs: bool = False
+    path: str,
+    needs: Needs,
+    answer: Handler,
+    method: str = "GET",
+    *,
+    for_programs: bool = False,
+    form: FormKind | None = None,
 ) -> Address:
     return Address(
         re.compile(f"/(?P<repository>[^/]+/[^/]+){path}", re.DOTALL),
@@ -84,6 +92,7 @@ def _of(
         answer,
         method,
         for_programs,
+        form,
     )
 
 

@@ -81,6 +81,7 @@ class Web:
             answer = await self._answer_or_error(req, stream)
         finally:
             await stream.close()
+            await req.end()
 
         if stream.has_begun:
             assert isinstance(answer, Page), "a handler that shows a preview returns a page"
@@ -124,6 +125,7 @@ class Web:
             return RedirectResponse(req.root + moved[1], 301)
 
         address, req.parts = addresses.find(req.request.method, path) or (None, {})
+        req.declared_form = address.form if address else None
         try:
             await authorization.admit(req, address, self._rate_limiter, self._watchers)
         except NotFound:
@@ -141,6 +143,8 @@ class Web:
             rest = quote(path.removeprefix(f"/{req.parts['repository']}"), safe="/:")
             return RedirectResponse(f"{req.links()}{rest}?{query}".removesuffix("?"), 302)
 
+        if req.form_kind.has_files:
+            req.uploads.allow(req.service.spools, req.client, req.files_bytes_max)
         if req.found is not None and is_form:
             await shown.require_same_repository(req)
             await shown.require_same_viewer(req)

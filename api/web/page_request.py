@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cache, partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
 from jinja2 import Environment
@@ -15,6 +15,7 @@ from jinja2 import Environment
 from api.problems import Problem, problem
 from api.rest.bodies import read_body
 from api.shared.request import ClientRequest
+from api.web.uploads import Uploads
 from node.records.access.credentials import sessions
 from node.records.access.protection.fields import FIELDS
 from node.records.access.rules import CLUSTER, Right
@@ -26,6 +27,8 @@ FORM_BYTES_MAX = 16 * 1024
 FIELDS_MAX = 64
 PULL_FORM_BYTES_MAX = 2 * 1024**2
 PULL_FIELDS_MAX = 2048
+READER_FILES_BYTES_MAX = 100 * 1000**2
+"""How much somebody who may not push can send with one form."""
 PAGE_ROWS = 50
 
 CONFIRMATION_COOKIE = "gitquorum-confirmed"
@@ -33,6 +36,21 @@ CONFIRMATION_COOKIE = "gitquorum-confirmed"
 _FIELDS = "gitquorum.form"
 """The key of the form's fields in the ASGI scope."""
 _PULL_PATH = re.compile(r"/[^/]+/[^/]+/pull/.")
+
+
+class FormKind(NamedTuple):
+    """What a route's form may have."""
+
+    bytes_max: int = FORM_BYTES_MAX
+    """Its files do not count."""
+    fields_max: int = FIELDS_MAX
+    has_key: bool = False
+    """Whether it writes only once, however often it is sent."""
+    has_files: bool = False
+
+
+SMALL_FORM = FormKind()
+PULL_FORM = FormKind(PULL_FORM_BYTES_MAX, PULL_FIELDS_MAX, has_key=True)
 
 
 @cache
@@ -96,6 +114,20 @@ class PageRequest(ClientRequest):
     """What the viewer should know about a form's change, such as its effect on a wiki."""
     show_preview: Callable[[Callable[[], Page]], None] = lambda preview: None
     """Sends what a slow page has so far (``streaming.py``)."""
+    declared_form: FormKind | None = None
+    uploads: Uploads = field(default_factory=Uploads)
+    """The form's files, once ``form`` has returned."""
+
+    @property
+    def form_kind(self) -> FormKind:
+        return self.declared_form or (PULL_FORM if self.is_about_pull else SMALL_FORM)
+
+    @property
+    def files_bytes_max(self) -> int:
+        """The limit on all files of one form."""
+        if self.is_open or self.may(Right.WRITE, self.register.repository):
+            return max(READER_FILES_BYTES_MAX, self.config.lfs_file_bytes_max)
+        return READER_FILES_BYTES_MAX
 
     @property
     def links(self) -> Links:
@@ -204,22 +236,31 @@ class PageRequest(ClientRequest):
             raise invalid_form()
         return fields
 
+    async def end(self) -> None:
+        """Removes the form's files. A handler that runs again must therefore read them again."""
+        if self.form_kind.has_files:
+            self.request.scope.pop(_FIELDS, None)
+            await self.uploads.close()
+
     async def _read_form(self) -> Mapping[str, str]:
-        bytes_max = PULL_FORM_BYTES_MAX if self.is_about_pull else FORM_BYTES_MAX
-        fields_max = PULL_FIELDS_MAX if self.is_about_pull else FIELDS_MAX
-        body = await read_body(
-            self.request, bytes_max=bytes_max, timeout_s=self.config.body_timeout_s
-        )
-        parse = partial(parse_qsl, keep_blank_values=True, max_num_fields=fields_max)
         try:
-            text = body.decode()
-            is_small = len(body) <= FORM_BYTES_MAX
-            pairs = parse(text) if is_small else await asyncio.to_thread(parse, text)
+            pairs = await self._read_pairs(self.form_kind)
         except ValueError:
             raise invalid_form() from None
         return {
             name: value.replace("\r\n", "\n") if is_text(name) else value for name, value in pairs
         }
+
+    async def _read_pairs(self, kind: FormKind) -> list[tuple[str, str]]:
+        media_type = self.request.headers.get("content-type", "")
+        if kind.has_files and media_type.startswith("multipart/form-data"):
+            return await self.uploads.read(self.request, kind.bytes_max, kind.fields_max)
+        body = await read_body(
+            self.request, bytes_max=kind.bytes_max, timeout_s=self.config.body_timeout_s
+        )
+        parse = partial(parse_qsl, keep_blank_values=True, max_num_fields=kind.fields_max)
+        text = body.decode()
+        return parse(text) if len(body) <= FORM_BYTES_MAX else await asyncio.to_thread(parse, text)
 
     def render(self, template: str, **values: Any) -> bytes:
         return (
@@ -240,7 +281,7 @@ class PageRequest(ClientRequest):
 
 
 def is_text(name: str) -> bool:
-    """Whether the field of this name holds the title or a text of a pull request."""
+    """Whether the field of this name holds a title, or a text that may have several lines."""
     return name == "title" or name.startswith("body")
 
 

@@ -12,7 +12,7 @@ from api.forwarding.http import IDEMPOTENT
 from api.problems import Problem
 from api.web import error_pages
 from api.web.forms import NotDone, SubmittedForm, without_secrets
-from api.web.page_request import PULL_FORM_BYTES_MAX, Page, PageRequest, is_text
+from api.web.page_request import Page, PageRequest, is_text
 
 _SECRETS = {"token": "Confirm your token", "target_token": "Token of the other host"}
 """The labels of the fields that must be entered again."""
@@ -22,6 +22,7 @@ _TYPED = {
     "to": "Change to",
     "about": "Description",
     "topics": "Topics",
+    "path": "Path",
     "branch": "Branch",
     "pattern": "Branch or pattern",
     "push": "Who may push",
@@ -39,10 +40,11 @@ _TYPED = {
 
 
 async def prepare_forwarding(req: PageRequest) -> None:
-    """Keeps a form of a pull request that another node is to write, in case that node dies before
-    it answers. Only such a form can safely be repeated."""
-    if _is_own_form(req) and req.is_about_pull:
-        req.request.scope[IDEMPOTENT] = PULL_FORM_BYTES_MAX
+    """Keeps a form that another node is to write, in case that node dies before it answers. Only
+    a form with a key can safely be repeated, and files are too large to keep."""
+    kind = req.form_kind
+    if _is_own_form(req) and kind.has_key and not kind.has_files:
+        req.request.scope[IDEMPOTENT] = kind.bytes_max
         await req.form()
 
 

@@ -38,6 +38,7 @@ from node.service.sign_in.sign_ins import SignIns
 from node.service.sweeps import Sweeps
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.outcomes import Outcomes
+from node.service.write.spools import Spools
 
 
 def client_service(node: Components) -> Service:
@@ -75,6 +76,7 @@ def client_service(node: Components) -> Service:
         # Writes
         writes=git.writes,
         quotas=git.quotas,
+        spools=Spools(config, storage.store),
         metadata=git.metadata,
         pushes=pushes,
         pulls=pulls,

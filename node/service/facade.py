@@ -51,6 +51,7 @@ from node.service.sweeps import Sweeps
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.outcomes import Outcomes
 from node.service.write.quotas import QuotaService
+from node.service.write.spools import Spools
 from node.service.write.writes import Writes
 
 
@@ -75,6 +76,7 @@ class Service:
     pushes: ClientPushes
     outcomes: Outcomes
     quotas: QuotaService
+    spools: Spools
     files: LargeFileService
     bucket: BucketUpkeep
     missing_files: MissingFiles
