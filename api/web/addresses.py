@@ -27,6 +27,9 @@ from api.web import cluster, manual, new, repositories, search, trash
 from api.web.account import account, mail, sign_in
 from api.web.admin import hooks, log, owners
 from api.web.browse import comparisons, contents, diffs, downloads, releases
+from api.web.editing import files as file_edits
+from api.web.editing import uploads
+from api.web.editing.saving import FILES_FORM, TEXT_FORM
 from api.web.page_request import FormKind, Page, PageRequest
 from api.web.pulls import (
     commits,
@@ -140,6 +143,14 @@ ADDRESSES = (
         contents.of_other_servers,
         for_programs=True,
     ),
+    _of("/edit/(?P<location>.+)", READ, file_edits.ask_to_edit),
+    _of("/edit/(?P<location>.+)", READ, file_edits.edit, "POST", form=TEXT_FORM),
+    _of("/new/(?P<location>.+)", READ, file_edits.ask_to_create),
+    _of("/new/(?P<location>.+)", READ, file_edits.create, "POST", form=TEXT_FORM),
+    _of("/delete/(?P<location>.+)", READ, file_edits.ask_to_delete),
+    _of("/delete/(?P<location>.+)", READ, file_edits.delete, "POST", form=TEXT_FORM),
+    _of("/upload/(?P<location>.+)", READ, uploads.ask),
+    _of("/upload/(?P<location>.+)", READ, uploads.upload, "POST", form=FILES_FORM),
     _of("/(?:raw|media)/(?P<location>.+)", FETCH, downloads.raw, for_programs=True),
     _of("/(?:log|commits)(?:/(?P<location>.+))?", FETCH, contents.log),
     _of(r"/commit/(?P<rev>.+)\.patch", FETCH, downloads.patch, for_programs=True),

@@ -82,6 +82,8 @@ class Page:
     """Whether the page needs ``diff.css`` and ``diff.js``. It then has the window's width."""
     is_search: bool = False
     """Whether the page needs ``search.css``."""
+    is_editor: bool = False
+    """Whether the page needs ``editing.css`` and ``editing.js``."""
 
 
 @dataclass(frozen=True, slots=True)

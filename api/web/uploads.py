@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 
 from starlette.requests import Request
-lazy import multipart
+lazy import multipart  # type: ignore[import-untyped]
 
 from api.problems import Problem, problem
 from api.rest.bodies import too_large

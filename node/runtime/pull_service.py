@@ -105,7 +105,9 @@ def pull_service(
         merges=merges,
         proposals=proposals,
         suggestions=Suggestions(reader, writer, merges, access),
-        built_commits=BuiltCommits(reader, writer, requests, pushes, git.writes, access),
+        built_commits=BuiltCommits(
+            reads, reader, writer, requests, proposals, pushes, git.writes, access
+        ),
         branches=branches,
         build_releases=BuildReleases(reader, writer, access),
         auto_merges=AutoMerges(env.clock, reader, writer, checks, candidates),

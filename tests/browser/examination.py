@@ -33,13 +33,14 @@ SQUEEZED = """[...document.querySelectorAll("td")].filter((each) => {
 }).map((each) => `a few letters to a line: ${each.outerHTML.slice(0, 150)}`)"""
 
 # Line numbers are excluded, since a thousand tab stops would make other controls hard to reach. The
-# "l" key selects lines, and the arrow keys reach the buttons that comment on them.
+# "l" key selects lines, and the arrow keys reach the buttons that comment on them, and the other
+# radio buttons of a group.
 # The cluster page must not refresh itself between the count and the last press of Tab.
 CONTROLS = """() => {
     const refreshed = document.getElementById("now");
     if (refreshed) refreshed.replaceWith = () => {};
     const controls = [...document.querySelectorAll("a[href]:not([data-n]), button:not([name=at]), \
-input, select, textarea, summary")];
+input:not([type=radio]:not(:checked)), select, textarea, summary")];
     window.unreached = new Set(controls.filter((each) => each.checkVisibility() && !each.disabled));
     unreached.delete(document.activeElement);
     document.addEventListener("focusin", ({target}) => {

@@ -18,6 +18,8 @@ class FormPage(HTMLParser):
         self.html = answer.body.decode()
         self.words = words(answer)
         self.fields = {}
+        self.files = None
+        self.choices = []
         self.controls = []
         self._form = {"action": "", "fields": {}}
         self._forms_by_id = defaultdict(lambda: {"action": "", "fields": {}})
@@ -38,6 +40,12 @@ class FormPage(HTMLParser):
             self._form["action"] = given.get("action", "")
         elif tag == "input" and "form" in given and given.get("type") == "search":
             self._forms_by_id[given["form"]]["fields"][given["name"]] = given["value"]
+        elif tag == "input" and given.get("type") == "file":
+            self.files = {}
+        elif tag == "input" and given.get("type") == "radio":
+            self.choices.append(given["value"])
+            if "checked" in given:
+                self._print(given["name"], given["value"])
         elif tag == "input":
             is_sent = given.get("type") != "checkbox" or "checked" in given
             self._print(given["name"], given.get("value", "") if is_sent else "")
@@ -91,7 +99,8 @@ class FormPage(HTMLParser):
         if form is self._forms_by_id["diff-view"]:
             query = urlencode(form["fields"] | pressed)
             return await self.open(self.visitor, urljoin(self.address, f"?{query}"))
-        answer = await self.visitor.post(address, form["fields"] | typed | pressed)
+        fields = form["fields"] | typed | pressed
+        answer = await self.visitor.post(address, fields, files=self.files or None)
         if answer.status == 303:
             return await self.open(self.visitor, answer.headers["location"])
         return FormPage(self.visitor, address, answer)

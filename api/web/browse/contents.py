@@ -23,8 +23,10 @@ from api.shared.revisions import (
 from api.web import autolinks
 from api.web.browse import code_owners
 from api.web.browse.diffs import choices_of, layout_redirect
+from api.web.editing.place import is_editable
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.pulls import links as pull_links
+from api.web.pulls.viewed import Viewer
 from node.common.search import parser
 from node.records.access.rules import Right
 from node.service.workers.charsets import visible
@@ -44,7 +46,10 @@ async def front(req: PageRequest) -> Page | Response:
     if not rev.oid:
         record = req.service.access.state.repository(req.register.repository)
         branch = default_branch(req.register)
-        return req.page("empty.html", "", tab="files", record=record, branch=branch)
+        may_write = Viewer(req).may_write
+        return req.page(
+            "empty.html", "", tab="files", record=record, branch=branch, may_write=may_write
+        )
     return await _with_bar(req, "files", rev, "", front=True)
 
 
@@ -240,6 +245,7 @@ async def _with_bar(
             result=result,
             known=bool(rev.oid),
             front=front,
+            is_editable=kind == "files" and fits(path) and is_editable(req, rev),
             record=req.service.access.state.repository(req.register.repository),
             outposts=req.service.outposts.of(req.register.repository) if front else (),
             missing=missing_count,

@@ -9,6 +9,7 @@ from starlette.responses import Response
 from api.shared.pulls import commits_of, note_reading
 from api.web import static
 from api.web.browse.diffs import layout_cookie, layout_redirect
+from api.web.editing.place import link_in
 from api.web.forms import UNSENT, Fields, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import diff_view
@@ -86,6 +87,8 @@ async def show(
         if name.startswith("body") and text.strip() and name not in printed
     }
 
+    edit_link = link_in(req, pull)
+
     def render() -> Page:
         command = f"git fetch origin pull/{pull.number}/head\ngit diff {lines.fork} {lines.head}"
         page = PullDiff(
@@ -96,6 +99,7 @@ async def show(
             command,
             has_texts=bool(fields),
             has_marks=marked is not None,
+            edit_link=edit_link,
             may_comment=view.viewer.may_comment,
             marked=frozenset(marked.files if marked else ()),
             outdated=frozenset(marked.outdated if marked else ()),

@@ -41,7 +41,7 @@ WRITTEN_COOKIE = "gitquorum-written"
 """Names the draft that ``drafts.js`` may now delete."""
 WRITTEN_S = 3600
 
-_PATH = re.compile(r"/[^/]+/[^/]+/pull/(?P<rest>.+)", re.DOTALL)
+_PATH = re.compile(r"/[^/]+/[^/]+/(?:pull/)?(?P<rest>.+)", re.DOTALL)
 _DRAFT = re.compile(r"[0-9a-f]{1,32}")
 _REFUSALS = (EditRefused, PullAbsent, NotMergeable, HeadMoved, PackRefused, PreReceiveFailed)
 
@@ -66,10 +66,8 @@ class PullForm:
         ``holds`` tells whether a write that can be undone is still in effect. Two tabs may have the
         same form, so a late repetition looks like a new wish, and the viewer is asked."""
         req = self.req
-        key = self._next_key()
-        self.writes += 1
         try:
-            written = await write(caller_of(req, req.name, key))
+            written = await write(self.next_caller())
         except AlreadyWritten as earlier:
             if holds:
                 await self._require_in_effect(holds, earlier.receipt)
@@ -77,6 +75,12 @@ class PullForm:
         check(req, written.outcome, "Send it again.")
         assert written.receipt is not None
         return written.receipt
+
+    def next_caller(self) -> Caller:
+        """Returns the caller for the form's next write, which has that write's key."""
+        key = self._next_key()
+        self.writes += 1
+        return caller_of(self.req, self.req.name, key)
 
     async def _require_in_effect(self, holds: Callable[[Pull], bool], receipt: Receipt) -> None:
         req = self.req
@@ -156,6 +160,6 @@ async def _run(change: Change, form: PullForm) -> Page | Response:
 
 
 def _place(req: PageRequest) -> str:
-    """Returns the part of the path that follows ``/pull/``, which a rename does not change."""
+    """Returns the path after the repository and ``/pull/``, which no rename changes."""
     found = _PATH.fullmatch(req.request.scope["path"])
     return found["rest"] if found else ""

@@ -79,9 +79,18 @@ function load(form) {
   return { account, texts: {}, shown: {}, ...JSON.parse(localStorage.getItem(nameOf(form))) };
 }
 
+/** The names of the drafts for which the storage had no room. The browser asks before it leaves their page. */
+const unsaved = new Set();
+addEventListener("beforeunload", (event) => unsaved.size && event.preventDefault());
+
 function save(name, draft) {
-  if (Object.keys(draft.texts).length) localStorage.setItem(name, JSON.stringify({ ...draft, at: Date.now() }));
-  else localStorage.removeItem(name);
+  unsaved.delete(name);
+  try {
+    if (Object.keys(draft.texts).length) localStorage.setItem(name, JSON.stringify({ ...draft, at: Date.now() }));
+    else localStorage.removeItem(name);
+  } catch {
+    unsaved.add(name);
+  }
 }
 
 /** Release 0.9.0 has named its drafts by their page's path. */
@@ -125,9 +134,9 @@ document.addEventListener("input", ({ target: field }) => {
 document.addEventListener("submit", ({ target: form }) => {
   if (form.getAttribute("action") === `${root}/-/sign-out`) return signOut();
   if (!form.dataset.draft || isSignedOut) return;
-  if (!pull) return forget(form);
+  const key = form.querySelector("[name=key][type=hidden]");
+  if (!key) return forget(form);
 
-  const { key } = form.elements;
   const draft = load(form);
   // A form that is given back has some of the draft in hidden fields.
   const fields = [...form.elements].filter((field) => (isKept(field) && valueOf(field)) || field.name in draft.texts);
@@ -138,6 +147,7 @@ document.addEventListener("submit", ({ target: form }) => {
   setHidden(form, "draft", draft.id);
   setHidden(form, "draft-name", form.dataset.draft);
   save(nameOf(form), { ...draft, sent: { key: key.value, texts } });
+  unsaved.delete(nameOf(form));
 });
 
 // ---- deleting
@@ -150,7 +160,7 @@ function signOut() {
   remove(() => true);
 }
 
-/** The node reports the success only of a pull request's forms. If it refuses another, its answer has the fields. */
+/** The node reports the success only of a form with a key. If it refuses another, its answer has the fields. */
 function forget(form) {
   localStorage.removeItem(nameOf(form));
   for (const field of fieldsOf(form)) stateOf(field).stored = undefined;
@@ -227,6 +237,16 @@ function adoptPrinted(form) {
   if (fields.length) save(nameOf(form), draft);
 }
 
+/** After a conflict, the node prints the text that it was sent together with the newer changes. That replaces the draft's. */
+function adoptMerged(form) {
+  const draft = load(form);
+  if (!draft.sent || draft.id !== form.dataset.supersedes) return;
+  for (const [name, text] of JSON.parse(draft.sent.texts)) {
+    if (draft.texts[name] === text) draft.texts[name] = printedIn(form.elements.namedItem(name));
+  }
+  save(nameOf(form), { ...draft, id: undefined, sent: undefined });
+}
+
 /** Says so if the draft hides something that the node has printed. */
 function announce(form, draft) {
   const hides = (field) => field.name in draft.texts && stateOf(field).blank && valueOf(field) !== stateOf(field).blank;
@@ -259,6 +279,7 @@ for (const form of forms) {
   form.setAttribute("autocomplete", "off");
   if (!account) continue;
   adoptEarlier(form);
+  adoptMerged(form);
   adoptPrinted(form);
 }
 // By then, the page's other modules listen for the events.

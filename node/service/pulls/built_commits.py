@@ -3,14 +3,15 @@
 That is an ordinary push by the client, so every rule applies. It moves its ref by compare-and-set.
 If another push comes first, the commit is built again, on the new tip.
 
-A new pull request takes two writes: its branch, and then its record. History has the caller's key
-for the first, and the record for the second. So a repetition makes only the write that is missing.
+A writer's new pull request takes two writes: its branch, and then its record. History has the
+caller's key for the first, and the record for the second. So a repetition makes only the write that
+is missing. A reader's is a proposal, which is one write.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Container
 from dataclasses import dataclass, replace
 from hashlib import sha256
-from itertools import count
+from itertools import chain, count
 from typing import NamedTuple
 
 from node.common.ports.errors import EditRefused
@@ -22,23 +23,28 @@ from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.records.access.mail import commit_address
 from node.records.access.protection.protect import has_branches, refused
-from node.records.access.rules import Right, Who, right_of
+from node.records.access.rules import Credential, Proposing, Right, Ruling, Who, right_of
 from node.records.pulls import people
 from node.records.pulls.commits import Identity
-from node.records.pulls.edits import check_body, check_open, checked_title
+from node.records.pulls.destinations import TOPIC_LENGTH_MAX, ToTopic
+from node.records.pulls.edits import Edited, check_body, check_open, checked_title
 from node.records.pulls.errors import AlreadyWritten
-from node.records.pulls.records import branch_ref
+from node.records.pulls.records import Pull, branch_ref
 from node.records.pulls.suggestions import Applied
 from node.service.access.authorizer import Access
 from node.service.pulls.merging import has_lost_a_race
+from node.service.pulls.proposals import Offer, Proposals
 from node.service.pulls.reads import PullReader, tip_of
 from node.service.pulls.requests import NewPull, Requests
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
+from node.service.read.reads import Consistency, Reads
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.command import Command, PushRequest
 from node.service.write.hook_output import HookOutput
 from node.service.write.push import as_stream
 from node.service.write.writes import Writes
+
+SUFFIX_LENGTH = 6
 
 type Build = Callable[[Register, str], Awaitable[Applied]]
 """Builds the commit on a parent, which is empty for a repository's first commit. It is called again
@@ -58,7 +64,7 @@ class ToNewPull:
 
     base: str
     topic: str
-    """The name of the new head. It gets a number if it is taken."""
+    """The name of the new head. It gets a suffix that makes it unique."""
     title: str
     body: str = ""
 
@@ -72,39 +78,36 @@ type Target = ToBranch | ToNewPull | ToPull
 
 
 class Delivered(NamedTuple):
-    commit: str
     branch: str
     number: int
-    """The pull request's number, or 0."""
+    """The pull request's number, or 0. With a number, ``branch`` may be empty."""
     outcome: Outcome | None
     """It is never REJECTED."""
 
 
-class _Place(NamedTuple):
-    """Where one attempt puts its commit."""
-
-    branch: str
-    parent: str
-
-
 @dataclass(frozen=True, slots=True)
 class BuiltCommits:
+    reads: Reads
     reader: PullReader
     writer: PullWriter
     requests: Requests
+    proposals: Proposals
     pushes: ClientPushes
     writes: Writes
     access: Access
 
     async def deliver(self, caller: Caller, target: Target, build: Build) -> Delivered:
         """With the caller's key, a repetition returns the first result. Raises ``NodeError``."""
-        match target:
-            case ToBranch():
-                return await self._to_branch(caller, target, build)
-            case ToNewPull():
-                return await self._to_new_pull(caller, target, build)
-            case ToPull():
-                return await self._to_pull(caller, target.number, build)
+        try:
+            match target:
+                case ToBranch():
+                    return await self._to_branch(caller, target, build)
+                case ToNewPull():
+                    return await self._to_new_pull(caller, target, build)
+                case ToPull():
+                    return await self._to_pull(caller, target.number, build)
+        except AlreadyWritten as earlier:
+            return Delivered("", earlier.receipt.number, None)
 
     def identity(self, who: Who) -> Identity:
         login = people.login_of(who)
@@ -126,98 +129,144 @@ class BuiltCommits:
             return f"{branch} is {found.anyway[ref]}"
         return f"a commit must pass checks before it gets to {branch}" if found.statuses else ""
 
-    def can_open_pull(self, register: Register, who: Who) -> bool:
+    def obstacle_in(self, register: Register, who: Who, pull: Pull) -> str:
+        """Like ``obstacle``, for the head of a pull request."""
+        if not pull.is_open:
+            return f"#{pull.number} is {pull.state}"
+        if pull.branch is None:
+            return people.why_not_pushable(self.access.state, who, register.repository, pull)
+        return self.obstacle(register, who, pull.branch)
+
+    def can_open_pull(self, register: Register, by: Credential) -> bool:
         """Whether ``ToNewPull`` is worth offering to the client."""
+        return self._may_propose(register, by) or self._is_writing_account(register, by)
+
+    def _may_propose(self, register: Register, by: Credential) -> bool:
+        return self.access.allows(by, Right.PROPOSE, Proposing(register.repository))
+
+    def _is_writing_account(self, register: Register, by: Credential) -> bool:
         if self.access.open:
             return True
-        state = self.access.state
-        may_write = right_of(state, who, register.repository) >= Right.WRITE
-        return may_write and people.is_account(state, who)
+        decision = self.access.judge(by, Right.WRITE, register.repository)
+        is_account = people.is_account(self.access.state, decision.who)
+        return is_account and decision.answer is Ruling.ALLOWED
 
     async def _to_branch(self, caller: Caller, target: ToBranch, build: Build) -> Delivered:
         name = target.name
         check_writable_ref(branch_ref(name))
 
-        async def place(attempt: Attempt) -> _Place:
+        async def once(attempt: Attempt) -> Written[Delivered] | None:
+            if earlier := await self._pushed_before(attempt):
+                return earlier
             tip = tip_of(attempt.register, name)
             if tip and target.start:
                 raise EditRefused(f"the branch {name} exists already: choose another name")
             if not (tip or target.start) and has_branches(attempt.register.refs):
                 raise EditRefused(f"there is no branch {name}: choose a new branch instead")
-            return _Place(name, tip or target.start)
+            return await self._push(attempt, name, tip or target.start, build)
 
-        return await self._push(caller, place, build)
+        return (await self.writer.run(caller, Right.WRITE, once)).value
 
     async def _to_pull(self, caller: Caller, number: int, build: Build) -> Delivered:
-        async def place(attempt: Attempt) -> _Place:
-            pull = (await self.reader.get(attempt.register, number)).pull
-            check_open(pull, "it takes no more commits")
-            return _Place(pull.head, _required_tip(attempt.register, pull.head))
+        async def once(attempt: Attempt) -> Written[Delivered] | None:
+            if earlier := await self._pushed_before(attempt):
+                return earlier
+            register = attempt.register
+            stored = await self.writer.read(attempt, number)
+            await self.writer.require_pusher(attempt, stored.pull)
+            check_open(stored.pull, "it takes no more commits")
+            if branch := stored.pull.branch:
+                return await self._push(attempt, branch, _required_tip(register, branch), build)
 
-        return (await self._push(caller, place, build))._replace(number=number)
+            await self.writer.take_branch(attempt, stored.pull.head_ref)
+            built = await build(register, stored.pull.head_oid)
+            edited = Edited(await self.reader.with_pushers(register, stored.pull))
+            edited.change(head_oid=Oid(built.commit))
+            moved = await self.proposals.move(attempt, stored, edited, built.pack)
+            return moved and Written(Delivered("", number, moved.outcome), register, moved.outcome)
+
+        return (await self.writer.run(caller, Right.READ, once)).value._replace(number=number)
 
     async def _to_new_pull(self, caller: Caller, target: ToNewPull, build: Build) -> Delivered:
+        """Writers get a proposal only if the rules let them create no branch."""
         checked_title(target.title)
         check_body(target.body)
         check_writable_ref(branch_ref(target.topic))
+        who = await self.writer.admit(caller, Right.READ)
+        register = await self.reads.read(caller.name, Consistency.LOCAL)
+        is_barred = self.obstacle(register, who, _free_name(register, target.topic, ()))
+        needs_proposal = is_barred and self._may_propose(register, caller.by)
+        if needs_proposal or not self._is_writing_account(register, caller.by):
+            return await self._propose(caller, target, build)
+        return await self._open_with_branch(caller, target, build)
 
-        async def place(attempt: Attempt) -> _Place:
+    async def _propose(self, caller: Caller, target: ToNewPull, build: Build) -> Delivered:
+        """The topic follows from the key, so that a repetition finds the first proposal."""
+        await self.writer.admit(caller, Right.PROPOSE)
+        register = await self.reads.read(caller.name, Consistency.LINEARIZABLE)
+        built = await build(register, _required_tip(register, target.base))
+        suffix = sha256((caller.key or built.commit).encode()).hexdigest()[:SUFFIX_LENGTH]
+        topic = f"{target.topic[: TOPIC_LENGTH_MAX - SUFFIX_LENGTH - 1]}-{suffix}"
+        offer = Offer(Oid(built.commit), built.pack, target.title, target.body, expected=ZERO_OID)
+        opened = await self.proposals.offer(caller, ToTopic(target.base, topic), offer)
+        return Delivered("", opened.value.pull.number, opened.outcome)
+
+    async def _open_with_branch(self, caller: Caller, target: ToNewPull, build: Build) -> Delivered:
+        async def once(attempt: Attempt) -> Written[Delivered] | None:
+            if earlier := await self._pushed_before(attempt):
+                return earlier
             register = attempt.register
-            if not self.can_open_pull(register, attempt.who):
-                raise EditRefused("only an account can open a pull request")
-            taken = {each.head for each in await self.reader.open_summaries(register)}
-            names = (f"{target.topic}-{n}" if n > 1 else target.topic for n in count(1))
-            free = (name for name in names if name not in taken and _is_free(register, name))
-            return _Place(next(free), _required_tip(register, target.base))
+            taken = {each.branch for each in await self.reader.open_summaries(register)}
+            branch = _free_name(register, target.topic, taken)
+            return await self._push(attempt, branch, _required_tip(register, target.base), build)
 
-        pushed = await self._push(caller, place, build)
+        pushed = (await self.writer.run(caller, Right.WRITE, once)).value
         if pushed.outcome and pushed.outcome.kind is not OutcomeKind.COMMITTED:
             return pushed
         wanted = NewPull(target.title, pushed.branch, target.base, target.body)
         try:
             # Another node would begin again, and without a key make a second branch.
             opened = await self.requests.open(replace(caller, elsewhere=None), wanted)
-        except AlreadyWritten as earlier:
-            return pushed._replace(number=earlier.receipt.number)
         except EditRefused as error:
-            raise EditRefused(
-                f"the commit is on the branch {pushed.branch}, but {error}"
-            ) from error
-        return pushed._replace(number=opened.value.pull.number, outcome=opened.outcome)
+            reason = f"the commit is on the branch {pushed.branch}, but {error}"
+            raise EditRefused(reason) from error
+        return Delivered(pushed.branch, opened.value.pull.number, opened.outcome)
+
+    async def _pushed_before(self, attempt: Attempt) -> Written[Delivered] | None:
+        register = attempt.register
+        key = _key_in_history(attempt)
+        if key is None:
+            return None
+        earlier = await self.writes.pushed_with(attempt.caller.name, key, register.position.version)
+        return earlier and Written(_delivered_by(earlier), register, earlier)
 
     async def _push(
-        self, caller: Caller, place: Callable[[Attempt], Awaitable[_Place]], build: Build
-    ) -> Delivered:
-        async def once(attempt: Attempt) -> Written[Delivered] | None:
-            register = attempt.register
-            version = register.position.version
-            key = _key_in_history(attempt)
-            if key and (earlier := await self.writes.pushed_with(caller.name, key, version)):
-                return Written(_delivered_by(earlier), register, earlier)
-
-            branch, parent = await place(attempt)
-            ref = branch_ref(branch)
-            await self.writer.take_branch(attempt, ref)
-            built = await build(register, parent)
-            output = HookOutput()
-            request = PushRequest(
-                caller.name,
-                [Command(ref, tip_of(register, branch) or ZERO_OID, Oid(built.commit))],
-                as_stream(built.pack),
-                say=output.add,
-                key=key,
-                searched_to=version if key else None,
-                txn=caller.take_txn(),
-            )
-            outcome = await self.pushes.push(request, caller.by)
-            if outcome.kind is not OutcomeKind.REJECTED:
-                return Written(Delivered(built.commit, branch, 0, outcome), register, outcome)
-            if has_lost_a_race(outcome) or outcome.code_of(ref) is Reason.SEARCH_OUTDATED:
-                return None
-            reason = dict(outcome.rejections).get(ref) or outcome.reason
-            raise EditRefused(output.after(f"the push to {branch} is refused: {reason}"))
-
-        return (await self.writer.run(caller, Right.WRITE, once)).value
+        self, attempt: Attempt, branch: str, parent: str, build: Build
+    ) -> Written[Delivered] | None:
+        """Call ``_pushed_before`` first. Returns ``None`` after a lost race."""
+        caller = attempt.caller
+        register = attempt.register
+        ref = branch_ref(branch)
+        await self.writer.take_branch(attempt, ref)
+        built = await build(register, parent)
+        key = _key_in_history(attempt)
+        output = HookOutput()
+        request = PushRequest(
+            caller.name,
+            [Command(ref, tip_of(register, branch) or ZERO_OID, Oid(built.commit))],
+            as_stream(built.pack),
+            say=output.add,
+            key=key,
+            searched_to=register.position.version if key else None,
+            txn=caller.take_txn(),
+        )
+        outcome = await self.pushes.push(request, caller.by)
+        if outcome.kind is not OutcomeKind.REJECTED:
+            return Written(Delivered(branch, 0, outcome), register, outcome)
+        if has_lost_a_race(outcome) or outcome.code_of(ref) is Reason.SEARCH_OUTDATED:
+            return None
+        reason = dict(outcome.rejections).get(ref) or outcome.reason
+        raise EditRefused(output.after(f"the push to {branch} is refused: {reason}"))
 
 
 def _key_in_history(attempt: Attempt) -> str | None:
@@ -230,7 +279,7 @@ def _key_in_history(attempt: Attempt) -> str | None:
 def _delivered_by(earlier: Outcome) -> Delivered:
     assert earlier.change is not None
     update = next(each.updates[0] for each in earlier.change.requests if each.txn == earlier.txn)
-    return Delivered(update.new, update.ref.removeprefix("refs/heads/"), 0, earlier)
+    return Delivered(update.ref.removeprefix("refs/heads/"), 0, earlier)
 
 
 def _required_tip(register: Register, branch: str) -> Oid:
@@ -240,6 +289,9 @@ def _required_tip(register: Register, branch: str) -> Oid:
     return tip
 
 
-def _is_free(register: Register, branch: str) -> bool:
-    ref = branch_ref(branch)
-    return ref not in register.refs and ref not in register.refs.folders
+def _free_name(register: Register, topic: str, taken: Container[str | None]) -> str:
+    def is_free(name: str) -> bool:
+        ref = branch_ref(name)
+        return not (name in taken or ref in register.refs or ref in register.refs.folders)
+
+    return next(filter(is_free, chain([topic], (f"{topic}-{number}" for number in count(2)))))

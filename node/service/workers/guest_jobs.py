@@ -14,6 +14,7 @@ from node.protocol.model.register import Register
 from node.records.access.rules import Credential
 from node.records.pulls.suggestions import Suggestion
 from node.service.read.published import PublishedObjects
+from node.service.workers.editing.jobs import GONE, EditJob, EditResult
 from node.service.workers.html.job import PageJob
 from node.service.workers.jobs import Job, Result
 from node.service.workers.objects.calls import Call
@@ -29,6 +30,8 @@ async def run_restricted[R: Result](
     withheld = partial(published.withheld, register, by)
     if isinstance(job, PullJob):
         return cast(R, await _run_for_pull(withheld, job, run))
+    if isinstance(job, EditJob) and await withheld({job.oid, job.base_oid} - {""}):
+        return cast(R, EditResult(refusal=GONE))
     fields = {"oid": job.oid}
     if isinstance(job, PageJob | Call):
         fields["base_oid"] = job.base_oid

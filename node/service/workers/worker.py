@@ -13,6 +13,8 @@ from pathlib import Path
 import msgspec
 
 from node.service.workers.budget import Budget
+from node.service.workers.editing import operations as edit_operations
+from node.service.workers.editing.jobs import EditJob
 from node.service.workers.git import Git, TooMuch, Unreadable
 from node.service.workers.html import comments, commit_ids, pages
 from node.service.workers.html.comments_job import CommentsJob
@@ -28,7 +30,7 @@ from node.service.workers.processes import KEPT_S, KeptProcesses
 from node.service.workers.pulls import operations as pull_operations
 from node.service.workers.pulls.jobs import PullJob
 
-AnyJob = PageJob | Call | Search | PullJob | CommentsJob | CommitIdsJob | IndexJob
+AnyJob = PageJob | Call | Search | PullJob | EditJob | CommentsJob | CommitIdsJob | IndexJob
 
 
 def run(job: AnyJob, budget: Budget, kept: KeptProcesses | None = None) -> Result:
@@ -46,6 +48,8 @@ def run(job: AnyJob, budget: Budget, kept: KeptProcesses | None = None) -> Resul
             return reading.run(job)
         if isinstance(job, PullJob):
             return pull_operations.run(git, job)
+        if isinstance(job, EditJob):
+            return edit_operations.run(git, job)
         return operations.run(git, job) if isinstance(job, Call) else search.run(git, job)
     except TooMuch, MemoryError:
         return job.result_type(starved=True) if budget.is_starved else job.too_large()

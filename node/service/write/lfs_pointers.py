@@ -87,10 +87,10 @@ async def keeps_files_elsewhere(
     if register.head in register.refs:
         tips = {register.head: register.refs[register.head].oid} | tips
     urls = await quarantine.lfs_urls(list(tips.values()))
-    return any(not _is_own(config, name, url) for url in urls)
+    return any(not is_own_url(config, name, url) for url in urls)
 
 
-def _is_own(config: Config, name: RepositoryName, url: str) -> bool:
+def is_own_url(config: Config, name: RepositoryName, url: str) -> bool:
     """Whether the URL names this repository, at an address that this node knows."""
     has_scheme = "://" in url
     try:

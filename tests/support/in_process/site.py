@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
+from urllib3 import encode_multipart_formdata
+
 from api.app import create_app
 from api.git.smart_http import SmartHttp
 from api.web.app import Web
@@ -46,15 +48,20 @@ class Visitor:
         return await ask(self.app, "GET", path, headers=self._headers(headers))
 
     async def post(
-        self, path: str, fields: Mapping[str, str], origin: str | None = f"http://{HOST}"
+        self,
+        path: str,
+        fields: Mapping[str, str],
+        origin: str | None = f"http://{HOST}",
+        files: Mapping[str, bytes] | None = None,
     ) -> Answer:
-        headers = {
-            "Content-Type": "application/x-www-form-urlencoded",
-            **({"Origin": origin} if origin else {}),
-        }
-        answer = await ask(
-            self.app, "POST", path, urlencode(fields).encode(), self._headers(headers)
-        )
+        """``files`` has the content of each chosen file, by its name."""
+        body = urlencode(fields).encode()
+        media_type = "application/x-www-form-urlencoded"
+        if files is not None:
+            chosen = [("files", each) for each in files.items()]
+            body, media_type = encode_multipart_formdata([*chosen, *fields.items()])
+        headers = {"Content-Type": media_type, **({"Origin": origin} if origin else {})}
+        answer = await ask(self.app, "POST", path, body, self._headers(headers))
         if "set-cookie" in answer.headers:
             self.cookie = (
                 answer.headers["set-cookie"].partition(";")[0].partition("=")[2].strip('"')

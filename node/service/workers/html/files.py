@@ -56,7 +56,7 @@ def show(git: Git, job: PageJob) -> PageResult:
     git.advise("show", f"{job.rev}:{job.path}")
     commit, entry = git.locate(job)
     title = visible(f"{job.path or 'Files'} at {job.rev}")
-    result = PageResult(title, commit=commit, is_file=entry.is_file)
+    result = PageResult(title, commit=commit, is_file=entry.is_file, is_folder=entry.is_folder)
     if entry.is_folder:
         _folder(git, job, result)
     elif entry.is_file:

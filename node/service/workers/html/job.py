@@ -28,6 +28,7 @@ class PageResult(Result):
     """The encoding of a raw file, or an empty string for a binary file."""
     has_blame: bool = False
     is_file: bool = False
+    is_folder: bool = False
     facts: str = ""
     """A file's line count and size."""
     message: str = ""

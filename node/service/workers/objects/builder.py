@@ -131,7 +131,7 @@ class TreeEditor:
         return written(self._root)
 
     def _parent(self, path: str) -> tuple[_Folder, bytes]:
-        *parents, last = _names(path)
+        *parents, last = check_path(path)
         folder = self._root
         for depth, name in enumerate(parents, 1):
             if name not in folder.tree:
@@ -157,7 +157,7 @@ def object_id(oid: str) -> ObjectID:
     return ObjectID(oid.encode())
 
 
-def _names(path: str) -> list[bytes]:
+def check_path(path: str) -> list[bytes]:
     """Validates and splits a path.
     Windows and macOS aliases of ``.git`` are not checked here, because git refuses them."""
     names = path.encode().split(b"/")

@@ -19,15 +19,6 @@ from node.service.workers.objects.checkout import changes_between, check_entries
 
 CONFLICTS_SHOWN = 10
 _NOBODY = "gitquorum <> 0 +0000"
-_SETTINGS = b"""\
-[merge]
-\trenames = true
-\trenameLimit = 7000
-\tdirectoryRenames = conflict
-\tconflictStyle = merge
-\trenormalize = false
-"""
-"""The defaults of git 2.38 to 2.56. A node whose git has others must still merge the same way."""
 
 
 class Merged(NamedTuple):
@@ -82,17 +73,10 @@ class Scratch:
 
     @contextmanager
     def _checkout(self, ours: str, theirs: str) -> Iterator[Git]:
-        """Yields a git with the attributes of ``ours``. It has a git directory of its own, so no
-        file of this node's copy of the repository can change the result."""
-        with TemporaryDirectory(dir=self._folder) as folder:
-            git_dir = Path(folder)
-            (git_dir / "refs").mkdir()
-            (git_dir / "HEAD").write_text("ref: refs/heads/main\n")
-            (git_dir / "config").write_bytes(self.git.object_format.config_section + _SETTINGS)
-            work_tree = git_dir / "work"
-            work_tree.mkdir()
+        """Yields a git with the attributes of ``ours``."""
+        with attributes.empty_clone(self.git) as (clone, work_tree):
             attributes.check_out(self.git, self.reader, ours, theirs, work_tree)
-            yield self.git.in_work_tree(git_dir, work_tree)
+            yield clone
 
     def apply(self, onto: str, old: str, new: str) -> Merged:
         """Applies the difference between the trees ``old`` and ``new`` to the tree ``onto``.

@@ -7,6 +7,7 @@ ends a line.
 
 from collections.abc import Iterable, Iterator, Sequence
 from difflib import SequenceMatcher
+from functools import partial
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -40,6 +41,9 @@ class _Line(NamedTuple):
 class TextFile:
     """Raises ``Refused``."""
 
+    splits_at_cr = False
+    """Whether a carriage return ends the lines of a file that has no line feed."""
+
     def __init__(self, raw: bytes) -> None:
         if is_binary(raw):
             raise Refused("it is a binary file")
@@ -50,16 +54,21 @@ class TextFile:
         mark = BYTE_ORDER_MARK.encode(self._codec) if self.charset.startswith("UTF") else b""
         self._mark = mark if raw.startswith(mark) else b""
 
-        *ended, last = self._split(raw.removeprefix(self._mark), bool(wide_charset(raw)))
-        if not ended and self._cr in last and "\r" in self._decoded(last):
-            raise Refused("its lines end with a carriage return alone")
+        split = partial(self._split, raw.removeprefix(self._mark), bool(wide_charset(raw)))
+        *ended, last = split("\n")
         self._stored = [self._line(each) for each in ended]
+        if not ended and self._cr in last and "\r" in last.decode(self._codec, "replace"):
+            if not self.splits_at_cr:
+                raise Refused("its lines end with a carriage return alone")
+            *ended, last = split("\r")
+            self._stored = [_Line(each, self._cr) for each in ended]
         if last:
             self._stored.append(_Line(last, b""))
         self.lines = [self._decoded(each.content) for each in self._stored]
         """The text of each line, without its end."""
 
-    def edited(self, edits: Iterable[Edit]) -> bytes:
+    def edited(self, edits: Iterable[Edit], *, has_last_end: bool | None = None) -> bytes:
+        """By default, the last line keeps what it has, or what the line that it replaces had."""
         ordered = sorted(edits, key=lambda edit: (edit.first, edit.last))
         if any(one.last >= other.first for one, other in pairwise(ordered)):
             raise Refused("two of the changes are on the same line")
@@ -75,6 +84,9 @@ class TextFile:
             result += replacement
             done = edit.last
         result += self._stored[done:]
+        if result and has_last_end is not None:
+            end = result[-1].end or self._usual_end
+            result[-1] = result[-1]._replace(end=end if has_last_end else b"")
         return self._mark + b"".join(self._joined(result))
 
     def check(self, edit: Edit) -> None:
@@ -96,19 +108,23 @@ class TextFile:
         """A new line ends like the one that it replaces or follows."""
         return self._stored[max(index, 0)].end if self._stored else self._lf
 
+    @property
+    def _usual_end(self) -> bytes:
+        return next((each.end for each in reversed(self._stored) if each.end), self._lf)
+
     def _joined(self, lines: Sequence[_Line]) -> Iterator[bytes]:
         """Only the last line can do without an end, and only if it is not empty."""
-        usual = next((each.end for each in reversed(self._stored) if each.end), self._lf)
+        usual = self._usual_end
         for number, (content, end) in enumerate(lines, 1):
             needs_end = number < len(lines) or not content
             yield content + (end or usual if needs_end else end)
 
-    def _split(self, raw: bytes, is_wide: bool) -> list[bytes]:
+    def _split(self, raw: bytes, is_wide: bool, end: str) -> list[bytes]:
         """In a wide encoding, the bytes of a line feed also occur across other characters."""
         if not is_wide:
-            return raw.split(self._lf)
+            return raw.split(end.encode(self._codec))
         try:
-            texts = raw.decode(self._codec, "surrogatepass").split("\n")
+            texts = raw.decode(self._codec, "surrogatepass").split(end)
         except UnicodeDecodeError:
             raise Refused(f"it is not valid {self.charset}") from None
         return [text.encode(self._codec, "surrogatepass") for text in texts]
@@ -124,7 +140,8 @@ class TextFile:
     def _encoded(self, text: str) -> bytes:
         """Some codecs silently take a similar character, so the result is read back."""
         content = text.encode(self._codec, "replace")
-        if self._decoded(content) == text:
+        if content.decode(self._codec, "replace") == text:
             return content
-        changed = (c for c in text if self._decoded(c.encode(self._codec, "replace")) != c)
+        codec = self._codec
+        changed = (c for c in text if c.encode(codec, "replace").decode(codec, "replace") != c)
         raise Refused(f"its encoding is {self.charset}, which has no {next(changed, text)!r}")

@@ -53,6 +53,10 @@ SIGNED_IN = {
     "/log?page=2": 404,
     "/find/main:?q=the": 200,
     "/blame/main:README.md": 200,
+    "/edit/main:README.md": 200,
+    "/delete/main:README.md": 200,
+    "/new/main:": 200,
+    "/upload/main:src": 200,
 }
 """The additional pages that a signed-in reader may see."""
 ADMINS = {

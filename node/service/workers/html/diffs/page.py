@@ -1,6 +1,6 @@
 """A diff as one viewer gets it. The macros of ``diff_parts.html`` print this."""
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import groupby
@@ -62,6 +62,8 @@ class DiffPage:
     """Whether the page prints typed texts. Only a button can take those along to another view."""
     has_marks: bool = False
     """Whether the viewer can mark files as viewed."""
+    edit_link: Callable[[str], str] | None = None
+    """Returns the address at which the viewer can edit a path, if there is one."""
 
     def blocks(self, file: ShownFile) -> Iterator[Block]:
         """Cuts the file's lines after each one that has something below it."""

@@ -12,7 +12,7 @@ from node.service.workers.html.highlighting import OutOfTime, in_time
 from node.service.workers.html.job import PageJob
 from node.service.workers.html.markup import external
 from node.service.workers.html.markup.sanitize import linkified, sanitized
-from node.service.workers.html.markup.targets import Targets
+from node.service.workers.html.markup.targets import Targets, UncheckedTargets
 from node.service.workers.readme import MARKDOWN, RST
 
 
@@ -30,7 +30,8 @@ def rendered(git: Git, job: PageJob, path: str, text: str) -> Markup | None:
         to_html = import_module(
             f"{__package__}.{'rst' if path.lower().endswith(RST) else 'markdown'}"
         ).to_html
-    targets = Targets(git, job.oid, links_of(job), str(PurePosixPath(path).parent))
+    place = links_of(job), str(PurePosixPath(path).parent)
+    targets = Targets(git, job.oid, *place) if job.oid else UncheckedTargets(*place)
     try:
         with in_time(git.budget.work_left_s):
             return sanitized(to_html(text.replace("\r\n", "\n")), targets)

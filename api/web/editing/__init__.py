@@ -1,0 +1,1 @@
+"""The pages that edit, add, upload, rename and delete files."""

@@ -1,0 +1,231 @@
+"""Builds the commit for a change from the browser.
+
+The person has seen the commit ``base_oid``, and the new one is built on ``oid``. Only the
+difference from what was seen is applied, so whatever others have changed since then stays. If that
+is not possible, nothing is built.
+"""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+from dataclasses import dataclass
+
+from node.protocol.model.lfs import SIZES, file_named_by
+from node.records.pulls.suggestions import Applied
+from node.service.workers.charsets import text_of
+from node.service.workers.editing import texts
+from node.service.workers.editing.jobs import Add, Conflict, Delete, EditJob, NewFile, Save
+from node.service.workers.editing.path_rules import PathRules, path_rules
+from node.service.workers.editing.typed_files import TypedFile, lines_in
+from node.service.workers.git import Git, is_plain
+from node.service.workers.git_output import LINK, SUBMODULE, Entry
+from node.service.workers.objects.builder import Builder, TreeEditor, check_path
+from node.service.workers.objects.calls import Authored, Refused
+from node.service.workers.objects.checkout import check_content
+
+_RESOLVE = (
+    f"Both versions are now in the text, between {texts.FIRST_MARKER} and {texts.LAST_MARKER}. "
+    "Keep what is right, and remove the marks."
+)
+_ORDINARY = 0o100644
+_READ_BY_GIT = (".gitattributes", ".gitmodules")
+_READ_BY_GIT_BYTES_MAX = 8 * 1024**2
+
+
+@dataclass(slots=True, eq=False)
+class Conflicting(Exception):
+    conflict: Conflict
+
+
+def commit(git: Git, job: EditJob) -> Applied:
+    """Raises ``Refused`` and ``Conflicting``."""
+    assert job.author is not None
+    assert job.change is not None
+    builder = Builder(git, job.author.name, job.author.email)
+    change = _Change(git, job, builder)
+    match job.change:
+        case Save(path, text):
+            change.save(path, text)
+        case Delete():
+            change.delete()
+        case Add(files):
+            change.add(files)
+
+    with git.reader() if job.oid else nullcontext() as reader:
+        editor = TreeEditor(git, reader, job.oid)
+        for path in change.deleted:
+            editor.delete(path)
+        for path, (mode, oid) in change.written.items():
+            editor.put(path, mode, oid)
+    parents = [job.oid] if job.oid else []
+    made = builder.commit(editor.write(builder), parents, Authored(message=job.message))
+    return Applied(made.oid, builder.pack())
+
+
+def file_at(git: Git, commit: str, path: str) -> Entry | None:
+    """Raises ``Refused`` if something else is there."""
+    entry = git.entry(commit, path) if commit and is_plain(path) else None
+    if entry and entry.is_folder:
+        raise Refused(f"{path} is a folder")
+    if entry and entry.mode == SUBMODULE:
+        raise Refused(f"{path} is a submodule: change it with git")
+    return entry
+
+
+def check_typed_path(path: str) -> None:
+    if not path or path.endswith("/"):
+        raise Refused("the file needs a name")
+    if "\\" in path:
+        raise Refused("a path must not contain \\: put / between folders")
+    check_path(path)
+
+
+@contextmanager
+def saving(path: str) -> Iterator[None]:
+    try:
+        yield
+    except Refused as refused:
+        raise Refused(f"{path} cannot be saved, because {refused}") from None
+
+
+class _Change:
+    """Collects the entries that differ from the parent."""
+
+    def __init__(self, git: Git, job: EditJob, builder: Builder) -> None:
+        self._git = git
+        self._job = job
+        self._builder = builder
+        self.deleted: list[str] = []
+        self.written: dict[str, tuple[int, str]] = {}
+
+    def save(self, path: str, text: str | None) -> None:
+        check_typed_path(path)
+        seen, now = self._versions(self._job.path)
+        if seen is None and text is not None:
+            return self._create(path, text)
+        now = now or (seen and self._renamed(seen))
+        if seen is None or now is None:
+            reason = f"{self._job.path} has been deleted meanwhile"
+            if text is None:
+                raise Refused(reason)
+            raise Conflicting(Conflict(reason, "Send your text again to bring it back."))
+        if path == seen.path:
+            path = now.path
+        elif now.path not in (seen.path, path):
+            reason = f"{seen.path} has been renamed to {now.path} meanwhile"
+            raise Refused(f"{reason}: enter one of these two names")
+
+        oid = now.oid
+        mode = int(now.mode, 8)
+        if text is not None:
+            with saving(path):
+                content = self._retyped(seen, now, text)
+            check_content(self._git, path, mode, content)
+            oid = self._builder.blob(content)
+        if path != now.path:
+            self._check_move(now, path, has_text=text is not None)
+            self.deleted.append(now.path)
+        elif oid == now.oid:
+            raise Refused(f"nothing would change: {path} has this content already")
+        self.written[path] = mode, oid
+
+    def delete(self) -> None:
+        path = self._job.path
+        seen, now = self._versions(path)
+        if now is None:
+            raise Refused(f"{path} has been deleted or renamed already")
+        if now != seen:
+            advice = "Check its content before you delete it."
+            raise Conflicting(Conflict(f"{path} has been changed meanwhile", advice))
+        self.deleted.append(path)
+
+    def add(self, files: Sequence[NewFile]) -> None:
+        with path_rules(self._git, self._job.oid, files) as rules:
+            for each in files:
+                self._add(each, rules)
+        if not self.written:
+            raise Refused("nothing would change: the files have this content already")
+
+    def _add(self, file: NewFile, rules: PathRules) -> None:
+        path = file.path
+        seen, now = self._versions(path)
+        if now and now.mode == LINK:
+            raise Refused(f"{path} is a symbolic link: delete it first")
+        content = rules.as_stored(file)
+        mode = int(now.mode, 8) if now else _ORDINARY
+        check_content(self._git, path, mode, content)
+        if now and now.oid == self._git.object_format.oid_of(b"blob", content):
+            return
+        if now != seen:
+            advice = "Check it, and choose your files again to replace it."
+            raise Conflicting(Conflict(f"{path} has been changed meanwhile", advice))
+        self.written[path] = mode, self._builder.blob(content)
+
+    def _create(self, path: str, text: str) -> None:
+        self._check_free(path)
+        with saving(path):
+            content = self._with_lines(TypedFile(b""), lines_in(text), adds_last_end=True)
+        if content and self._is_large(path) == [True]:
+            raise Refused(f".gitattributes puts {path} into Git LFS: upload the file instead")
+        check_content(self._git, path, _ORDINARY, content)
+        self.written[path] = _ORDINARY, self._builder.blob(content)
+
+    def _retyped(self, seen: Entry, now: Entry, text: str) -> bytes:
+        shown = TypedFile.read(self._git, seen)
+        lines = lines_in(text)
+        for marker in (texts.FIRST_MARKER, texts.LAST_MARKER):
+            if marker in lines and marker not in shown.lines:
+                raise Refused(f"line {lines.index(marker) + 1} still marks a conflict")
+        adds_last_end = text.endswith("\n") and not shown.has_last_end
+        if now.oid == seen.oid:
+            return self._with_lines(shown, lines, adds_last_end=adds_last_end)
+
+        newer = TypedFile.read(self._git, now)
+        lines, is_clean = texts.merged(self._git, shown.lines, lines, newer.lines)
+        if not is_clean:
+            marked = "\n".join(lines) + ("\n" if newer.has_last_end or adds_last_end else "")
+            reason = f"the same lines of {now.path} have been changed meanwhile"
+            raise Conflicting(Conflict(reason, _RESOLVE, now.path, marked))
+        return self._with_lines(newer, lines, adds_last_end=adds_last_end)
+
+    def _with_lines(self, file: TypedFile, lines: list[str], *, adds_last_end: bool) -> bytes:
+        edits = texts.edits_between(self._git, file.lines, lines)
+        return file.retyped(edits, adds_last_end=adds_last_end)
+
+    def _versions(self, path: str) -> tuple[Entry | None, Entry | None]:
+        """Returns the file as the person has seen it, and as it is now."""
+        job = self._job
+        now = file_at(self._git, job.oid, path)
+        return now if job.base_oid == job.oid else file_at(self._git, job.base_oid, path), now
+
+    def _renamed(self, seen: Entry) -> Entry | None:
+        job = self._job
+        if not job.oid:
+            return None
+        options = ("-r", "-z", "-M", "--name-status", "--diff-filter=R")
+        fields = text_of(self._git.output("diff-tree", *options, job.base_oid, job.oid)).split("\0")
+        path = dict(zip(fields[1::3], fields[2::3], strict=True)).get(seen.path, "")
+        return file_at(self._git, job.oid, path) if path.isprintable() else None
+
+    def _check_free(self, path: str) -> None:
+        if file_at(self._git, self._job.oid, path):
+            raise Refused(f"{path} exists already: choose another name")
+
+    def _check_move(self, file: Entry, path: str, *, has_text: bool) -> None:
+        git = self._git
+        self._check_free(path)
+        if path.endswith(_READ_BY_GIT) and not has_text:
+            check_content(git, path, int(file.mode, 8), git.blob(file.oid, _READ_BY_GIT_BYTES_MAX))
+        was_large, is_large = self._is_large(file.path, path)
+        if was_large == is_large or file.mode == LINK or not file.size:
+            return
+        is_pointer = file.size in SIZES and bool(file_named_by(git.blob(file.oid, file.size)))
+        if is_pointer != is_large:
+            where = "into" if is_large else "outside"
+            raise Refused(
+                f".gitattributes puts {path} {where} Git LFS, unlike {file.path}: "
+                "upload the file under its new name instead"
+            )
+
+    def _is_large(self, *paths: str) -> list[bool]:
+        with path_rules(self._git, self._job.oid, [NewFile(each, b"") for each in paths]) as rules:
+            return list(map(rules.is_large, paths))
