@@ -39,6 +39,13 @@ async def test_writes_that_arrive_during_a_batch_are_submitted_together_after_it
 
 
 @simulated
+async def test_writes_that_arrive_together_do_not_wait_for_the_first() -> None:
+    batcher = Batcher()
+    left = await asyncio.gather(*(write(batcher, 0, 0.01) for _ in range(3)))
+    assert left == [0, 0, 0]
+
+
+@simulated
 async def test_a_stuck_write_briefly_delays_only_the_next_batch() -> None:
     batcher = Batcher()
     left = await asyncio.gather(
