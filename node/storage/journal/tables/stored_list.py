@@ -39,6 +39,9 @@ Row = tuple[RefName, Oid, Oid | None, int]
 """A row of ``refs``: the name, the object ID, the peeled object ID and the checksum."""
 
 PAGE = 1000
+LOOKUPS_MAX = 512
+"""A moment remembers this many lookups, and then forgets them all. A write looks up each of its
+tags several times."""
 
 _OUTSIDE = ("<=", ON_DISK_AFTER), (">=", ON_DISK_BEFORE)
 _ROWS = "SELECT name, oid, peeled, sum FROM refs WHERE repository = ? AND name"
@@ -47,8 +50,9 @@ _NEIGHBOURS = " UNION ALL ".join(
         "SELECT * FROM (SELECT name, oid, peeled, "
         f"sum FROM refs WHERE repository = ?1 AND name {side} LIMIT 1)"
     )
-    for side in ("> ?2 ORDER BY name", "< ?2 ORDER BY name DESC")
+    for side in (">= ?2 ORDER BY name", "< ?2 ORDER BY name DESC")
 )
+"""Selects the row of a name, or else the next one, and the row before it."""
 
 
 class Totals(NamedTuple):
@@ -74,7 +78,7 @@ class Moment:
     """A thread-safe view of the repository list's rows between two transactions.
     Implements ``stored_refs.Rows``."""
 
-    __slots__ = ("_gap", "_list", "later", "overwritten")
+    __slots__ = ("_gap", "_list", "_lookups", "later", "overwritten")
 
     def __init__(self, stored_list: StoredList) -> None:
         self._list = stored_list
@@ -82,6 +86,7 @@ class Moment:
         """Two names between which the last failed lookup found no row. A row that was added or
         removed there since this moment is in ``overwritten``. The tags of a new part share one gap,
         so checking thousands of them takes a few queries."""
+        self._lookups: dict[RefName, Ref | None] = {}
         self.overwritten: dict[RefName, Row | None] = {}
         """The old content of the rows changed by the next transaction.
         ``None`` means that the row did not exist."""
@@ -92,19 +97,27 @@ class Moment:
         return self._list.now
 
     def get(self, name: RefName) -> Ref | None:
-        in_gap = self._in_gap(name, name)
-        row = None if in_gap else next(iter(self._list.query(f"{_ROWS} = ?", name)), None)
+        lookups = self._lookups
+        if name not in lookups:
+            if len(lookups) >= LOOKUPS_MAX:
+                lookups = self._lookups = {}
+            lookups[name] = self._read(name)
+        return lookups[name]
+
+    def _read(self, name: RefName) -> Ref | None:
+        near = [] if self._in_gap(name, name) else self._list.query(_NEIGHBOURS, name)
         for moment in self._onward():
             if name in moment.overwritten:
                 row = moment.overwritten[name]
                 return row and self._list.verified(row)
-        if row is None and not in_gap:
-            self._find_gap(name)
-        return row and self._list.verified(row)
+        for row in near:
+            if row[0] == name:
+                return self._list.verified(row)
+        self._note_gap(name, near)
+        return None
 
-    def _find_gap(self, absent: RefName) -> None:
+    def _note_gap(self, absent: RefName, neighbours: list[Row]) -> None:
         """A corrupt name may have misled the search. If so, that name is in a neighbouring row."""
-        neighbours = self._list.query(_NEIGHBOURS, absent)
         for neighbour in neighbours:
             self._list.verified(neighbour)
         names = [each[0] for each in neighbours]
@@ -113,8 +126,9 @@ class Moment:
             above = (each for each in names if each > absent)
             self._gap = next(below, ""), next(above, ON_DISK_BEFORE)
 
-    def forget_gap(self) -> None:
+    def forget_lookups(self) -> None:
         self._gap = "", ""
+        self._lookups = {}
 
     def _in_gap(self, first: str, last: str) -> bool:
         below, above = self._gap
@@ -201,7 +215,7 @@ class StoredList:
     ) -> StoredRefs:
         """Loads all refs except the repository list. ``moment`` must not be newer than the snapshot
         of ``db``. Recomputed totals are passed to ``computed``. Raises ``JournalDamaged``."""
-        moment.forget_gap()  # a repair restores rows without starting a new moment
+        moment.forget_lookups()  # a repair restores rows without starting a new moment
         below, above = (
             db.execute(f"{_ROWS} {side} ?", (ACCESS_REPOSITORY.key, name)).fetchall()
             for side, name in _OUTSIDE
