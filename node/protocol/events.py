@@ -146,6 +146,12 @@ class Announced:
 
 
 @dataclass(frozen=True, slots=True)
+class Listed:
+    """A request on this node has just added the repository's ID to the list (C17).
+    In the whole cluster, this happens at most once for each ID."""
+
+
+@dataclass(frozen=True, slots=True)
 class Withdrawn:
     """The client of a request has left.
     The request is refused, unless it commits through a proposal already made."""
@@ -242,6 +248,7 @@ Event = (
     | ObjectsStaged
     | Submitted
     | Announced
+    | Listed
     | Withdrawn
     | Keepalive
     | Delayed

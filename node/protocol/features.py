@@ -30,6 +30,7 @@ class Feature(Enum):
     FORMER_REPLICAS = 10, "remembering that repositories may still lack some of their voters"
     SHARED_REQUESTS = 10, "moving and copying many small repositories with one request"
     PROPOSALS = 10, "proposing changes without a branch"
+    FIRST_ROUND = 10, "creating a repository without claiming a round"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

@@ -43,6 +43,7 @@ from node.protocol.events import (
     EndRounds,
     Event,
     Keepalive,
+    Listed,
     Ready,
     Received,
     Requested,
@@ -132,6 +133,7 @@ class Replica:
             case (
                 Submitted()
                 | Announced()
+                | Listed()
                 | Returned()
                 | Received()
                 | SettleNow()

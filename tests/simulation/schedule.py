@@ -15,9 +15,10 @@ from dataclasses import replace
 from itertools import pairwise
 from random import Random
 
+from node.protocol.consensus.coordinator_states import State
 from node.protocol.consensus.coordinator_states import State as Doing
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.events import Announced, Delayed, Withdrawn
+from node.protocol.events import Announced, Delayed, Listed, Withdrawn
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import ZERO_OID, NodeId, RefName, TxnId
 from node.protocol.model.lfs import LfsUpdate, Lock
@@ -69,7 +70,7 @@ class Schedule:
         *,
         delegations: bool = True,
     ) -> None:
-        """If ``delegations`` is false, the nodes neither delegate nor make early claims."""
+        """Without ``delegations``, the nodes neither delegate, claim early nor use round 0."""
         self.seed = seed
         self._announces = delegations
         self._rng = rng = Random(seed)
@@ -88,6 +89,7 @@ class Schedule:
         voters = min(rng.choice(profile.voters), size - 1) if profile.voters else 0
         first = VoterSet.of(NodeId(f"node-{n}") for n in range(1, (voters or size) + 1))
         history = [creation(first)] if rng.random() < 0.9 else []
+        self._is_unlisted = delegations and not history
         losses = rng.choice(profile.amnesia)
         # turn_s=0 makes nodes preempt each other more often (C7).
         timing = Timing(turn_s=0.0) if seed % 3 == 0 else Timing()
@@ -545,6 +547,10 @@ class Schedule:
             return
         txn = self._begin(node)
         draw = rng.random()
+        if self._is_unlisted:
+            self._is_unlisted = False
+            node.feed(Listed())
+            self.sim.occasions[Occasion.UNCLAIMED] += node.coordinator.state is State.OWNING
         if draw < 0.06 or not node.register.exists:
             node.submit(txn, ChangeKind.CREATE if draw < 0.95 else ChangeKind.DELETE, ())
         elif draw < 0.09:

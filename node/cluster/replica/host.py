@@ -78,6 +78,7 @@ from node.protocol.events import (
     Enrolled,
     Event,
     Keepalive,
+    Listed,
     Received,
     Requested,
     Resumed,
@@ -416,6 +417,10 @@ class ReplicaHost:
         a catch-up therefore prevents the claim, because the owner may be busy."""
         if not (self._messaging.owed or self.lags):
             self.feed(Announced())
+
+    def take_first_round(self) -> None:
+        """Only the request that has added this repository's ID to the list may call this (C17)."""
+        self.feed(Listed())
 
     async def submit(self, submitted: Submitted, watch: Stopwatch | None = None) -> Outcome:
         """Submit a client's request, and return its outcome. This takes at most its limit plus the

@@ -1,4 +1,4 @@
-"""The coordinator drives one repository's changes to a decision on this node (C1–C16, P1–P3, and
+"""The coordinator drives one repository's changes to a decision on this node (C1–C17, P1–P3, and
 the settling part of R1).
 
 One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a
@@ -62,6 +62,7 @@ from node.protocol.events import (
     Enrolled,
     Event,
     Keepalive,
+    Listed,
     ObjectsStaged,
     Ready,
     Received,
@@ -87,7 +88,7 @@ from node.protocol.messages import (
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.handover import Readiness, abstention
-from node.protocol.model.ids import Ballot, NodeId, Position, TxnId
+from node.protocol.model.ids import NO_BALLOT, Ballot, NodeId, Position, TxnId
 from node.protocol.model.quorum import Verdict, VoterSet
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
@@ -180,6 +181,8 @@ class Coordinator:
                 self._on_submitted(event, now)
             case Announced():
                 self._claim_early(now)
+            case Listed():
+                self._take_first_round()
             case Returned():
                 self._out += self._delegations.on_returned(event)
             case Received():
@@ -400,6 +403,13 @@ class Coordinator:
             self._turns.losses = 0
             self._claim(now)
             self._early_claims.on_claimed(self.last_round)
+
+    def _take_first_round(self) -> None:
+        """Owns round 0 without a claim, unless the repository has already been used (C17)."""
+        is_unused = self.record == AcceptorRecord() and self._ballot == NO_BALLOT
+        if is_unused and self.state is State.IDLE and self._abstains is None:
+            self._ballot = Ballot(0, self.me, 0)
+            self._move(Trigger.LISTED)
 
     def _claim(self, now: float) -> None:
         """Promise a new highest round locally, and ask the peers for their promises meanwhile (C2,

@@ -39,6 +39,7 @@ class Trigger(Enum):
     """Why the state changes."""
 
     WORK = "something to do"
+    LISTED = "this node has listed the repository"
     BEHIND = "a promise is ahead"
     FOUND = "a change was found"
     CLEAR = "nothing must be finished"
@@ -56,7 +57,7 @@ class Trigger(Enum):
 _ENDS: Mapping[Trigger, State] = {Trigger.LOST: State.WAITING, Trigger.ALARM: State.SET_ASIDE}
 
 TRANSITIONS: Mapping[State, Mapping[Trigger, State]] = {
-    State.IDLE: {Trigger.WORK: State.CLAIMING, **_ENDS},
+    State.IDLE: {Trigger.WORK: State.CLAIMING, Trigger.LISTED: State.OWNING, **_ENDS},
     State.CLAIMING: {
         Trigger.BEHIND: State.LEARNING,
         Trigger.FOUND: State.STAGING,

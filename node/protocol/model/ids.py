@@ -74,7 +74,7 @@ class Ballot:
         return Ballot(self.round, self.node, self.attempt + 1)
 
     def __str__(self) -> str:
-        return f"{self.round}.{self.node}.{self.attempt}" if self.round else "none"
+        return f"{self.round}.{self.node}.{self.attempt}" if self.round or self.node else "none"
 
 
 NO_BALLOT = Ballot(0, NodeId(""), 0)

@@ -50,6 +50,7 @@ from node.records.catalog.repositories import (
     TRASH_DAYS,
     Listing,
     Lists,
+    entry_tag,
     requested_name,
     trash_record,
 )
@@ -175,11 +176,15 @@ class NameService:
     ) -> Outcome | None:
         """Reserves the name, or returns the outcome of an earlier creation with this key.
         The search for the key holds only for as long as the name has the same last holder (D6)."""
+        adds_id = False
 
         def if_unchanged(searched: _Holder, reserve: _Edit, access: AccessState) -> Tags:
+            nonlocal adds_id
             if key is not None and _last_holder(access.lists, name) != searched:
                 raise _SearchOutdated
-            return reserve(access)
+            tags = reserve(access)
+            adds_id = entry_tag(name.key) in tags and name.key not in access.lists.entries
+            return tags
 
         if key is not None and name.key in self._catalog.lists.entries:
             await self._catalog.refresh()
@@ -193,6 +198,9 @@ class NameService:
             edit = partial(if_unchanged, searched, await reservation())
             with suppress(_SearchOutdated):
                 await self._reservations.write(actor, edit, admit)
+                # The last call of the edit is the one that was written.
+                if adds_id:
+                    await self._writes.take_first_round(name.key)
                 return None
         raise Busy(f"other requests keep creating and deleting {name}; try again")
 

@@ -34,9 +34,10 @@ from node.protocol.consensus.batch import Pending, form
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.consensus.proposal import refusal
 from node.protocol.events import Submitted
+from node.protocol.features import Feature
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
-from node.protocol.model.ids import RefName, TxnId
+from node.protocol.model.ids import RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
@@ -342,6 +343,13 @@ class Writes:
         """Like ``expect_push``, for a write for which git does not run."""
         if replica := await self._writable(name):
             replica.claim_early()
+
+    async def take_first_round(self, repository: RepoId) -> None:
+        """Spares the creation its claim. Only the request that has added this ID to the list may
+        call this, and only once (C17). Failures are left to the creation."""
+        if self._storage.journal.levels.current.allows(Feature.FIRST_ROUND):
+            with suppress(NodeError):
+                (await self._replicas.get(repository)).take_first_round()
 
     async def _writable(self, name: RepositoryName) -> ReplicaHost | None:
         """Returns the replica if it is loaded at once, and can take a write."""

@@ -48,7 +48,8 @@ class Bound:
     nodes 1, 2 and 4. With suffix "s", the push arrives while its node is in doubt, and may be
     delegated (C9). "lookup" asks for the outcome of delegated pushes (C12). "announce" asks for the
     refs, which starts an early claim (C13). All pushes with prefix "k" share an idempotency key
-    (D6). "lock" takes a lock, which a push with prefix "u" was not checked against (L11)."""
+    (D6). "lock" takes a lock, which a push with prefix "u" was not checked against (L11). "list"
+    gives its node round 0 (C17)."""
     budget: Budget
     crashers: tuple[int, ...] = (1,)
     """The nodes that may crash, at any point.
@@ -560,6 +561,45 @@ _TABLE = (
         4,
         ((1, "h124"), (2, "c1")),
         Budget(claims=2),
+        first=3,
+        created=False,
+        prompt=True,
+    ),
+    Bound(
+        "listed",
+        "3 lists the repository and creates it, while 1 creates it too; any losses and copies",
+        3,
+        ((3, "list"), (3, "c1"), (1, "c2")),
+        Budget(claims=1),
+        created=False,
+        prompt=True,
+    ),
+    Bound(
+        "listed-crash",
+        "1 lists the repository and creates it, and crashes at any point; one timer of 1 or 2",
+        3,
+        ((1, "list"), (1, "c1")),
+        Budget(crashes=1, timers=1, claims=1),
+        settlers=(1, 2),
+        created=False,
+        prompt=True,
+    ),
+    Bound(
+        "listed-wipe",
+        "1 lists the repository and creates it; the disk of 1 or 2 is lost at any point",
+        3,
+        ((1, "list"), (1, "c1")),
+        Budget(wipes=1, claims=1),
+        wipers=(1, 2),
+        created=False,
+        prompt=True,
+    ),
+    Bound(
+        "listed-birth",
+        "2 lists the repository and creates it, while 1 replaces 3 by 4 among its first voters",
+        4,
+        ((1, "h124"), (2, "list"), (2, "c1")),
+        Budget(claims=1),
         first=3,
         created=False,
         prompt=True,

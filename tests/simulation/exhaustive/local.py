@@ -65,6 +65,7 @@ from node.protocol.events import (
     EndRounds,
     Enrolled,
     Event,
+    Listed,
     ObjectsStaged,
     Ready,
     Received,
@@ -501,6 +502,9 @@ class Step:
     def _submit(self, txn: TxnId) -> None:
         if txn == "announce":
             self._feed(Announced())
+            return
+        if txn == "list":
+            self._feed(Listed())
             return
         if txn == "lookup":
             self.facts.append(actions.LookedUp())

@@ -223,6 +223,16 @@ def _snapshot_forgets() -> Iterator[None]:
         yield
 
 
+def _first_round_for_all() -> AbstractContextManager[Any]:
+    right = Coordinator._on_submitted
+
+    def on_submitted(self: Coordinator, event: Any, now: float) -> None:
+        self._take_first_round()
+        right(self, event, now)
+
+    return patch.object(Coordinator, "_on_submitted", on_submitted)
+
+
 def _any_sources() -> AbstractContextManager[Any]:
     return patch.object(
         rejoin_repository, "_missing", lambda me, voters, pages: "" if len(pages) > 1 else "too few"
@@ -358,6 +368,9 @@ _TABLE = (
         "L11: the coordinator trusts the locks that the push's node knew",
         "lock",
         named("locks_checked_only_on_arrival").planted,
+    ),
+    Plant(
+        "first-round-shared", "C17: every creation takes round 0", "listed", _first_round_for_all
     ),
 )
 

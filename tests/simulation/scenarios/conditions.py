@@ -74,6 +74,7 @@ class Occasion(Enum):
     RECALLED_RETRIED = "push recalled and retried"
     LOOKED_UP = "rounds ended for a lookup of a delegated push"
     CLAIMED_EARLY = "round claimed for an announced push"
+    UNCLAIMED = "round 0 taken for a creation"
 
 
 class Conditions:
