@@ -79,6 +79,8 @@ class Repositories:
                 self._remove(after.name)
                 return
 
+            starts_empty = changes[0].kind is ChangeKind.CREATE and not changes[0].packs
+            is_new = starts_empty and not self.locations.find(after.name)
             folder = self._ensure(after)
             touched = self.writes.touched_of(after.name)
             packs = [pack for change in changes for pack in change.packs]
@@ -94,6 +96,9 @@ class Repositories:
             files = RefFiles(folder, touched)
             self._update_refs(files, changes, after)
             files.point_head(after.head)
+            if is_new:
+                touched.written.add(f"{folder}/HEAD")
+                self.writes.stat_cache.created(after.name, folder)
 
     def _update_refs(self, files: RefFiles, changes: Sequence[Change], after: Register) -> None:
         refs = after.refs.resident

@@ -133,6 +133,16 @@ class StatCache:
                 stat_entry.proved = True
                 self._note(stat_entry, now)
 
+    def created(self, name: str, folder: Path) -> None:
+        """Records a new repository that this program has just written completely, so its first
+        reader need not compare it with the register. The caller holds the repository's lock."""
+        files = {file: signature(f"{folder}/{file}") for file in FOLDERS}
+        self.forget(name)
+        with self._lock:
+            stat_entry = self._known[name] = _StatEntry({})
+            stat_entry.proved = True
+            self._note(stat_entry, files)
+
     def wrote(self, name: str, folder: Path, paths: Iterable[str]) -> None:
         """Records files that this program has just written or removed.
         The caller still holds the repository's lock."""

@@ -19,10 +19,21 @@ NONE = Suspicion(False)
 
 
 async def trusted(objects: DiskObjects, name: str) -> None:
+    objects._repositories.writes.stat_cache.forget(name)  # as after a restart
     first = await objects.checker.suspicion(name)
     assert first.first
     await objects.checker.trust(name, first)
     assert await objects.checker.suspicion(name) == NONE
+
+
+@pytest.mark.parametrize("file", ["HEAD", "config"])
+async def test_a_repository_that_this_process_has_created_is_watched_from_the_start(
+    objects: DiskObjects, file: str
+) -> None:
+    value = await filled(objects)
+    assert await objects.checker.suspicion(value.name) == NONE
+    emptied(objects.path(value.name) / file)
+    assert set((await objects.checker.suspicion(value.name)).files) == {file}
 
 
 async def test_writes_by_the_node_itself_are_not_reported(objects: DiskObjects) -> None:
