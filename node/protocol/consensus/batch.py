@@ -57,7 +57,7 @@ class Pending:
     rejections: tuple[tuple[RefName, str], ...] = ()
     withdrawn: bool = False
     """Whether the client has left or lost its right, so the request must not be proposed again."""
-    delegated_in: int = 0
+    delegated_in: int = -1
     """The most recent round in which this node delegated the request to the round's owner."""
 
     @property

@@ -409,6 +409,7 @@ class Coordinator:
         is_unused = self.record == AcceptorRecord() and self._ballot == NO_BALLOT
         if is_unused and self.state is State.IDLE and self._abstains is None:
             self._ballot = Ballot(0, self.me, 0)
+            self._intake = Intake(0)
             self._move(Trigger.LISTED)
 
     def _claim(self, now: float) -> None:

@@ -55,7 +55,7 @@ class DelegatedWrites:
     async def coordinate(self, sender: NodeId, message: Delegate) -> Delegated:
         """Coordinate a delegated request. A repeated message gets the same answer as the first,
         or ``unknown`` if this process does not remember that answer."""
-        if message.in_round:
+        if message.in_round is not UNSET:
             return await self._take_delegation(sender, message, message.in_round)
         nonce = message.nonce or ""
         if nonce not in self._answers:

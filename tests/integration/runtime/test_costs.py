@@ -60,7 +60,7 @@ EXPECTED = {
     "ten_pushes_a_second_apart": Costs(messages=120, transactions=71, syncs=69, processes=13),
     "fetch": Costs(messages=4, transactions=0, syncs=0, processes=1),
     "push_and_fetch_at_once": Costs(messages=12, transactions=16, syncs=15, processes=3),
-    "creation": Costs(messages=18, transactions=27, syncs=24, processes=0),
+    "creation": Costs(messages=14, transactions=24, syncs=24, processes=0),
 }
 
 IDLE_AFTER_S = 60.0

@@ -143,7 +143,7 @@ def from_peer(message: Delegate, deadline_at: float, patient_until: float = 0.0)
         after=message.after,
         list_version=message.list_version,
         tries=message.tries,
-        in_round=message.in_round or None,
+        in_round=None if message.in_round is UNSET else message.in_round,
         searched_to=message.searched_to or None,
         judged_locks=message.judged_locks or None,
     )

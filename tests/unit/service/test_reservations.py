@@ -4,8 +4,10 @@ import asyncio
 
 import pytest
 
+from node.cluster.replica.host import ReplicaHost
 from node.common.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.messages import Claim
 from node.protocol.model.reasons import Reason
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.access.rules import AccessRefused, Credential
@@ -13,6 +15,7 @@ from node.records.catalog.used_names import NameUsed
 from node.service.records.access_edits import TokenRequest
 from node.service.records.writer import RecordWriter
 from node.service.repositories.reservations import GROUP_MAX
+from tests.support.in_process.levels import lower_level
 from tests.support.in_process.names import Client, parse
 from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster, simulated
 
@@ -158,3 +161,48 @@ async def test_the_members_write_alone_if_their_group_fails_or_its_first_member_
         assert set(kinds(outcomes[2:])) == {OutcomeKind.COMMITTED}
         has_left = isinstance(failure, asyncio.CancelledError)
         assert (client.lists.get(NAMES[1]) is None) == has_left
+
+
+@simulated
+async def test_the_request_that_lists_a_repository_creates_it_without_a_claim():
+    async with InProcessCluster(access="tokens") as cluster:
+        cluster.network.log.clear()
+        outcome = await Client(cluster).create("acme/new")
+        assert str(outcome.certificate.ballot) == f"0.{A}.1"
+        claims = [each for *_, each in cluster.network.log if isinstance(each, Claim)]
+        assert "acme/new" not in {each.repository for each in claims}
+
+
+@simulated
+async def test_of_rival_creations_only_one_gets_round_0(monkeypatch):
+    takers = []
+    take = ReplicaHost.take_first_round
+
+    def record(replica):
+        takers.append(replica.repository)
+        take(replica)
+
+    monkeypatch.setattr(ReplicaHost, "take_first_round", record)
+    async with InProcessCluster(access="tokens") as cluster:
+        clients = [Client(cluster, node) for node in (A, B, C) * 2]
+        creations = (client.create(name) for name in NAMES for client in clients)
+        outcomes = await asyncio.gather(*creations)
+        assert kinds(outcomes).count(OutcomeKind.COMMITTED) == len(NAMES)
+        assert sorted(takers) == sorted(NAMES)
+
+
+@simulated
+async def test_an_id_that_is_used_again_needs_a_claim():
+    async with InProcessCluster(access="tokens") as cluster:
+        await Client(cluster).create("acme/again")
+        await Client(cluster).delete("acme/again", permanent=True)
+        outcome = await Client(cluster, B).create("acme/again")
+        assert outcome.certificate.ballot.round > 0
+
+
+@simulated
+async def test_round_0_needs_level_10():
+    async with InProcessCluster(access="tokens") as cluster:
+        await lower_level(cluster)
+        outcome = await Client(cluster).create("acme/new")
+        assert outcome.certificate.ballot.round > 0

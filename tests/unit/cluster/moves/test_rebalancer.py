@@ -8,7 +8,7 @@ from node.cluster.moves.plan import next_step
 from node.cluster.moves.rebalancer import AT_ONCE
 from node.cluster.peers.catalog import Catalog
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.messages import Claim
+from node.protocol.messages import Prepare
 from node.protocol.model.names import RepositoryName
 from node.records.access.records import ACCESS_REPOSITORY
 from node.service.cluster.nodes import PlacementUpdate
@@ -149,7 +149,7 @@ async def test_a_drain_also_moves_a_repository_that_is_listed_but_was_never_crea
         monkeypatch.delattr(Catalog, "ids")
         name = RepositoryName("acme", "unborn")
         cluster.lose(
-            lambda _, to, message: isinstance(message, Claim) and message.repository == name.key
+            lambda _, to, message: isinstance(message, Prepare) and message.repository == name.key
         )
         assert (await cluster.create(A, name)).kind is OutcomeKind.ABORTED
         cluster.heal()

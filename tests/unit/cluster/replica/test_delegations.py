@@ -9,6 +9,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Delegate, Prepare
 from node.protocol.model.ids import RefName
 from node.protocol.timing import Timing
+from node.protocol.unset import UNSET
 from node.records.access.rules import Credential
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 from tests.support.metrics import Figures
@@ -43,7 +44,7 @@ def delegated(cluster):
     return {
         message.request.txn
         for *_, message in cluster.network.log
-        if isinstance(message, Delegate) and message.in_round
+        if isinstance(message, Delegate) and message.in_round is not UNSET
     }
 
 
