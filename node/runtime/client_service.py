@@ -29,6 +29,7 @@ from node.service.repositories.feeds import NodeFeeds
 from node.service.repositories.fork import Forks
 from node.service.repositories.history_blocks import HistoryBlocks
 from node.service.repositories.owner_renames import OwnerRenames
+from node.service.repositories.restored import BatchRestores
 from node.service.repositories.snapshots import NodeSnapshots
 from node.service.routing import NodeRouting
 from node.service.search.follower import IndexFollower
@@ -160,6 +161,7 @@ def client_service(node: Components) -> Service:
         history_blocks=history_blocks,
         feeds=NodeFeeds(storage, cluster, node.repairs.anti_entropy),
         restorations=Restorations(env, access, admin.writer),
+        batch_restores=BatchRestores(env, storage.store, cluster, access, admin.names, pushes),
         former_history=FormerHistoryWriter(
             env, storage, replication.relays, access, git.reads, git.writes, admin.writer, former
         ),

@@ -43,6 +43,7 @@ from node.service.repositories.fork import Forks
 from node.service.repositories.history_blocks import HistoryBlocks
 from node.service.repositories.names import NameService
 from node.service.repositories.owner_renames import OwnerRenames
+from node.service.repositories.restored import BatchRestores
 from node.service.repositories.snapshots import NodeSnapshots
 from node.service.routing import NodeRouting
 from node.service.search.service import CodeSearch
@@ -92,6 +93,7 @@ class Service:
     feeds: NodeFeeds
     history_blocks: HistoryBlocks
     restorations: Restorations
+    batch_restores: BatchRestores
     former_history: FormerHistoryWriter
     archive_repair: ArchiveRepair
     edits: AccessEdits

@@ -180,6 +180,7 @@ TABLE = {
     ("GET", "/-/restoration/history"): ROOTS,
     ("PUT", "/-/restoration/history"): ROOTS,
     ("PUT", "/-/restoration/history/files"): ROOTS,
+    ("POST", "/-/restoration/repositories"): ROOTS,
     ("PUT", "/-/restoration/locks/{owner}/{repo}"): ROOTS,
     ("GET", "/snapshots/{owner}/{repo}/history"): ROOTS,
     ("GET", "/-/links"): ROOTS,

@@ -13,18 +13,24 @@ from api.freshness import CONSISTENCY_HEADER
 from api.problems import problem
 from api.rest.answers import answer, at, struct_answer
 from api.rest.bodies import read_json
+from api.rest.operations.snapshots import serve_on
 from api.rest.parameters import Name
 from api.rest.router import ServiceRoutes, route
 from node.common.answers.recovery import RestorationState
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import Lock
+from node.protocol.model.names import RepositoryName, check_writable_ref
 from node.records.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.records.catalog.former_history import PART_BYTES_MAX, indexes_in
 from node.records.catalog.restoration import ORIGINS_MAX, Restoration, Run
 from node.service.read.reads import Consistency
 from node.service.records.writer import NotWritten
+from node.service.repositories.snapshot_reports import RESTORED_BYTES_MAX, BatchToRestore
 from node.service.routing import require_local
+
+BATCH_BODY_BYTES_MAX = 2 * RESTORED_BYTES_MAX
+"""JSON has the packs in base64."""
 
 _Text = Annotated[str, msgspec.Meta(max_length=128)]
 
@@ -91,6 +97,21 @@ class RestorationRoutes(ServiceRoutes):
         with _refusals():
             name = await self._service.former_history.store(body.content.encode(), by=by(request))
         return struct_answer({"sha256": name})
+
+    @route("POST", "/-/restoration/repositories", CLUSTER_ADMIN)
+    async def batch(self, request: Request, node: str = "") -> Response:
+        """Creates and fills several small repositories, on ``node`` or else on this one."""
+        serve_on(node, self._service, self._config)
+        body = await read_json(request, BatchToRestore, self._config, BATCH_BODY_BYTES_MAX)
+        try:
+            for each in body.repositories:
+                RepositoryName.parse(each.name)
+                if each.creation:
+                    check_writable_ref(each.creation.head)
+        except ValueError as error:
+            raise problem("invalid-request", f"The batch is not valid: {error}.") from error
+        restores = self._service.batch_restores
+        return struct_answer(await restores.restore(body.repositories, by=by(request)))
 
     @route("PUT", "/-/restoration/locks/{owner}/{repo}", CLUSTER_ADMIN, Served.BY_ANY_NODE)
     async def lock(self, request: Request, name: Name) -> Response:

@@ -27,6 +27,7 @@ from api.rest.router import ServiceRoutes, route
 from api.streams import ByteStream
 from node.common.ports.large_files import truncated_on_error
 from node.common.ports.stored import Stored
+from node.config import Config
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.names import check_repo_id
 from node.protocol.model.object_format import OID_PATTERN
@@ -34,6 +35,7 @@ from node.protocol.model.refs import RefTable
 from node.protocol.recovery.snapshot import REFS_PER_PAGE, Snapshot
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.catalog.former_history import Block, with_history
+from node.service.facade import Service
 from node.service.read.reads import Consistency
 from node.service.repositories.snapshot_reports import BatchWanted, BlobsWanted, FeedsWanted
 from node.service.repositories.snapshots import without_tags
@@ -107,10 +109,7 @@ class SnapshotRoutes(ServiceRoutes):
     @route("POST", "/-/snapshots", CLUSTER_ADMIN)
     async def batch(self, request: Request, node: str = "") -> Response:
         """Reads several small repositories, on ``node`` or else on this one."""
-        if node and node != self._config.me:
-            if node not in self._service.snapshots.signers.keys:
-                raise problem("no-such-path")
-            require_node(ACCESS_REPOSITORY.key, NodeId(node))
+        serve_on(node, self._service, self._config)
         wanted = await read_json(request, BatchWanted, self._config, BODY_BYTES_MAX)
         try:
             for repository in wanted.saved:
@@ -222,3 +221,11 @@ def _stream(chunks: AsyncIterator[bytes | Stored], content_type: str) -> Respons
     response = ByteStream(chunks, 200, content_type)
     response.headers.update(NO_STORE)
     return response
+
+
+def serve_on(node: str, service: Service, config: Config) -> None:
+    """Forwards the request if it names another node."""
+    if node and node != config.me:
+        if node not in service.snapshots.signers.keys:
+            raise problem("no-such-path")
+        require_node(ACCESS_REPOSITORY.key, NodeId(node))

@@ -6,7 +6,7 @@ answer from the batch where they can, and ask the node for the rest.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from functools import cached_property, partial
 from http import HTTPStatus
 from io import BytesIO
@@ -40,7 +40,7 @@ from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
 from node.protocol.model.change import Change, ChangeKind, PackRef
-from node.protocol.model.ids import Digest, NodeId, Oid, Position, RepoId
+from node.protocol.model.ids import ORIGIN, Digest, NodeId, Oid, Position, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.object_format import ObjectFormat
@@ -135,6 +135,10 @@ class Source:
         """Below level 10, the request may reach a node of a release that lacks its route."""
         return self.format > UNPAGED_FORMAT
 
+    @property
+    def restores_batches(self) -> bool:
+        return self.format > UNPAGED_FORMAT
+
     def feeds(self, wanted: FeedsWanted) -> FeedPages:
         return self._post("/-/feeds", wanted, FeedPages, "the changes cannot be listed")
 
@@ -153,6 +157,16 @@ class Source:
         finally:
             self._batch.clear()
             self._served.clear()
+
+    def in_batches[Item](
+        self, items: Iterable[Item], id_of: Callable[[Item], RepoId | None]
+    ) -> Iterator[Item]:
+        """Yields each item while a batch from this node has its repository, if that is small."""
+        for window in batched(items, BATCH_MAX, strict=False):
+            wanted = BatchWanted(dict.fromkeys(filter(None, map(id_of, window)), ORIGIN))
+            is_worthwhile = self.has_feeds and len(wanted.saved) > 1
+            with self.batches([(NodeId(""), wanted)]) if is_worthwhile else nullcontext():
+                yield from window
 
     def _fetch(self, wanted: tuple[NodeId, BatchWanted]) -> dict[RepoId, Small]:
         """After a failure, each repository is asked for alone, with retries."""

@@ -7,10 +7,11 @@ import msgspec
 
 from node.cli.client.rest import get, request
 from node.common.answers.recovery import RestorationState
-from node.protocol.model.ids import Digest, RepoId
+from node.protocol.model.ids import Digest, NodeId, RepoId
 from node.protocol.model.lfs import Lock
 from node.records.catalog.restoration import TAKE_OVER, Restoration
 from node.service.checks.restoration import restrictions
+from node.service.repositories.snapshot_reports import BatchRestored, BatchToRestore, ToRestore
 
 PATH = "/-/restoration"
 UPLOAD_TIMEOUT_S = 300.0
@@ -85,3 +86,9 @@ def restore_lock(url: str, repository: RepoId, lock: Lock) -> str:
     """Returns why the cluster has refused the lock, or an empty string."""
     answer = request(url, "PUT", f"{PATH}/locks/{repository}", body=msgspec.to_builtins(lock))
     return answer.require(f"the lock on {lock.path} is not restored", _Locked)["refusal"]
+
+
+def restore_batch(url: str, repositories: list[ToRestore], node: NodeId | None) -> BatchRestored:
+    path = f"{PATH}/repositories?node={node or ''}"
+    answer = request(url, "POST", path, body=msgspec.to_builtins(BatchToRestore(repositories)))
+    return msgspec.convert(answer.require("the batch is not restored"), BatchRestored)

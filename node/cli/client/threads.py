@@ -16,9 +16,14 @@ def in_threads[Item, Result](
     return [future.result() for future in futures]
 
 
+def in_background[Result](work: Callable[[], Result]) -> Future[Result]:
+    (future,) = _start(lambda each: each(), [work], 1)
+    return future
+
+
 def ends_within(timeout_s: float | None, work: Callable[[], None]) -> bool:
     """Runs ``work``, and raises its error. After the timeout, it goes on in the background."""
-    (future,) = _start(lambda each: each(), [work], 1)
+    future = in_background(work)
     if not wait([future], timeout_s).done:
         return False
     future.result()

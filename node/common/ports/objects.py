@@ -11,6 +11,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from types import TracebackType
 from typing import NamedTuple, Protocol
@@ -312,6 +313,13 @@ class ObjectStore(Protocol):
             PackRefused: in git's own words; nothing is left behind.
             DiskRefused, Busy: nothing is left behind.
         """
+        ...
+
+    def validating_together(
+        self, packs: Sequence[bytes], txn: TxnId, client: str
+    ) -> AbstractAsyncContextManager[None]:
+        """Checks small packs with one git process (G4). Within the block, ``receive`` needs none
+        for those that have passed."""
         ...
 
     def path(self, name: str) -> Path:

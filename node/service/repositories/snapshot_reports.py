@@ -1,4 +1,4 @@
-"""What a node reports to a backup.
+"""What a node exchanges with a backup or a restore.
 Commands can import these types without importing the service."""
 
 from collections.abc import Mapping
@@ -10,7 +10,8 @@ import msgspec
 from node.common.ports.journal import FeedCursor
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change
-from node.protocol.model.ids import NodeId, Oid, Position, RepoId
+from node.protocol.model.ids import NodeId, Oid, Position, RefName, RepoId
+from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.queries import FeedReport
 from node.records.catalog.repositories import State
@@ -20,6 +21,10 @@ LISTED = "list"
 Such a page covers all members."""
 BATCH_MAX = 100
 """How many repositories or blobs one request may name."""
+RESTORED_MAX = 64
+RESTORED_REFS_MAX = 1000
+RESTORED_BYTES_MAX = 4 * 1024**2
+"""The limits on a restore's batch: its repositories, the refs of each, and all packs and refs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,3 +105,37 @@ class Small(msgspec.Struct, omit_defaults=True):
 
 class BlobsWanted(msgspec.Struct, forbid_unknown_fields=True):
     oids: Annotated[set[Oid], msgspec.Meta(max_length=BATCH_MAX)]
+
+
+class ToCreate(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    digest: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
+    """That of the saved position."""
+    head: RefName
+    object_format: ObjectFormat | None
+    home: str
+
+
+_FullOid = Annotated[Oid, msgspec.Meta(pattern=rf"\A(?:{OID_PATTERN})\Z")]
+
+
+class ToRestore(msgspec.Struct, forbid_unknown_fields=True):
+    """One small repository of a restore's batch."""
+
+    name: str
+    creation: ToCreate | None
+    """``None`` if an earlier request has created it."""
+    refs: Annotated[dict[str, _FullOid], msgspec.Meta(max_length=RESTORED_REFS_MAX)]
+    pack: bytes
+
+
+class BatchToRestore(msgspec.Struct, forbid_unknown_fields=True):
+    repositories: Annotated[list[ToRestore], msgspec.Meta(max_length=RESTORED_MAX)]
+
+
+@dataclass(frozen=True, slots=True)
+class BatchRestored:
+    """Names the repositories as the request did, and omits those that have failed."""
+
+    done: list[str]
+    elsewhere: dict[NodeId, list[str]]
+    """Those of which this node has no copy, by the node to send them to."""

@@ -111,7 +111,8 @@ class ClientPushes:
         return await self._pushes.run(request, restorer)
 
     async def _is_part_of_restore(self, request: PushRequest) -> bool:
-        register = await self._reads.read(request.name, Consistency.LINEARIZABLE)
+        consistency = Consistency.LOCAL if request.is_new else Consistency.LINEARIZABLE
+        register = await self._reads.read(request.name, consistency)
         if not continues_restore(register, request.commands):
             return False
         try:

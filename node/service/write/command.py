@@ -102,6 +102,9 @@ class PushRequest:
     txn: TxnId | None = None
     """An ID chosen by a forwarding node, which reports it to the client if this node stops
     answering."""
+    is_new: bool = False
+    """Whether the same client request has created the repository, so that this node's copy is
+    recent enough for a linearizable read."""
     source_bytes: int = 0
     """See ``ObjectStore.receive``. It also lifts the limits for a restore (``restores.py``)."""
 

@@ -17,7 +17,7 @@ import shutil
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
 
 from node.common.counts import Histogram, Load
@@ -143,6 +143,11 @@ class DiskObjects:
             client=client,
         )
         return await intake.receive(head, rest, urgent=urgent)
+
+    def validating_together(
+        self, packs: Sequence[bytes], txn: TxnId, client: str
+    ) -> AbstractAsyncContextManager[None]:
+        return self._shared.together(packs, txn, client)
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
         """Returns the packs that this node lacks.

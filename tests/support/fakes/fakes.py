@@ -21,7 +21,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import aclosing
+from contextlib import AbstractAsyncContextManager, aclosing, nullcontext
 from dataclasses import dataclass, field
 from hashlib import sha256
 from io import BytesIO
@@ -578,6 +578,11 @@ class FakeObjects:
         self.check("receive")
         content = head if rest is None else head + b"".join([chunk async for chunk in rest])
         return FakeQuarantine(self, str(repository), b"" if content == EMPTY_PACK else content)
+
+    def validating_together(
+        self, packs: Sequence[bytes], txn: TxnId, client: str
+    ) -> AbstractAsyncContextManager[None]:
+        return nullcontext()
 
     def path(self, name: str) -> Path:
         return Path("/nowhere") / f"{name}.git"

@@ -33,6 +33,7 @@ from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from hashlib import sha256
 from io import BytesIO
 from pathlib import Path
@@ -242,7 +243,7 @@ class Checkpoint:
     """The notes of damage that a run has seen (``damage.py``)."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Backup:
     """The result of one backup run."""
 
@@ -304,6 +305,17 @@ class Backup:
     def unconfirmed(self) -> list[RepoId]:
         """The names of the repositories that are unsure although they were not missed."""
         return sorted(self.key_of(key) for key in self.unsure if key not in self.missed)
+
+    def outposts_of(self, home: RepoId) -> Mapping[RepoId, str]:
+        """Maps the IDs of a repository's saved outposts to their regions."""
+        return self._outposts_by_home.get(home, {})
+
+    @cached_property
+    def _outposts_by_home(self) -> Mapping[RepoId, Mapping[RepoId, str]]:
+        found: dict[RepoId, dict[RepoId, str]] = {}
+        for key, (home, region) in self.outposts.items():
+            found.setdefault(home, {})[key] = region
+        return found
 
     def key_of(self, repository: RepoId) -> RepoId:
         """Returns the repository's name in lower case."""

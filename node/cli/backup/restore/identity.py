@@ -121,12 +121,18 @@ class RepositoryMatcher:
             return self._after_restore(backup, saved_id, present, creation)
         return "other"
 
+    def is_unchanged_copy(self, backup: Backup, saved_id: RepoId, present: Register) -> bool:
+        """Whether a restore of this saved repository has created ``present``, which has just its
+        content."""
+        digest = backup.repositories[saved_id].position.digest
+        if self._source.creation(present).restored_from != digest:
+            return False
+        return _is_same(wanted_of(self._folder, backup, saved_id), present)
+
     def lost_outpost(self, backup: Backup, home_id: RepoId) -> bool:
         """Whether a saved outpost has pushes that were not yet at home, and that the cluster has
         lost."""
-        for key, (home, region) in backup.outposts.items():
-            if home != home_id:
-                continue
+        for key, region in backup.outposts_of(home_id).items():
             saved = value_of(self._folder, backup, home_id)
             outpost = value_of(self._folder, backup, key)
             with_outpost = merged(saved, {region: outpost})
@@ -226,10 +232,10 @@ class RepositoryMatcher:
 
     def _by_content(self, saved: Register, present: Register) -> Relation:
         """The cluster is behind if it has no ref, commit or large file that the backup lacks."""
+        if _is_same(saved, present):
+            return "same"
         theirs = _Content.of(saved)
         ours = _Content.of(present)
-        if ours.refs == theirs.refs and ours.files >= theirs.files and present.head == saved.head:
-            return "same"
         if ours.refs.keys() <= theirs.refs.keys() and ours.files <= theirs.files:
             with (
                 suppress(CommandError),
@@ -307,6 +313,12 @@ class _Content:
     def includes(self, other: Register) -> bool:
         theirs = _Content.of(other)
         return self.refs.items() >= theirs.refs.items() and self.files >= theirs.files
+
+
+def _is_same(saved: Register, present: Register) -> bool:
+    theirs = _Content.of(saved)
+    ours = _Content.of(present)
+    return ours.refs == theirs.refs and ours.files >= theirs.files and present.head == saved.head
 
 
 def _is_content(ref: str) -> bool:

@@ -17,6 +17,7 @@ from node.cli.backup.restore.omissions import surplus
 from node.cli.backup.restore.report import Order
 from node.cli.backup.restore.saved_rights import saved_records
 from node.cli.backup.source import Source
+from node.cli.client.disk_map import DiskMap
 from node.cli.client.progress import Reporter
 from node.cli.client.records import renames_in
 from node.common.answers.records import ShownRecord
@@ -122,7 +123,7 @@ def _narrow(closed: Closed, backup: Backup, later: _Later) -> None:
     renames = renames_in(later.records)
     successors = _successors(later.backup)
     is_same_cluster = later.backup.cluster_id == backup.cluster_id
-    names: dict[str, str] = {}
+    names: DiskMap[str, str] = DiskMap(str)
     trashed: dict[str, ShownRecord] = {}
     for key in backup.repositories:
         name = backup.key_of(key)
@@ -140,10 +141,10 @@ def _narrow(closed: Closed, backup: Backup, later: _Later) -> None:
     closed.records = narrowed(closed.records, LaterRights(later.records, names, trashed))
 
 
-def _successors(later: Backup) -> dict[str, RepoId]:
+def _successors(later: Backup) -> Mapping[str, RepoId]:
     """Maps the IDs that a recovery has replaced to the new ones, and the names of restored
     repositories to their IDs. Under another name, a restored repository may be only a copy."""
-    found: dict[str, RepoId] = {}
+    found: DiskMap[str, RepoId] = DiskMap(RepoId)
     for key, saved in later.repositories.items():
         creation = saved.creation
         if creation and creation.restored_from:

@@ -68,7 +68,9 @@ def omissions(
             for field in ("forbidden_methods", "delete_merged_branches"):
                 if field in saved.get(owner, {}) and field not in present.get(owner, {}):
                     yield f"{owner}: the {_FLAGS[field]} for all of its repositories"
-    patterns = {pattern for name in repositories for pattern in patterns_of(name)}
+    patterns = {
+        pattern for name in (() if accounts else repositories) for pattern in patterns_of(name)
+    }
     for name, record in sorted(saved.items()):
         if name.startswith(PREFIX):
             differs = record != present.get(name) and not has_ended(record)

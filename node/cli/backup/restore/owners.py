@@ -3,6 +3,7 @@ have been renamed after the backup, or before it without all of its repositories
 
 from collections.abc import Callable, Iterable, Mapping
 
+from node.cli.client.disk_map import disk_set
 from node.cli.client.records import renames_in
 from node.common.answers.records import ShownRecord
 from node.protocol.model.ids import RepoId
@@ -30,7 +31,7 @@ class Owners:
         }
         if undone and is_rolled_back():
             self._later |= undone
-        self._saved = set(repositories) if self._earlier or self._later else set()
+        self._saved = disk_set(repositories) if self._earlier or self._later else ()
 
     def owner(self, name: str) -> str:
         then = self._earlier.get(name, name)

@@ -7,21 +7,17 @@ an interim record closes the protected refs to everybody, and only the running r
 recognizes the interim record by its ``unfinished`` field, and replaces it.
 """
 
-from collections import deque
 from collections.abc import Collection, Mapping
-from concurrent.futures import Future
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, field
-from threading import Lock
 
 from node.cli.backup.folder.backup_set import BackupSet
 from node.cli.backup.restore.remainder import Remainder
 from node.cli.backup.source import Source
 from node.cli.client.exemptions import exempted
 from node.cli.client.patches import as_stored, difference, rules_naming
-from node.cli.client.records import Patch, change
+from node.cli.client.records import Patch, change, portions
 from node.common.answers.records import ShownRecord, ShownRule, ShownRun
-from node.records.access.protection.exemptions import PREFIX
+from node.records.access.protection.exemptions import PREFIX, digest_of_secret
 from node.records.access.records import ROLES
 from node.records.access.unfinished import RemainingWork
 
@@ -86,8 +82,6 @@ class Protections:
     ) -> None:
         self._source = source
         self._present = dict(present)
-        self._waiting: deque[_Write] = deque()
-        self._writing = Lock()
         names = {*ROLES, *trusted}
         self._final = as_stored(
             {name: _restrictions(record, names) for name, record in saved.items() if "/" in name}
@@ -95,6 +89,10 @@ class Protections:
 
     def record(self, name: str) -> ShownRecord:
         return self._present.get(name, {})
+
+    def has_settings(self, name: str) -> bool:
+        """Whether the restore has any to write."""
+        return bool(self._final.get(name))
 
     def wrote(self, name: str) -> bool:
         """Whether the cluster's record looks as if a restore had written it."""
@@ -123,8 +121,20 @@ class Protections:
         if "protect" in interim:
             marked["protect"] = interim["protect"] | present.get("protect", {})
         marked["unfinished"] = _run(digest)
-        self._write(name, difference(present, marked))
-        self._present[name] = marked
+        self._write({name: marked}, {name: difference(present, marked)})
+
+    def begin_new(self, digests: Mapping[str, str], secret: str) -> None:
+        """Like ``begin``, for repositories with settings that have just been created. Until
+        ``finish``, the requests that carry the secret pass their interim rules."""
+        marked: dict[str, ShownRecord] = {}
+        for name, digest in digests.items():
+            self._present.pop(name, None)
+            marked[name] = record = self._interim(name)
+            record["unfinished"] = _run(digest)
+            if "protect" in record:
+                entries = (PREFIX + pattern for pattern in record["protect"])
+                record["imported"] = dict.fromkeys(entries, digest_of_secret(secret))
+        self._write(marked, dict(marked))
 
     def exempted(self, name: str, digest: str) -> AbstractContextManager[None]:
         """Lets the restore pass its interim rules. Call ``begin`` first."""
@@ -137,10 +147,13 @@ class Protections:
         owner = self._present.get(name.partition("/")[0], {})
         return bool(self._present.get(owner.get("renamed_to", ""), owner).get("protect"))
 
-    def finish(self, name: str, digest: str) -> None:
+    def finish(self, digests: Mapping[str, str]) -> None:
         """Writes the saved settings. A description that an admin has set in the meantime stays."""
-        if not self._is_unfinished(name, digest) or not self._final.get(name):
-            return
+        due = (name for name, digest in digests.items() if self._is_unfinished(name, digest))
+        patch = {name: self._finishing(name) for name in due if self.has_settings(name)}
+        self._write(self._final, {name: each for name, each in patch.items() if each})
+
+    def _finishing(self, name: str) -> Patch:
         present = self.record(name)
         interim = self._interim(name)
         for pattern in self._interim_patterns(name):
@@ -153,8 +166,7 @@ class Protections:
             patch["imported"] = dict.fromkeys(stale) | patch.get("imported", {})
         if "unfinished" in present:
             patch["unfinished"] = None
-        self._write(name, patch)
-        self._present[name] = self._final[name]
+        return patch
 
     def _is_unfinished(self, name: str, digest: str) -> bool:
         return _is_interim(self.record(name), digest)
@@ -168,40 +180,13 @@ class Protections:
         rules = {pattern: ShownRule(push=[]) for pattern in self._final[name].get("protect", ())}
         return {"about": IN_PROGRESS, "protect": rules} if rules else {"about": IN_PROGRESS}
 
-    def _write(self, name: str, patch: Patch) -> None:
-        if not patch:
-            return
-        own = _Write(name, patch)
-        self._waiting.append(own)
-        with self._writing:
-            if not own.result.done():
-                self._write_waiting()
-        own.result.result()
-
-    def _write_waiting(self) -> None:
-        """The threads that have waited for the previous request share this one."""
-        writes = [self._waiting.popleft() for _ in range(len(self._waiting))]
-        try:
-            change(
-                self._source.url,
-                {each.name: each.patch for each in writes},
-                "its settings were not written",
-                check_with=f"gitquorum repo show {writes[0].name}",
-                wikis=False,
-            )
-        except BaseException as error:
-            for each in writes:
-                each.result.set_exception(error)
-        else:
-            for each in writes:
-                each.result.set_result(None)
-
-
-@dataclass(frozen=True, slots=True)
-class _Write:
-    name: str
-    patch: Patch
-    result: Future[None] = field(default_factory=Future)
+    def _write(self, after: Mapping[str, ShownRecord], patch: Patch) -> None:
+        """``after`` has the records that result from the patch."""
+        for portion in portions(patch, self._present):
+            check_with = f"gitquorum repo show {next(iter(portion))}"
+            failed = "its settings were not written"
+            change(self._source.url, portion, failed, check_with=check_with, wikis=False)
+            self._present |= {name: after[name] for name in portion}
 
 
 def _restrictions(record: ShownRecord, names: Collection[str]) -> ShownRecord:

@@ -16,11 +16,11 @@ cluster has lost.
 """
 
 import secrets
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import cached_property, partial
-from itertools import batched, count
+from itertools import count
 from pathlib import Path
 
 from node.cli.backup.folder.backup_set import (
@@ -40,12 +40,7 @@ from node.cli.backup.restore.pull_commits import unreached_commits
 from node.cli.backup.restore.remainder import Remainder, remainder, temporary, wanted_of
 from node.cli.backup.restore.report import Order, Report
 from node.cli.backup.restore.rights import Rights
-from node.cli.backup.restore.small import (
-    AT_ONCE,
-    REPOSITORIES_MIN,
-    SmallRepositories,
-    SmallRepository,
-)
+from node.cli.backup.restore.small import REPOSITORIES_MIN, SmallRepositories, SmallRepository
 from node.cli.client.disk_map import DiskMap, disk_set
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Progress, Reporter
@@ -70,6 +65,7 @@ from node.records.catalog.repositories import Lists
 from node.records.catalog.repository_edits import SEGMENT_MAX
 from node.records.catalog.wiki_edits import WIKI_SUFFIX
 from node.service.read.incomplete import COMMANDS, unfinished_command
+from node.service.repositories.snapshot_reports import ToCreate
 
 SUGGESTED_SUFFIX = "-restored"
 LARGE_BYTES = 16 * 1024**2
@@ -125,10 +121,10 @@ class Rebuild:
         self.ids: Mapping[RepoId, RepoId] = DiskMap(RepoId, named)
         """Maps saved names with their present owners, in sorted order, to the IDs in the backup.
         A restore may change an ID."""
-        self.own: dict[RepoId, RepoId] = {}
+        self.own: DiskMap[RepoId, RepoId] = DiskMap(RepoId)
         """Maps the repositories that this run or an earlier attempt has completely restored to
         their IDs in the backup."""
-        self._begun: set[str] = set()
+        self._begun: DiskMap[RepoId, bool] = disk_set()
         """Repositories that were created by this restore or by an earlier attempt, or that it has
         finished from elsewhere."""
         self._source = rights.source
@@ -144,35 +140,32 @@ class Rebuild:
         self._progress = Progress(reporter)
         self._done = 0
         self._small: SmallRepositories | None = None
-        """While it is set, small repositories wait there, and count as restored until they fail."""
-        self._taken: DiskMap[RepoId, bool] = disk_set()
-        """Meanwhile, any other name than these counts as free."""
+        """Small repositories wait there, and count as restored until they fail."""
+        self._taken: DiskMap[RepoId, RepoId] = DiskMap(RepoId)
+        """While that is set, any other name than these counts as free. The values are IDs."""
+        self._absent_regions: set[str] = set()
 
-    def all(self, names: Sequence[RepoId]) -> None:
+    def all(self, names: Collection[RepoId]) -> None:
         """Restores the repositories with these saved names. One that fails does not stop the rest.
         Raises ``CommandError`` if the cluster or the backup is unavailable."""
-        if len(names) < REPOSITORIES_MIN:
-            self._each(names, len(names))
-            return
-        self._taken = disk_set(name for _, name in self._source.names().items())
-        small = SmallRepositories(
-            self._source.url, self._folder, self._rights.protections, self._reporter
-        )
+        if len(names) >= REPOSITORIES_MIN and self._source.restores_batches:
+            self._taken.update((name, key) for key, name in self._source.names().items())
+            self._small = SmallRepositories(
+                self._source.url, self._folder, self._rights.protections
+            )
         # A wiki is created after its repository.
         wikis = (name for name in names if name.endswith(WIKI_SUFFIX))
         others = (name for name in names if not name.endswith(WIKI_SUFFIX))
-        parts = (part for kind in (others, wikis) for part in batched(kind, AT_ONCE, strict=False))
-        with closing(small):
-            for part in parts:
-                self._small = small
-                self._each(part, len(names))
-                self._small = None
-                for failed in small.send():
-                    del self.own[failed.name]
-                    del self._report.restored[failed.name]
-                    self._attempt(failed.key, failed.name)
+        try:
+            for kind in (others, wikis):
+                self._each(self._source.in_batches(kind, self._taken.get), len(names))
+                self._continue_failed(wait=True)
+        except Exception:
+            if self._small:
+                self._small.abandon()
+            raise
 
-    def _each(self, names: Sequence[RepoId], total: int) -> None:
+    def _each(self, names: Iterable[RepoId], total: int) -> None:
         for saved_name in names:
             self._progress.report(f"{self._done} of {total} repositories")
             self._done += 1
@@ -183,12 +176,21 @@ class Rebuild:
             if name != saved_name and not self._order.new_name:
                 self._note_rename(saved_name, name)
             self._attempt(self.ids[saved_name], name)
+            self._continue_failed(wait=False)
+
+    def _continue_failed(self, *, wait: bool) -> None:
+        for failed in self._small.failed(wait=wait) if self._small else ():
+            del self.own[failed.name]
+            del self._begun[failed.name]
+            del self._report.restored[failed.name]
+            self._taken[failed.name] = failed.name
+            self._attempt(failed.key, failed.name)
 
     def _attempt(self, key: RepoId, name: RepoId) -> None:
         try:
             written = self._one(key, name)
             results = self._report.restored if written else self._report.existing
-            results[name] = None
+            results[name] = True
         except (BucketFailed, CommandError, Damaged, NodeSilent, OSError) as error:
             if _is_outage(error):
                 self._require_both_ends(name, error)
@@ -234,7 +236,7 @@ class Rebuild:
         """Yields what the restored repositories were related to, and the trash if it is lost."""
         trash = not (self._order.only or self._rights.same_cluster)
         if self.own or trash:
-            restored = {key: name for name, key in self.own.items()}
+            restored = DiskMap(RepoId, ((key, name) for name, key in self.own.items()))
             yield from relations(self._backup, self._lists, restored, trash=trash)
 
     def _one(self, key: RepoId, name: RepoId) -> bool:
@@ -242,8 +244,7 @@ class Rebuild:
         Returns whether anything was written."""
         if not self._order.only and self._was_renamed(key, name):
             return False
-        is_free = self._small is not None and name not in self._taken
-        found = None if is_free else self._source.named(name)
+        found = self._holder(key, name)
         digest = self._source.creation(found).restored_from if found else ""
         is_from_this_snapshot = digest == self._saved_digest(key)
 
@@ -252,7 +253,7 @@ class Rebuild:
             new_name = name if name != self._rights.owners.repository(origin.name) else ""
             trust_names = self._order.trust_names or self._rights.has_saved_names
             self._finish_from(Order(origin.number, (origin.name,), new_name, trust_names))
-            self._begun.add(name)
+            self._begun[name] = True
             if name in self._report.failed:
                 return False
             found = self._source.named(name)
@@ -272,14 +273,29 @@ class Rebuild:
             return True
 
         if found:
-            self._begun.add(name)
+            self._begun[name] = True
         written = self._write(key, name, found)
         if found:
             self._replace_lost_files(key, name, found)
         if found and not written:
-            self._report.compared[name] = self._identity.relation(self._backup, key, found)
+            is_same = self._identity.is_unchanged_copy(self._backup, key, found)
+            self._report.compared[name] = "same" if is_same else "ahead"
         self.own[name] = key
         return written
+
+    def _holder(self, key: RepoId, name: RepoId) -> Register | None:
+        """Returns the repository that has this name. What a batch has read a while ago is good
+        enough if that repository was never renamed, and needs no refs."""
+        if self._small and name not in self._taken:
+            return None
+        holder = self._taken.get(name)
+        snapshot = holder and self._source.fetched(holder) and self._source.snapshot(holder)
+        if snapshot and not snapshot[0].labeled:
+            found = snapshot[0]
+            is_saved = found.position.digest == self._saved_digest(key)
+            if is_saved or self._identity.is_unchanged_copy(self._backup, key, found):
+                return found
+        return self._source.named(name)
 
     def _saved_digest(self, key: RepoId) -> str:
         return self._backup.repositories[key].position.digest
@@ -462,7 +478,7 @@ class Rebuild:
                 f"this cluster's existing {stranger} would gain access to the repository; {advice}"
             )
 
-        if not found and self._send_later(key, name, wanted, rest):
+        if not found and self._send_later(key, name, wanted):
             self._announce_renames(key, name)
             return True
         if not (found or self._order.new_name):
@@ -470,13 +486,16 @@ class Rebuild:
         self._send(key, name, wanted, rest, found)
         return True
 
-    def _send_later(self, key: RepoId, name: RepoId, wanted: Register, rest: Remainder) -> bool:
+    def _send_later(self, key: RepoId, name: RepoId, wanted: Register) -> bool:
         """Returns whether the repository is small, and will be sent together with others."""
-        if self._small is None:
+        if self._small is None or name in self._taken:
             return False
-        create = self._creation(key, wanted, consent=None)
-        digest = self._saved_digest(key)
-        return self._small.add(SmallRepository(key, name, digest, wanted, rest, create))
+        home = self._home_of(key, name)
+        creation = ToCreate(self._saved_digest(key), wanted.head, wanted.chosen_format, home)
+        is_small = self._small.add(SmallRepository(key, name, creation), wanted)
+        if is_small:
+            self._begun[name] = True
+        return is_small
 
     def _was_transferred(self, key: RepoId, name: RepoId) -> bool:
         """A transfer has shut out the former owner's members, but may also be the mistake that the
@@ -486,7 +505,7 @@ class Rebuild:
             return False
         found = self._source.named(RepoId(later_name))
         if found and self._source.creation(found).restored_from == self._saved_digest(key):
-            self._begun.add(later_name)
+            self._begun[RepoId(later_name)] = True
             self._note_rename(name, RepoId(later_name))
             return True
         trust_names = self._order.trust_names or self._rights.has_saved_names
@@ -511,7 +530,7 @@ class Rebuild:
         if earlier is None:
             return False
         if earlier.phase == "settings":
-            self._rights.protections.finish(name, digest)
+            self._rights.protections.finish({name: digest})
         return earlier.phase == "content"
 
     def _announce_renames(self, key: RepoId, name: RepoId) -> None:
@@ -528,9 +547,8 @@ class Rebuild:
             )
 
     def _not_copied(self, key: RepoId, name: RepoId, wanted: Register) -> Iterator[str]:
-        for home, region in self._backup.outposts.values():
-            if home == key:
-                yield f"{name}: its outpost in {region}"
+        for region in self._backup.outposts_of(key).values():
+            yield f"{name}: its outpost in {region}"
         if recovered := self._recovered_count(key, wanted):
             yield (
                 f"{name}: conflicts and pushes that were not home; "
@@ -572,7 +590,7 @@ class Rebuild:
             self._upload(name, rest.files)
             self._lock(name, rest.locks)
             sender.delete(temporary(sender.refs, wanted))
-        self._rights.protections.finish(name, self._saved_digest(key))
+        self._rights.protections.finish({name: self._saved_digest(key)})
 
     def _send_refs(
         self,
@@ -597,7 +615,7 @@ class Rebuild:
                     self._folder, self._backup, wanted, objects.path, on_damage
                 )
             if created:
-                self._create(key, wanted)
+                self._create(key, name, wanted)
             digest = self._saved_digest(key)
             self._rights.protections.begin(name, digest, rest, created=created)
             exemption.enter_context(self._rights.protections.exempted(name, digest))
@@ -647,42 +665,43 @@ class Rebuild:
             self._report.lacking += 1
             return None
 
-    def _create(self, key: RepoId, wanted: Register) -> None:
-        self._creation(key, wanted, self._consent)()
+    def _create(self, key: RepoId, name: RepoId, wanted: Register) -> None:
+        """Creates the repository in its saved home region, if this cluster has that region."""
+        body = {"repo_id": wanted.name, "head": wanted.head, **format_field(wanted.chosen_format)}
 
-    def _creation(self, key: RepoId, wanted: Register, consent: Ask | None) -> Callable[[], None]:
-        """Returns a function that creates the repository in its saved home region, if this cluster
-        has that region. Any thread may call it."""
-        digest = self._saved_digest(key)
-        listing = self._lists.get(key)
-        home = listing.home if listing else ""
-
-        def post(**more: str) -> NodeAnswer:
-            body = {
-                "repo_id": wanted.name,
-                "head": wanted.head,
-                **format_field(wanted.chosen_format),
-                **more,
-            }
+        def post(home: str) -> NodeAnswer:
             return write(
                 self._source.url,
                 "POST",
                 "/repos",
-                body,
+                body | {"home": home} if home else body,
                 check_with=f"gitquorum repo show {wanted.name}",
-                key=f"{RESTORE_KEY_PREFIX}{digest}-{secrets.token_hex(8)}",
-                consent=consent,
+                key=f"{RESTORE_KEY_PREFIX}{self._saved_digest(key)}-{secrets.token_hex(8)}",
+                consent=self._consent,
             )
 
-        def create() -> None:
-            answer = post(home=home) if home else post()
-            if home and answer.problem.get("type") == "/problems/invalid-request":
-                self._report.left_out.append(f"{wanted.name.lower()}: its home region {home}")
-                answer = post()
-            settled(answer, "it was not created", Created)
-            self._begun.add(wanted.name.lower())
+        home = self._home_of(key, name)
+        answer = post(home)
+        is_refused = home and answer.problem.get("type") == "/problems/invalid-request"
+        if is_refused:
+            answer = post("")
+        settled(answer, "it was not created", Created)
+        self._begun[name] = True
+        if is_refused:
+            self._absent_regions.add(home)
+            self._note_region(name, home)
 
-        return create
+    def _home_of(self, key: RepoId, name: RepoId) -> str:
+        """Returns the saved home region, unless this cluster is known to lack it."""
+        listing = self._lists.get(key)
+        home = listing.home if listing else ""
+        if home not in self._absent_regions:
+            return home
+        self._note_region(name, home)
+        return ""
+
+    def _note_region(self, name: RepoId, home: str) -> None:
+        self._report.left_out.append(f"{name}: its home region {home}")
 
     @cached_property
     def _lists(self) -> Lists:

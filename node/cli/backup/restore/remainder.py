@@ -35,8 +35,7 @@ def wanted_of(folder: BackupSet, backup: Backup, repository: RepoId) -> Register
     """Returns the value that a restore gives the repository. Raises ``Damaged``."""
     outposts = {
         region: value_of(folder, backup, key)
-        for key, (home, region) in backup.outposts.items()
-        if home == repository
+        for key, region in backup.outposts_of(repository).items()
     }
     return merged(value_of(folder, backup, repository), outposts)
 

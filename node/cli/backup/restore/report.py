@@ -1,12 +1,16 @@
 """The result of a restore, which may have read several backups, and the commands that it
 suggests."""
 
+from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
+from itertools import chain
 from typing import Any
 
 from node.cli.backup.folder.backup_set import BackupSet
 from node.cli.backup.restore.identity import Relation
 from node.cli.backup.restore.owners import Owners
+from node.cli.client.disk_map import DiskMap, disk_set
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.restoration import takeover_advice
 from node.common.answers.recovery import RestorationState
@@ -58,15 +62,14 @@ class Order:
 
 @dataclass(slots=True)
 class Report:
-    """Repositories are listed under their names in lower case.
-    The dictionaries without values are ordered sets."""
+    """Repositories are listed under their names in lower case."""
 
     number: int
     """The backup that was asked for."""
-    restored: dict[str, None] = field(default_factory=dict)
-    existing: dict[str, None] = field(default_factory=dict)
+    restored: DiskMap[str, bool] = field(default_factory=disk_set)
+    existing: DiskMap[str, bool] = field(default_factory=disk_set)
     failed: dict[str, str] = field(default_factory=dict)
-    compared: dict[str, Relation] = field(default_factory=dict)
+    compared: DiskMap[str, Relation] = field(default_factory=lambda: DiskMap(Relation))  # type: ignore[arg-type]
     commands: list[str] = field(default_factory=list)
     """The commands that restore what has failed."""
     reserved: set[str] = field(default_factory=set)
@@ -104,10 +107,10 @@ class Report:
     def as_json(self) -> dict[str, Any]:
         return {
             "number": self.number,
-            "restored": sorted(self.restored),
-            "existing": self._existing,
+            "restored": list(self.restored),
+            "existing": list(self._existing()),
             "failed": self.failed,
-            "compared": self.compared,
+            "compared": dict(self.compared.items()),
             "commands": list(dict.fromkeys(self.commands)),
             "rights": self.rights,
             "unconfirmed_rights": sorted(self.unconfirmed_rights),
@@ -118,22 +121,21 @@ class Report:
             "awaits_takeover": bool(self.restoration and self.restoration["awaits_takeover"]),
         }
 
-    @property
-    def _existing(self) -> list[str]:
-        return [
+    def _existing(self) -> Iterator[str]:
+        return (
             name for name in self.existing if name not in self.restored and name not in self.failed
-        ]
+        )
 
     def text(self) -> str:
         summary = (
             f"restored {counted(len(self.restored), 'repository', 'repositories')}; "
-            f"{len(self._existing)} already existed"
+            f"{sum(1 for _ in self._existing())} already existed"
         )
-        relations = [self.compared.get(name) for name in (*self._existing, *self.failed)]
+        relations = Counter(map(self.compared.get, chain(self._existing(), self.failed)))
         counts = [
             f"{count} {each}"
             for each in ("same", "ahead", "behind", "diverged")
-            if (count := relations.count(each))
+            if (count := relations[each])
         ]
         compared = [f"compared with the backup: {', '.join(counts)}"] if counts else []
         commands = section("to restore the rest, run:", dict.fromkeys(self.commands))

@@ -8,10 +8,10 @@ restores the only copies that the last backup lists. On a new cluster, it finish
 the cluster has recorded, and only mentions a newer one (``progress.py``).
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
-from itertools import islice
+from itertools import filterfalse, islice
 from pathlib import Path
 
 from node.cli.backup.destination import Destination
@@ -39,6 +39,7 @@ from node.cli.backup.restore.schedule import missing_schedule, restore_schedule
 from node.cli.backup.restore.write_back import write_back
 from node.cli.backup.source import Source
 from node.cli.client import copies as listing
+from node.cli.client.disk_map import disk_set
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Reporter
 from node.cli.client.records import repository_key
@@ -412,7 +413,7 @@ class RestoreRun:
 
     def _from(self, order: Order, skip: Iterable[str] = ()) -> Rights:
         rights = self._open(order)
-        self._restore(order, rights, set(skip))
+        self._restore(order, rights, skip)
         return rights
 
     def _rebuild(
@@ -420,12 +421,12 @@ class RestoreRun:
     ) -> Rebuild:
         return Rebuild(order, rights, self.report, self._reporter, finish, self._consent)
 
-    def _restore(self, order: Order, rights: Rights, skip: Collection[str]) -> None:
+    def _restore(self, order: Order, rights: Rights, skip: Iterable[str]) -> None:
         backup = rights.backup
         report = self.report
         finish = self._from if self._any_backup else None
         order = order.translated(rights.owners)
-        skip = set(map(rights.owners.repository, skip))
+        skipped = disk_set(map(rights.owners.repository, skip))
         rebuild = self._rebuild(order, rights, finish)
 
         if order.number not in self._announced:
@@ -436,8 +437,8 @@ class RestoreRun:
                     f"this backup missed {name}: it holds an older state of that repository, "
                     "or none"
                 )
-        names: Sequence[str] = order.only or [name for name in rebuild.ids if not is_system(name)]
-        rebuild.all([RepoId(name) for name in names if name not in skip and name in rebuild.ids])
+        names = map(RepoId, order.only) if order.only else filterfalse(is_system, rebuild.ids)
+        rebuild.all(disk_set(name for name in names if name not in skipped and name in rebuild.ids))
         if report.failed and not rights.by_operator:
             self._reporter.progress(
                 "pre_receive and the limits on size apply to an admin's token; "
@@ -457,14 +458,14 @@ class RestoreRun:
         report.left_out += rebuild.relations()
         report.left_out += rights.left_out(rebuild.own.keys(), accounts=not order.only)
         if not order.only:
-            skipped = [
+            reserved = [
                 name
                 for name in rebuild.ids
                 if is_system(name) and name not in (ACCESS_REPOSITORY.key, SELFCHECK_REPOSITORY)
             ]
             report.left_out += (
                 f"{name}: its owner's name is reserved; restore it with --only {name}"
-                for name in skipped
+                for name in reserved
             )
             unread = (backup.key_of(key) for key in backup.missed if key not in backup.repositories)
             report.left_out += (f"{name}: the backup could not read it" for name in unread)

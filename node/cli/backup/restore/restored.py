@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from math import inf
+from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
 from node.cli.backup.folder.backup_set import Backup, BackupSet, Creation, is_system
@@ -16,7 +17,7 @@ from node.cli.backup.restore.identity import RepositoryMatcher
 from node.cli.backup.restore.owners import Owners
 from node.cli.backup.source import Source, creation_in
 from node.cli.client.copies import all_copies
-from node.cli.client.disk_map import DiskMap
+from node.cli.client.disk_map import DiskMap, disk_set
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.register import Register
@@ -65,7 +66,9 @@ class RestoredRepositories:
         self._only = only
         self._with_deleted = with_deleted
         self._backup = lru_cache(2)(folder.backup)
-        self._read: dict[RepoId, Renamed | None] = {}
+        self._read: dict[RepoId, Renamed] = {}
+        self._unchanged: DiskMap[RepoId, bool] = disk_set()
+        """The repositories that were read, and are not ``Renamed``."""
 
     def renamed(self, backup: Backup, owners: Owners) -> dict[RepoId, Renamed]:
         """Maps IDs in the backup to their restored repositories, if those were renamed or deleted.
@@ -108,10 +111,12 @@ class RestoredRepositories:
     def _deleted(self) -> list[Renamed]:
         """An erased repository may have left its ID to a live one."""
         found: list[Renamed] = []
-        for each in all_copies(self._source.url, fresh=True) if self._with_deleted else ():
-            if each.state not in ("live", "trash", "erasing", "erased"):
-                continue
+        listed = all_copies(self._source.url, fresh=True) if self._with_deleted else ()
+        copies = (each for each in listed if each.state in ("live", "trash", "erasing", "erased"))
+        for each in self._source.in_batches(copies, attrgetter("id")):
             if each.state == "live" and (snapshot := self._source.snapshot(each.id)):
+                if _has_first_name(snapshot[0], each.name.lower()):
+                    self._unchanged[each.id] = True
                 changes = self._source.changes(each.id, 0, snapshot[0].deleted_at_version)
             else:
                 changes = self._source.history(each.id)
@@ -121,14 +126,23 @@ class RestoredRepositories:
     def _candidates(self, backup: Backup) -> Iterator[Renamed]:
         """Skips the repositories that the backup itself has."""
         is_own = backup.cluster_id == self._source.cluster_id
-        for key, name in self._names.items():
-            saved = backup.repositories.get(key)
-            if saved and is_own and backup.key_of(key) == name:
+
+        def is_saved(key: RepoId, name: RepoId) -> bool:
+            return is_own and key in backup.repositories and backup.key_of(key) == name
+
+        unknown = (
+            (key, name)
+            for key, name in self._names.items()
+            if key not in self._unchanged and not is_saved(key, name)
+        )
+        for key, name in self._source.in_batches(unknown, itemgetter(0)):
+            found = self._read.get(key) or self._renamed(key, name)
+            if found is None:
+                self._unchanged[key] = True
                 continue
-            if key not in self._read:
-                self._read[key] = self._renamed(key, name)
-            found = self._read[key]
-            if found and not (saved and saved.creation == found.creation):
+            self._read[key] = found
+            saved = backup.repositories.get(key)
+            if not (saved and saved.creation == found.creation):
                 yield found
 
     def _in_another(self, backup: Backup, digest: str) -> tuple[RepoId, RepoId] | None:
@@ -164,7 +178,7 @@ class RestoredRepositories:
 
     def _renamed(self, key: RepoId, name: RepoId) -> Renamed | None:
         found = self._source.snapshot(key)
-        if found is None or not (found[0].labeled or key != name):
+        if found is None or _has_first_name(found[0], name):
             return None
         register = found[0]
         creation = self._source.creation(register)
@@ -192,6 +206,10 @@ class RestoredRepositories:
         last = last or register.repository
         if last != name:  # the label of the last rename may still be due
             yield FormerName(last, inf)
+
+
+def _has_first_name(register: Register, name: str) -> bool:
+    return not register.labeled and register.repository == name
 
 
 def _restored_in(changes: Iterable[Change], last_name: str) -> list[Renamed]:

@@ -49,6 +49,7 @@ from node.cli.backup.restore.withdrawal import (
 )
 from node.cli.backup.source import Source
 from node.cli.client import renames
+from node.cli.client.disk_map import disk_set
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.patches import possible_of, steps_of
 from node.cli.client.records import Patch, change, records, renames_in
@@ -186,7 +187,7 @@ class Rights:
         turns into a copy of the cluster that was backed up."""
         if not self.is_new or is_from(self.folder, self.backup, self.source):
             return False
-        saved = {each.position.digest for each in self.backup.repositories.values()}
+        saved = disk_set(str(each.position.digest) for _, each in self.backup.repositories.items())
         names = self.source.names()
         snapshots = (
             self.source.snapshot(key) for key, name in names.items() if not is_system(name)
@@ -288,9 +289,8 @@ class Rights:
                 return pattern in self.saved.ids and not is_system(pattern)
             return not self.source.creation(found).restored_from
 
-        wanted, _ = possible_of(
-            hooks.for_new_cluster(self.saved.wanted), restored - self.saved.unsure, without
-        )
+        there = {name for name in self.saved.wanted if name in restored} - self.saved.unsure
+        wanted, _ = possible_of(hooks.for_new_cluster(self.saved.wanted), there, without)
         return {
             name: record
             for name, record in wanted.items()
@@ -305,7 +305,7 @@ class Rights:
     def follow_renames(self, restored: Iterable[str], consent: Ask) -> Iterator[tuple[str, str]]:
         """Repeats the renames of owners that were made during the restore, because it has gone on
         using their former names. Yields each former name with the present one."""
-        owners = {name.partition("/")[0] for name in restored} & owners_in(self._present)
+        owners = owners_in(self._present).intersection(name.partition("/")[0] for name in restored)
         present = records(self.source.url, entries=False) if owners else {}
         for old, new in sorted(renames_in(present).items()):
             kind = present.get(new, {}).get("kind")

@@ -2,7 +2,7 @@
 have on the cluster."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import cast
 
 from node.cli.backup.folder.backup_set import Backup, BackupSet
@@ -14,6 +14,7 @@ from node.cli.backup.restore.owners import Owners
 from node.cli.backup.restore.restored import Renamed, RestoredRepositories
 from node.cli.backup.source import Source
 from node.cli.client import renames
+from node.cli.client.disk_map import DiskMap
 from node.cli.client.patches import GIVING, as_stored, possible_of
 from node.common.answers.records import ShownRecord
 from node.common.crypto.fingerprints import fingerprint_of_line
@@ -54,7 +55,8 @@ class SavedRights:
         self.unsure = set(map(self.name_of, backup.unsure))
         if writes_back and trust_names:
             self.unsure.clear()
-        self.ids: dict[str, RepoId] = {self.name_of(key): key for key in backup.repositories}
+        ids = ((self.name_of(key), key) for key in backup.repositories)
+        self.ids: DiskMap[str, RepoId] = DiskMap(RepoId, ids)
         found = restored.renamed(backup, self.owners) if restored else {}
         self.copies: dict[str, Renamed] = {self.name_of(key): each for key, each in found.items()}
         """The saved repositories that were restored, and then renamed or deleted."""
@@ -89,8 +91,9 @@ class SavedRights:
         A record gets none if its repository was deleted, or if one of the others has its name."""
         names: dict[str, str] = {each.name: "" for each in self.copies.values()}
         names |= {name: each.name for name, each in self.copies.items()}
-        self.records = _with_keys(self.records, names)
-        self.ids = _with_keys(self.ids, names)
+        self.records = dict(_with_keys(self.records, names))
+        if names:
+            self.ids = DiskMap(RepoId, _with_keys(self.ids, names))
         self.unsure = {RepoId(names.get(name, name)) for name in self.unsure}
         return names
 
@@ -154,7 +157,9 @@ def saved_records(folder: BackupSet, backup: Backup) -> dict[str, ShownRecord]:
     return saved
 
 
-def _with_keys[Value](items: Mapping[str, Value], names: Mapping[str, str]) -> dict[str, Value]:
+def _with_keys[Value](
+    items: Mapping[str, Value], names: Mapping[str, str]
+) -> Iterator[tuple[str, Value]]:
     """Replaces the keys that are in ``names``, and drops those whose new name is empty."""
     renamed = ((names.get(name, name), value) for name, value in items.items())
-    return {name: value for name, value in renamed if name}
+    return ((name, value) for name, value in renamed if name)

@@ -1,46 +1,46 @@
-"""Restores small repositories side by side, each with one creation and one push, and without git.
+"""Restores small repositories in batches, and without git. One request creates and fills them all.
 
-The main thread reads the backup and takes every decision. The other threads only send requests,
-which the nodes combine. A repository that fails here is left to ``rebuild.py``, which continues it
-alone, as after an interruption, and reports why it fails.
+The main thread reads the backup and takes every decision, while other threads send the batches. A
+repository that fails here is left to ``rebuild.py``, which continues it alone, as after an
+interruption, and reports why it fails.
 """
 
-import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import secrets
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent import futures
+from contextlib import suppress
 from dataclasses import dataclass
-from itertools import batched, compress
-from pathlib import Path
-from tempfile import TemporaryDirectory
-from threading import Event
+from functools import partial
+
+from msgspec.structs import replace
 
 from node.cli.backup.folder.backup_set import BackupSet, file_of
 from node.cli.backup.folder.objects import SMALL_PACK_BYTES, small_objects
 from node.cli.backup.restore.protection import Protections
-from node.cli.backup.restore.remainder import Remainder
-from node.cli.client.disk_map import temporary_writes
-from node.cli.client.errors import CommandError, Exit
-from node.cli.client.progress import Reporter
-from node.cli.client.rest import NodeSilent, at_once, has_quorum
-from node.cli.client.sending.push import PushOptions
-from node.cli.client.sending.ref_batches import may_be_split, portions, written
-from node.protocol.model.ids import RepoId
+from node.cli.client.errors import CommandError
+from node.cli.client.rest import NodeSilent, at_once, exemption_secret
+from node.cli.client.restoration import restore_batch
+from node.cli.client.threads import in_background
+from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.names import HIDDEN_PREFIX, TEMPORARY_PREFIXES
-from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
+from node.service.repositories.snapshot_reports import (
+    RESTORED_BYTES_MAX,
+    RESTORED_MAX,
+    RESTORED_REFS_MAX,
+    ToCreate,
+    ToRestore,
+)
 from node.service.write.built_packs import pack_of
-from node.storage.git.packs.packfile import EntryKind
-from node.storage.git.receive.small_pack import Object
+from node.storage.git.receive.small_pack import Object, links_of
 
 REPOSITORIES_MIN = 16
 """A restore of fewer repositories takes them one by one."""
-AT_ONCE = 256
-"""How many repositories are looked at before the small ones among them are sent."""
-THREADS = 32
-"""This many repositories are created together, and then filled."""
+BATCHES_AT_ONCE = 2
 CONTENT_BYTES_MAX = 2 * 1024**2
-
-_GITLINK = b"160000"
-_HEADER_LINK = re.compile(rb"^(?:tree|parent|object) ([0-9a-f]+)$", re.MULTILINE)
+REF_BYTES = 128
+"""What a ref adds to a request, besides its name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,100 +48,109 @@ class SmallRepository:
     key: RepoId
     """Its ID in the backup."""
     name: RepoId
-    digest: str
-    """That of the saved position."""
-    wanted: Register
-    rest: Remainder
-    create: Callable[[], None]
+    creation: ToCreate
 
 
-type _Waiting = tuple[SmallRepository, Path]
-"""A repository, and the file with its pack."""
+type _Batch = dict[SmallRepository, ToRestore]
 
 
 class SmallRepositories:
-    """Collects repositories that the cluster lacks, and then sends them together."""
+    """Collects repositories that the cluster lacks, and sends them together."""
 
-    def __init__(
-        self, url: str, folder: BackupSet, protections: Protections, reporter: Reporter
-    ) -> None:
+    def __init__(self, url: str, folder: BackupSet, protections: Protections) -> None:
         self._url = url
         self._folder = folder
         self._protections = protections
-        self._reporter = reporter
-        self._waiting: list[_Waiting] = []
-        with temporary_writes():
-            self._packs = TemporaryDirectory(prefix="gitquorum-restore-")
+        self._batch: _Batch = {}
+        self._batch_bytes = 0
+        self._sent: deque[futures.Future[list[SmallRepository]]] = deque()
 
-    def close(self) -> None:
-        self._packs.cleanup()
-
-    def add(self, repository: SmallRepository) -> bool:
+    def add(self, repository: SmallRepository, wanted: Register) -> bool:
         """Returns False if the repository is not small, or needs further requests.
         Raises ``Damaged``."""
-        wanted = repository.wanted
-        refs = repository.rest.refs
+        if len(wanted.refs) > RESTORED_REFS_MAX or wanted.files or wanted.locks:
+            return False
+        refs = {str(ref): value.oid for ref, value in wanted.refs.items()}
         has_own_refs = any(ref.startswith((HIDDEN_PREFIX, *TEMPORARY_PREFIXES)) for ref in refs)
-        needs_marker = may_be_split(refs) or self._protections.inherits(repository.name)
-        if has_own_refs or needs_marker or wanted.files or wanted.locks:
+        needs_marker = self._protections.inherits(repository.name)
+        # Without refs, nothing would show that the settings are due if their write failed.
+        has_only_settings = not refs and self._protections.has_settings(repository.name)
+        if has_own_refs or needs_marker or has_only_settings:
             return False
         pack = _reachable_pack(self._folder, wanted) if refs else b""
         if pack is None:
             return False
-        path = Path(self._packs.name, f"{len(self._waiting)}.pack")
-        with temporary_writes():
-            path.write_bytes(pack)
-        self._waiting.append((repository, path))
+
+        size_bytes = len(pack) + sum(len(ref.encode()) + REF_BYTES for ref in refs)
+        if len(self._batch) == RESTORED_MAX or self._batch_bytes + size_bytes > RESTORED_BYTES_MAX:
+            self._send_batch()
+        self._batch[repository] = ToRestore(wanted.name, repository.creation, refs, pack)
+        self._batch_bytes += size_bytes
         return True
 
-    def send(self) -> list[SmallRepository]:
-        """Returns the repositories that are not completely restored."""
-        waiting = self._waiting
-        self._waiting = []
-        outage = Event()
-        sent = set()
-        # Creations share a write of the list of repositories only if they arrive together.
-        for group in batched(waiting, THREADS, strict=False):
-            created = self._side_by_side(self._create, group, outage)
-            sent |= {each.name for each, _ in self._side_by_side(self._fill, created, outage)}
-        return [repository for repository, _ in waiting if repository.name not in sent]
+    def failed(self, *, wait: bool) -> Iterator[SmallRepository]:
+        """Yields the repositories that have turned out not to be completely restored. With
+        ``wait``, all others are restored afterwards."""
+        if wait:
+            self._send_batch()
+        while self._sent and (wait or self._sent[0].done()):
+            yield from self._sent.popleft().result()
 
-    def _side_by_side(
-        self,
-        step: Callable[[SmallRepository, Path], None],
-        waiting: Sequence[_Waiting],
-        outage: Event,
-    ) -> list[_Waiting]:
-        """Returns those for which the step has succeeded."""
+    def abandon(self) -> None:
+        """Waits for the batches that are under way, and sends no other."""
+        futures.wait(self._sent)
 
-        def attempt(item: _Waiting) -> bool:
-            """After an outage, the others would only wait for the same error."""
-            try:
-                if not outage.is_set():
-                    step(*item)
-                    return True
-            except CommandError as error:
-                if error.code in (Exit.UNAVAILABLE, Exit.UNKNOWN) and not has_quorum(self._url):
-                    outage.set()
-            except NodeSilent:
-                outage.set()
-            return False
+    def _send_batch(self) -> None:
+        if len(self._sent) >= BATCHES_AT_ONCE:
+            self._sent[-BATCHES_AT_ONCE].result()
+        if self._batch:
+            self._sent.append(in_background(partial(self._restore, self._batch)))
+        self._batch = {}
+        self._batch_bytes = 0
 
-        return list(compress(waiting, at_once(attempt, waiting, THREADS)))
+    def _restore(self, batch: _Batch) -> list[SmallRepository]:
+        """Returns the repositories that have failed. One with settings gets its refs only after its
+        interim record (``protection.py``)."""
+        later = {
+            each: replace(sent, creation=None)
+            for each, sent in batch.items()
+            if self._protections.has_settings(each.name)
+        }
+        empty = {each: replace(batch[each], refs={}, pack=b"") for each in later}
+        done = self._request(batch | empty)
+        finished = {each for each in done if each not in later}
+        created = {each: later[each] for each in done if each in later}
+        with suppress(CommandError, NodeSilent):
+            finished.update(self._fill(created))
+        return [each for each in batch if each not in finished]
 
-    def _create(self, repository: SmallRepository, _: Path) -> None:
-        repository.create()
-        self._protections.begin(repository.name, repository.digest, repository.rest, created=True)
+    def _fill(self, created: _Batch) -> list[SmallRepository]:
+        secret = secrets.token_hex()
+        self._protections.begin_new({each.name: each.creation.digest for each in created}, secret)
+        filled = self._request(created, secret)
+        self._protections.finish({each.name: each.creation.digest for each in filled})
+        return filled
 
-    def _fill(self, repository: SmallRepository, pack: Path) -> None:
-        name = repository.name
-        digest = repository.digest
-        wanted = repository.wanted
-        options = PushOptions({}, missing_files=True, restores=True)
-        with self._protections.exempted(name, digest):
-            for refs in portions(repository.rest.refs, wanted.head):
-                list(written(self._url, wanted.name, refs, pack, self._reporter, options=options))
-        self._protections.finish(name, digest)
+    def _request(
+        self, batch: _Batch, secret: str = "", node: NodeId | None = None
+    ) -> list[SmallRepository]:
+        """Returns the repositories that have got all that was sent."""
+        if not batch:
+            return []
+        try:
+            with exemption_secret.set(secret):
+                answer = restore_batch(self._url, list(batch.values()), node)
+        except CommandError, NodeSilent:
+            return []
+
+        def part(names: Sequence[str]) -> _Batch:
+            return {each: sent for each, sent in batch.items() if sent.name in names}
+
+        def ask(voter: NodeId) -> list[SmallRepository]:
+            return self._request(part(answer.elsewhere[voter]), secret, voter)
+
+        others = [] if node else at_once(ask, list(answer.elsewhere))
+        return [*part(answer.done), *(each for done in others for each in done)]
 
 
 def _reachable_pack(folder: BackupSet, wanted: Register) -> bytes | None:
@@ -177,22 +186,7 @@ def _reached(objects: Mapping[bytes, Object], wanted: Register) -> dict[bytes, O
             oid = due.pop()
             if oid not in reached:
                 reached[oid] = objects[oid]
-                due += _links(objects[oid], wanted.object_format)
+                due += links_of(objects[oid], wanted.object_format)
     except KeyError, ValueError:
         return None
     return reached
-
-
-def _links(found: Object, object_format: ObjectFormat) -> Iterator[bytes]:
-    """Yields the objects that this one refers to. Raises ``ValueError``."""
-    kind, content = found
-    if kind in (EntryKind.COMMIT, EntryKind.TAG):
-        header, _, _ = content.partition(b"\n\n")
-        yield from (bytes.fromhex(oid.decode()) for oid in _HEADER_LINK.findall(header))
-    at = 0
-    while kind is EntryKind.TREE and at < len(content):
-        oid_at = content.index(b"\0", at) + 1
-        end = oid_at + object_format.oid_bytes
-        if not content.startswith(_GITLINK, at):
-            yield content[oid_at:end]
-        at = end

@@ -88,8 +88,8 @@ _SETTINGS = {
 class Indexed:
     """A pack that git has validated and indexed."""
 
-    folder: str
-    """The object directory that holds the pack."""
+    folder: str | None
+    """The object directory that holds the pack, unless it was validated with others (G4)."""
     ref: PackRef
     inline: InlinePack | None
     """The pack's content, or ``None`` if the pack is too large to send inline."""

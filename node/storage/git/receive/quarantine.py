@@ -13,7 +13,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -22,7 +22,14 @@ from typing import IO
 
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.common.counts import Load
-from node.common.ports.errors import Busy, DiskFull, PackRefused, PackTooLarge, ShortOfMemory
+from node.common.ports.errors import (
+    Busy,
+    DiskFull,
+    NodeError,
+    PackRefused,
+    PackTooLarge,
+    ShortOfMemory,
+)
 from node.common.ports.objects import EMPTY_PACK, FileVersion, WriteOut
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef, RefUpdate
@@ -47,6 +54,7 @@ from node.storage.git.receive.index_pack import (
 )
 from node.storage.git.receive.pack_validator import PackValidator
 from node.storage.git.receive.ref_targets import ObjectLookup
+from node.storage.git.receive.together import combined
 from node.storage.git.refs import storable
 from node.storage.threads import Threads
 
@@ -74,6 +82,8 @@ class IntakeTurns:
         self.limits = git.limits
         self.threads = git.threads
         self.spare_bytes = spare_bytes
+        self.validated: dict[bytes, Indexed] = {}
+        """The packs that git has accepted together, while their pushes are expected."""
         slots = self.limits.pushes_max
         self._small = ConcurrencyLimiter.for_node("packs", at_once=slots, wait_s=TURN_WAIT_S)
         self._large = ConcurrencyLimiter.for_node("packs", at_once=slots, wait_s=TURN_WAIT_S)
@@ -103,6 +113,36 @@ class IntakeTurns:
             yield
         finally:
             limiter.release(ANY, client)
+
+    @asynccontextmanager
+    async def together(
+        self, packs: Sequence[bytes], txn: TxnId, client: str
+    ) -> AsyncIterator[None]:
+        """Implements ``ports.ObjectStore.validating_together``."""
+        parts: dict[bytes, Indexed] = {}
+        for object_format in ObjectFormat:
+            others = [pack for pack in packs if pack not in parts]
+            with suppress(NodeError):  # Each pack then gets its own verdict.
+                parts |= await self._accepted(others, object_format, txn, client)
+        self.validated |= parts
+        try:
+            yield
+        finally:
+            for pack in parts:
+                self.validated.pop(pack, None)
+
+    async def _accepted(
+        self, packs: Sequence[bytes], object_format: ObjectFormat, txn: TxnId, client: str
+    ) -> dict[bytes, Indexed]:
+        inflated_max = self.limits.inflated_bytes_max
+        whole = await self.threads.run(combined, packs, object_format, inflated_max)
+        if whole.parts:
+            nowhere = Path(self.git.quarantine, ".no-repository")
+            async with self.turn(client, small=True):
+                indexed = await self.validator.validate(whole.pack, nowhere, object_format, txn)
+            assert indexed.folder
+            await self.threads.finish(remove, indexed.folder)
+        return whole.parts
 
 
 @dataclass(eq=False)
@@ -137,10 +177,12 @@ class Intake:
             raise DiskFull("disk full")
         if rest is None and head in (EMPTY_PACK, self.object_format.empty_pack):
             return ReceivedObjects(self, None)
-        indexed = await self._by_git(head, rest)
-        return ReceivedObjects(self, indexed)
+        validated = self.shared.validated.get(head) if rest is None else None
+        if validated and validated.ref.object_format is self.object_format:
+            return ReceivedObjects(self, validated)
+        return ReceivedObjects(self, await self.by_git(head, rest))
 
-    async def _by_git(self, head: bytes, rest: AsyncIterator[bytes] | None) -> Indexed:
+    async def by_git(self, head: bytes, rest: AsyncIterator[bytes] | None) -> Indexed:
         await self.write_out()
         try:
             async with self.shared.turn(self.client, small=rest is None):
@@ -259,10 +301,17 @@ class ReceivedObjects:
 
     def _set_indexed(self, indexed: Indexed | None) -> None:
         self._folder = indexed.folder if indexed else None
+        self._is_only_in_memory = indexed is not None and indexed.folder is None
         self._parents = indexed.parents if indexed else {}
         self.packs: tuple[PackRef, ...] = (indexed.ref,) if indexed else ()
         inline = indexed.inline if indexed else None
         self.inline: tuple[InlinePack, ...] = (inline,) if inline else ()
+
+    async def _write_out(self) -> None:
+        """Puts the objects of the repository and of the push on disk."""
+        await self._intake.write_out()
+        if self._is_only_in_memory:
+            self._set_indexed(await self._intake.by_git(self.inline[0].pack, None))
 
     async def examine(
         self, updates: Sequence[RefUpdate]
@@ -272,7 +321,7 @@ class ReceivedObjects:
             for update in updates
         ):
             return tuple(updates), {}  # any ref may point at a commit
-        await self._intake.write_out()
+        await self._write_out()
         return await self._shared.threads.run(self._examine, updates)
 
     def _examine(
@@ -287,12 +336,12 @@ class ReceivedObjects:
     async def descends(self, old: Oid, new: Oid) -> bool | None:
         if leads_to(self._parents, old, new):
             return True
-        await self._intake.write_out()
+        await self._write_out()
         async with self._shared.turn(self._intake.client, small=True):
             return await descends(self._shared.git, self._repository, self._folder, old, new)
 
     async def containing(self, commit: Oid, tips: Collection[Oid]) -> list[Oid]:
-        await self._intake.write_out()
+        await self._write_out()
         async with self._shared.turn(self._intake.client, small=True):
             return await containing(self._shared.git, self._repository, self._folder, commit, tips)
 
@@ -311,7 +360,7 @@ class ReceivedObjects:
         environment: Mapping[str, str],
         say: Callable[[str], None],
     ) -> str:
-        await self._intake.write_out()
+        await self._write_out()
         return await run_pre_receive(
             self._shared.git,
             program,

@@ -1,9 +1,10 @@
-"""Reads the objects of a very small pack in memory (gitformat-pack(5)), after git has accepted it.
+"""Reads the objects of a very small pack in memory (gitformat-pack(5)). Only git judges them.
 
 Its work is bounded, because it runs on the event loop (G3). If this module cannot read a pack, the
 caller falls back to git.
 """
 
+import re
 import zlib
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -29,7 +30,9 @@ _WORDS = {
     EntryKind.BLOB: b"blob",
     EntryKind.TAG: b"tag",
 }
-_BEGINNING = b"PACK\0\0\0\2"
+BEGINNING = b"PACK\0\0\0\2"
+_GITLINK = b"160000 "
+_HEADER_LINK = re.compile(rb"^(?:tree|parent|object) ([0-9a-fA-F]+)$", re.MULTILINE)
 
 
 class Object(NamedTuple):
@@ -54,12 +57,12 @@ class SmallPack:
         body = pack[: -object_format.oid_bytes]
         self._body = body
         self._left = scale * BYTES_MAX
-        self._names: dict[int, bytes] = {}
+        self.names: dict[int, bytes] = {}
         """Object names by offset."""
 
         count = int.from_bytes(body[8:12], "big")
         if (
-            not body.startswith(_BEGINNING)
+            not body.startswith(BEGINNING)
             or not 0 < count <= scale * OBJECTS_MAX
             or object_format.hasher(body).digest() != pack[len(body) :]
         ):
@@ -100,9 +103,9 @@ class SmallPack:
 
     def _source(self, at: int, base: int | str) -> Object:
         if isinstance(base, int):
-            if base >= at or base not in self._names:
+            if base >= at or base not in self.names:
                 raise MalformedPack("invalid delta base offset")
-            return self.objects[self._names[base]]
+            return self.objects[self.names[base]]
         source = self.objects.get(bytes.fromhex(base))
         if source is None:
             raise MalformedPack("unresolved delta")
@@ -113,12 +116,27 @@ class SmallPack:
         if name in self.objects:
             raise MalformedPack("an object appears twice")
         self.objects[name] = found
-        self._names[at] = name
+        self.names[at] = name
 
     def _spend(self, size: int) -> None:
         self._left -= size
         if self._left < 0:
             raise MalformedPack("too large")
+
+
+def links_of(found: Object, object_format: ObjectFormat) -> Iterator[bytes]:
+    """Yields the names of the objects that this one refers to. Raises ``ValueError``."""
+    kind, content = found
+    if kind in (EntryKind.COMMIT, EntryKind.TAG):
+        header, _, _ = content.partition(b"\n\n")
+        yield from (bytes.fromhex(oid.decode()) for oid in _HEADER_LINK.findall(header))
+    at = 0
+    while kind is EntryKind.TREE and at < len(content):
+        oid_at = content.index(b"\0", at) + 1
+        end = oid_at + object_format.oid_bytes
+        if not content.startswith(_GITLINK, at):
+            yield content[oid_at:end]
+        at = end
 
 
 def _patched(source: bytes, delta: bytes, steps: Iterator[int]) -> bytes:
