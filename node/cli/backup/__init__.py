@@ -25,6 +25,7 @@ from node.cli.backup.prune.prune import prune_backups
 from node.cli.backup.prune.retention import Keep
 from node.cli.backup.restore.restore import restoring
 from node.cli.backup.save.backup import check_destination, make_backup
+from node.cli.backup.save.feeds import confirmed_fingerprints
 from node.cli.backup.save.outcome import BackupOutcome
 from node.cli.backup.save.run import BackupRun
 from node.cli.backup.secrets import destination_with, secrets_of
@@ -48,6 +49,7 @@ __all__ = [
     "Source",
     "Summary",
     "check_destination",
+    "confirmed_fingerprints",
     "deleted_by",
     "destination_with",
     "file_of",

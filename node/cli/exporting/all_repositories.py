@@ -3,19 +3,19 @@ A wiki is a repository like any other.
 
 Each run compares the folder with the cluster, so a run after an interruption fetches only what is
 missing. It runs no git for a repository that has not changed (``stamps.py``), unless that has
-releases or pull requests, which also show the present names of accounts. One repository's failure
-does not stop the others, unless the disk is full or the node is gone.
+releases or pull requests, which also show the present names of accounts. A cluster admin's run
+needs no request for it either (``unchanged.py``). One repository's failure does not stop the
+others, unless the disk is full or the node is gone.
 """
 
 import errno
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import TypedDict
 
-from node import __version__
 from node.cli.backup import Source
 from node.cli.client.errors import CommandError
 from node.cli.client.progress import Reporter
@@ -42,8 +42,9 @@ from node.cli.exporting.identity import Identified, identity_of
 from node.cli.exporting.large_files import Downloads, Lack, committed_files
 from node.cli.exporting.pulls import save_pulls
 from node.cli.exporting.releases import list_releases, save_releases
-from node.cli.exporting.stamps import large_files_if_unchanged, write_stamp
+from node.cli.exporting.stamps import Basis, large_files_if_unchanged, write_stamp
 from node.cli.exporting.stored_files import stored_files, unreferenced_files
+from node.cli.exporting.unchanged import confirmed_bases
 from node.common.answers.access import WhoAmI
 from node.common.answers.names import Trashed
 from node.common.answers.repositories import Repository
@@ -108,28 +109,39 @@ def export_all(url: str, path: Path, reporter: Reporter) -> Outcome:
     who = get(url, "/whoami").require("your credential cannot be checked", WhoAmI)
     is_admin = who["cluster_admin"]
     is_anonymous = not (is_admin or who["account"])
-    names = _names(url, is_admin=is_admin)
+    names, bases = _survey(url, reporter, is_admin=is_admin)
     if is_anonymous and not names:
         raise CommandError(f"you are not signed in, and no repository is public {WHERE_TOKENS_ARE}")
     trash = [] if is_anonymous else list(trashed(url))
     with opened(path, reporter) as folder:
         outcome = Outcome(path, _left_out(who), trash)
-        _save_each(url, names, folder, outcome, reporter, is_admin=is_admin)
+        current = {name: _if_unchanged(folder, bases[name]) for name in names if name in bases}
+        outcome.saved += filter(None, current.values())
+        due = [name for name in names if not current.get(name)]
+        _save_each(url, due, folder, outcome, reporter, is_admin=is_admin)
+        outcome.saved.sort(key=lambda each: each.repo_id.lower())
         shown = {each.folder for each in outcome.saved}
         shown |= {folder.path_of(repository_name(name)) for name in outcome.failed}
         outcome.kept += (each for each in folder.mirrors if each not in shown)
     return outcome
 
 
-def _names(url: str, *, is_admin: bool) -> list[str]:
-    """``/repos`` is a local read, which may lack the newest repositories.
+def _survey(url: str, reporter: Reporter, *, is_admin: bool) -> tuple[list[str], dict[str, Basis]]:
+    """Returns the names to save, and the states that are known without a further request.
+
+    ``/repos`` is a local read, which may lack the newest repositories.
     A cluster admin can also ask a majority, whose list may include deleted ones."""
-    names = {each["repo_id"].lower() for each in each_listed(url)}
+    listed = {each["repo_id"].lower(): each for each in each_listed(url)}
+    names = set(listed)
+    bases: dict[str, Basis] = {}
     if is_admin:
         with closing(Source(url)) as source:
-            others = set[str](source.names().values()) - names
+            live = source.names()
+            with suppress(CommandError):  # Each repository is then asked for alone.
+                bases = confirmed_bases(source, listed, live, reporter)
+        others = {name for _, name in live.items()} - names
         names |= {each for each in others if get(url, f"/repos/{each}").status != 404}
-    return sorted(names.difference(INTERNAL))
+    return sorted(names.difference(INTERNAL)), bases
 
 
 def _left_out(who: WhoAmI) -> list[str]:
@@ -191,11 +203,10 @@ def _save(
     identity = identity_of(described)
 
     target = folder.path_of(repository)
-    # The place and the size on disk are those of the node that has answered.
-    state = {field: value for field, value in stored.items() if field not in ("path", "size")}
-    basis = __version__, state, identity, described["permissions"], is_admin
-    if (count := large_files_if_unchanged(target, basis)) is not None:
-        return Saved(str(repository), target, new=False, large_files=count)
+    permissions = None if is_admin else described["permissions"]
+    basis = Basis(str(repository), stored["digest"], stored["about"], permissions)
+    if unchanged := _if_unchanged(folder, basis):
+        return unchanged
 
     # The header also keeps the requests away from outposts, which may lag.
     headers = {**authorization(url), **LINEARIZABLE}
@@ -239,6 +250,12 @@ def _save(
     if has_only_content and not stored.get("withheld"):
         write_stamp(target, basis, saved.large_files)
     return saved
+
+
+def _if_unchanged(folder: MirrorFolder, basis: Basis) -> Saved | None:
+    mirror = folder.path_of(repository_name(basis.name))
+    count = large_files_if_unchanged(mirror, basis)
+    return None if count is None else Saved(basis.name, mirror, new=False, large_files=count)
 
 
 def _describe(url: str, repository: RepositoryName) -> _Described:

@@ -10,10 +10,24 @@ from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
+from node import __version__
+
 STAMP = "gitquorum-stamp"
+
+
+class Basis(NamedTuple):
+    """All that a mirror depends on."""
+
+    name: str
+    digest: str
+    """It covers the repository's whole history, including its creation."""
+    about: str
+    permissions: object
+    """The caller's, as JSON. ``None`` for a cluster admin."""
 
 
 class _Stamp(msgspec.Struct):
@@ -21,8 +35,7 @@ class _Stamp(msgspec.Struct):
     large_files: int
 
 
-def large_files_if_unchanged(mirror: Path, source: object) -> int | None:
-    """``source`` is JSON with all that the mirror depends on."""
+def large_files_if_unchanged(mirror: Path, source: Basis) -> int | None:
     with suppress(OSError, msgspec.DecodeError):
         stamp = msgspec.json.decode((mirror / STAMP).read_bytes(), type=_Stamp)
         if stamp.digest == _digest(mirror, source):
@@ -30,15 +43,15 @@ def large_files_if_unchanged(mirror: Path, source: object) -> int | None:
     return None
 
 
-def write_stamp(mirror: Path, source: object, large_files: int) -> None:
+def write_stamp(mirror: Path, source: Basis, large_files: int) -> None:
     """Raises ``OSError``."""
     with suppress(FileNotFoundError):  # git may still be packing the mirror in the background
         stamp = _Stamp(_digest(mirror, source), large_files)
         (mirror / STAMP).write_bytes(msgspec.json.encode(stamp))
 
 
-def _digest(mirror: Path, source: object) -> str:
-    return sha256(json.dumps([source, sorted(_files_in(mirror))]).encode()).hexdigest()
+def _digest(mirror: Path, source: Basis) -> str:
+    return sha256(json.dumps([__version__, source, sorted(_files_in(mirror))]).encode()).hexdigest()
 
 
 def _files_in(folder: Path, prefix: str = "") -> Iterator[tuple[str, int, int]]:

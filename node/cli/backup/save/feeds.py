@@ -11,7 +11,7 @@ The chosen repositories are then read from a majority, as usual. For a new one o
 agree, the feeds have already said what that read would.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import reduce
 from operator import xor
@@ -48,8 +48,13 @@ class Feeds:
     """Methods raise ``CommandError``, ``NodeSilent`` and ``Damaged``."""
 
     def __init__(
-        self, source: Source, folder: BackupSet, before: FeedRecords | None, reporter: Reporter
+        self,
+        source: Source,
+        folder: BackupSet | None,
+        before: FeedRecords | None,
+        reporter: Reporter,
     ) -> None:
+        """``folder`` has the records from ``before``, and takes the new ones."""
         self.is_whole = before is not None
         """Whether the feeds name everything that has changed since the previous backup."""
         self.in_doubt: set[RepoId] = set()
@@ -64,7 +69,8 @@ class Feeds:
         self._cursors = dict(before.cursors)
         self._checksums = dict(before.checksums)
         self._copies = Edited[RepoId, _Copies](
-            _Copies, Table(folder.stored, _Copies, before.copies, has_spares=False)
+            _Copies,
+            Table(folder.stored, _Copies, before.copies, has_spares=False) if folder else {},
         )
         self._named: DiskMap[RepoId, bool] = disk_set()
 
@@ -178,5 +184,13 @@ class Feeds:
         return marks.count(fingerprint(key, position)) > len(marks) // 2
 
     def written(self) -> FeedRecords:
+        assert self._folder
         copies = self._copies.written(self._folder.stored, INLINE_BYTES)
         return FeedRecords(self._cursors, self._checksums, copies)
+
+
+def confirmed_fingerprints(source: Source, reporter: Reporter) -> Callable[[RepoId], int | None]:
+    """Reads the feeds from their beginning, and returns ``Feeds.confirmed``."""
+    feeds = Feeds(source, None, None, reporter)
+    feeds.read()
+    return feeds.confirmed

@@ -6,6 +6,7 @@ import json
 import os
 from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest.mock import patch
 from urllib.parse import quote
 
 import pytest
@@ -328,3 +329,24 @@ async def test_a_later_export_runs_git_only_for_what_has_changed(tmp_path, capsy
         next(leaver.folder.glob(f"{WEB}.git/lfs/objects/*/*/*")).unlink()
         assert await examined() == {"web.git"}
         assert leaver.large_files(WEB) == {b"logo"}
+
+
+async def test_an_admins_later_export_asks_only_for_what_the_feeds_cannot_confirm(
+    tmp_path, capsys, monkeypatch
+):
+    async def asked():
+        with patch.object(all_repositories, "_save", wraps=all_repositories._save) as save:
+            assert names_in(await leaver.save()) == ["acme/api", WEB]
+        return [call.args[1] for call in save.call_args_list]
+
+    async with leaving(tmp_path, capsys) as leaver:
+        for name in ("acme/api", WEB):
+            await leaver.here.create(name, {"file": "1"})
+        await leaver.save()
+        assert await asked() == []
+
+        outdated = (await leaver.shell.rest("GET", "/repos")).body["repositories"]
+        monkeypatch.setattr(all_repositories, "each_listed", lambda _: outdated)
+        tip = await leaver.here.commit(WEB, {"file": "2"})
+        assert await asked() == [WEB]
+        assert leaver.tip(f"{WEB}.git") == tip
