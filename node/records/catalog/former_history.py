@@ -25,6 +25,8 @@ from node.protocol.model.register import Register
 from node.records.catalog.repositories import Lists
 
 FORMER = "former"
+REPLACED = "former-replaced"
+"""The record of the indexes that have left ``FORMER``, until their files are dropped."""
 RANGE_SIZES = (4096, 256, 16)
 """A backup saves history in aligned ranges of these sizes, and the rest with the snapshot."""
 PART_BYTES = 2 * 1024**2
@@ -197,6 +199,6 @@ def former_ref(number: int) -> RefName:
     return RefName(f"{FORMER_PREFIX}{number}")
 
 
-def indexes_in(lists: Lists) -> tuple[Digest, ...]:
+def indexes_in(lists: Lists, record: str = FORMER) -> tuple[Digest, ...]:
     """Returns the large files that are the cluster's indexes, oldest first."""
-    return msgspec.json.decode(lists.cluster.get(FORMER, b"[]"), type=tuple[Digest, ...])
+    return msgspec.json.decode(lists.cluster.get(record, b"[]"), type=tuple[Digest, ...])

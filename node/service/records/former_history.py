@@ -25,6 +25,7 @@ from node.records.access.rules import Credential, Right
 from node.records.catalog.former_history import (
     FORMER,
     PART_BYTES,
+    REPLACED,
     Era,
     Index,
     Unreadable,
@@ -39,7 +40,7 @@ from node.service.read.reads import Consistency, Reads
 from node.service.records.file_drops import FileDrops
 from node.service.records.writer import NotWritten, RecordWriter
 from node.service.write.push import as_stream
-from node.service.write.request import WriteRequest, new_header
+from node.service.write.request import Admit, WriteRequest, new_header
 from node.service.write.writes import Writes
 
 CACHE_BYTES_MAX = 3 * PART_BYTES
@@ -156,12 +157,9 @@ class FormerHistoryWriter:
         admit = partial(self._access.require, by, Right.ADMIN)
         who = await admit()
         register = await self._register()
-        if indexes and indexes[-1] not in register.files:
+        is_new = indexes and indexes != self._former.indexes
+        if is_new and indexes[-1] not in register.files:
             raise RecordRefused("an index of former history has not been stored")
-        replaced = await self._former.files_of(set(self._former.indexes).difference(indexes))
-        replaced -= await self._former.files_of(indexes)
-        # An admin can store any index, but must not get rid of an archive in that way.
-        replaced -= {archive.sha256 for archive in Archives(register.refs.resident)}
 
         def edit(lists: Lists) -> dict[str, bytes]:
             present = indexes_in(lists)
@@ -169,10 +167,33 @@ class FormerHistoryWriter:
                 return {}
             if present and not awaits_takeover(lists):
                 raise RecordRefused("this cluster has taken over, so its former history is final")
-            return {FORMER: msgspec.json.encode(indexes)}
+            replaced = {*indexes_in(lists, REPLACED), *present}.difference(indexes)
+            return {
+                FORMER: msgspec.json.encode(indexes),
+                REPLACED: msgspec.json.encode(sorted(replaced)),
+            }
 
         await self._writer.update(who.name, edit)
-        await self._drops.drop(replaced, who.name, admit)
+        await self._drop_replaced(who.name, admit)
+
+    async def _drop_replaced(self, actor: str, admit: Admit) -> None:
+        """An index goes after its parts, so that the next call can continue after a failure."""
+        replaced = indexes_in(self._access.state.lists, REPLACED)
+        if not replaced:
+            return
+        files = await self._former.files_of(replaced)
+        files -= await self._former.files_of(self._former.indexes)
+        # An admin can store any index, but must not get rid of an archive in that way.
+        register = await self._register()
+        files -= {archive.sha256 for archive in Archives(register.refs.resident)}
+        await self._drops.drop(files.difference(replaced), actor, admit)
+        await self._drops.drop(files.intersection(replaced), actor, admit)
+
+        def forget(lists: Lists) -> dict[str, bytes]:
+            left = [each for each in indexes_in(lists, REPLACED) if each not in replaced]
+            return {REPLACED: msgspec.json.encode(left)}
+
+        await self._writer.update(actor, forget)
 
     async def _register(self) -> Register:
         """Raises ``RecordRefused`` unless this cluster may store former history."""

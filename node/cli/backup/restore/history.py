@@ -141,8 +141,9 @@ class ClusterHistory:
         access = self._access_era() if ACCESS_REPOSITORY.key in repositories else None
         index = Index(self._backup.cluster_id, access, tuple(parts), tuple(self._gaps))
         indexes = [*earlier, store_former_file(self._url, msgspec.json.encode(index))]
-        if may_replace or not former_indexes(self._url):
-            record_former_indexes(self._url, indexes[-ORIGINS_MAX:])
+        # Recording the present ones again drops the files that an earlier attempt has left.
+        final = [] if may_replace else former_indexes(self._url)
+        record_former_indexes(self._url, final or indexes[-ORIGINS_MAX:])
 
     def send_former(self) -> list[Digest]:
         """Sends the saved cluster's own former history, and returns its indexes, even lost ones."""

@@ -17,12 +17,13 @@ from node.cli.diagnose.audit.audit import AuditFilter, _former_lines
 from node.cli.diagnose.audit.former import file_in
 from node.cluster.replica.history import HistoryReader
 from node.common.lru_cache import LruCache
-from node.common.ports.errors import HistorySkipped
+from node.common.ports.errors import Busy, HistorySkipped
 from node.protocol.levels import INITIAL
 from node.records.access.archive import Archives
 from node.records.access.log import Selection
 from node.records.catalog import former_history
 from node.service.archives import archiver
+from node.service.records.file_drops import FileDrops
 from tests.integration.api.web.pull_helpers import browser, events, set_state
 from tests.support.asgi import ask
 from tests.support.github import WEB
@@ -274,6 +275,29 @@ async def test_an_index_that_names_an_archive_cannot_remove_it(tmp_path, capsys,
         register = await service.snapshots.present("gitquorum/access")
         assert forged not in register.files
         assert archive.sha256 in register.files
+
+
+@pytest.mark.long
+async def test_the_next_run_drops_the_replaced_history_that_a_failure_has_left(tmp_path, capsys):
+    async with team(tmp_path / "old") as t, terminal(t.site, capsys) as shell:
+        await shell.run(f"backup {tmp_path / 'saved'}")
+
+    async with restored(tmp_path / "new", tmp_path / "saved", t.tokens, capsys) as (t, _, _):
+        service = t.site.service
+        writer = service.former_history
+        indexes = former_history.indexes_in(service.access.state.lists)
+        needed = set((await service.snapshots.present("gitquorum/access")).files)
+        part = await writer.store(b"a part", by=OPERATOR)
+        content = msgspec.json.encode(former_history.Index("other", None, (part,)))
+        older = await writer.store(content, by=OPERATOR)
+        await writer.record((*indexes, older), by=OPERATOR)
+
+        with patch.object(FileDrops, "drop", side_effect=Busy("busy")), pytest.raises(Busy):
+            await writer.record(indexes, by=OPERATOR)
+        await service.restorations.take_over(by=OPERATOR)
+        await writer.record(indexes, by=OPERATOR)
+
+        assert set((await service.snapshots.present("gitquorum/access")).files) == needed
 
 
 async def test_below_level_10_a_restore_lists_the_locks_that_it_leaves_out(tmp_path, capsys):
