@@ -18,9 +18,10 @@ from node.cli.backup.folder.proof import value_of
 from node.cli.backup.restore.rebuild import Rebuild
 from node.cli.client.errors import CommandError
 from node.cli.client.rest import Connection, at_once, request
-from node.cli.client.sending import ref_batches
+from node.common.ports.errors import PackRefused
 from node.protocol.recovery.snapshot import proved
 from node.records.catalog.repositories import ENABLED_TAG, stays_on_disk
+from node.service.write.push import Pushes
 from tests.stateful.limits import small_backups
 from tests.support.backup_bucket import backup_bucket, destination
 from tests.support.fakes.command_cluster import Recorder
@@ -250,22 +251,22 @@ def test_small_repositories_are_restored_without_git_and_a_bad_one_holds_up_only
     names = [*map(name_of, range(6)), "acme/empty"]
     refs = {name: node.do("GET", f"/repos/{name}/refs")["refs"] for name in names}
     records = node.do("GET", "/access")["records"]
-    push = ref_batches.push
+    run = Pushes.run
 
-    def failing(url, name, *rest, **options):
-        if name == name_of(5):
-            raise CommandError("a hook has refused it")
-        push(url, name, *rest, **options)
+    async def failing(pushes, request, pusher):
+        if request.name.key == name_of(5):
+            raise PackRefused("a hook has refused it")
+        return await run(pushes, request, pusher)
 
     with operated(tmp_path / "new") as new:
         with (
-            patch.object(ref_batches, "push", failing),
+            patch.object(Pushes, "run", failing),
             patch.object(Rebuild, "_send", autospec=True, side_effect=Rebuild._send) as alone,
             restoring(new.url, where, Recorder()) as report,
         ):
             assert list(report.failed) == [name_of(5)]
             assert sorted(report.restored) == sorted(set(names) - {name_of(5)})
-        assert [call.args[2] for call in alone.call_args_list] == [name_of(5)]
+        assert [call.args[2] for call in alone.call_args_list] == ["acme/empty", name_of(5)]
         with restoring(new.url, where, Recorder()) as report:
             assert list(report.restored) == [name_of(5)]
         assert {name: new.do("GET", f"/repos/{name}/refs")["refs"] for name in names} == refs
@@ -277,34 +278,71 @@ def test_small_repositories_are_restored_without_git_and_a_bad_one_holds_up_only
         assert not request(new.url, "GET", f"/api/v3/repos/{name_of(2)}/git/commits/{secret}").ok
 
 
+def with_rules(node, numbers):
+    """Returns the records, which forbid every push to these repositories."""
+    rules = {"about": "closed", "protect": {"refs/heads/main": {"push": []}}}
+    node.do("PATCH", "/access", {name_of(number): rules for number in numbers})
+    return repository_records(node)
+
+
+def repository_records(node):
+    records = node.do("GET", "/access")["records"]
+    return {name: record for name, record in records.items() if "/" in name}
+
+
+def all_refs(node):
+    names = [each["repo_id"] for each in node.do("GET", "/repos")["repositories"]]
+    theirs = (name for name in names if name.startswith("acme/"))
+    return {name: node.do("GET", f"/repos/{name}/refs")["refs"] for name in theirs}
+
+
 @pytest.mark.long
-def test_a_restore_creates_a_group_before_it_pushes_and_retries_a_failed_creation(node, tmp_path):
+def test_a_restore_and_its_rerun_need_no_request_for_each_small_repository(node, tmp_path):
+    requests = []
+    for numbers in (range(4), range(4, 16)):
+        fill(node, numbers)
+        with_rules(node, numbers[::2])
+        back_up(node, where := tmp_path / f"backup-{numbers.stop}")
+        with operated(tmp_path / f"new-{numbers.stop}") as new:
+            with counting() as first, restoring(new.url, where, Recorder()) as report:
+                assert len(report.restored) == numbers.stop
+            with counting() as second, restoring(new.url, where, Recorder()) as report:
+                assert list(report.compared.values()) == ["same"] * numbers.stop
+        requests.append([each["requests to the node"] for each in (first, second)])
+    assert requests[0] == requests[1]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("step", range(4), ids=["creation", "interim", "refs", "settings"])
+@pytest.mark.parametrize("has_effect", [False, True])
+def test_a_restore_continues_if_a_request_for_a_batch_fails(node, tmp_path, step, has_effect):
     where = tmp_path / "backups"
-    fill(node, range(5))
+    fill(node, range(4))
+    records = with_rules(node, (1, 2))
+    refs = all_refs(node)
     back_up(node, where)
     send = Connection.request
-    steps = []
-    lost = []
+    writes = []
 
-    def watched(connection, method, path, headers, body=None):
-        if (method, path) == ("POST", "/repos"):
-            if name_of(1).encode() in body and not lost:
-                lost.append(body)
-                raise CommandError("it was not created")
-            steps.append("create")
-        elif path.endswith("/git-receive-pack"):
-            steps.append("push")
-        return send(connection, method, path, headers, body)
+    def failing(connection, method, path, *rest):
+        is_write = method == "PATCH" or path.startswith("/-/restoration/repositories")
+        writes.extend([path] * is_write)
+        if not is_write or len(writes) != step + 1:
+            return send(connection, method, path, *rest)
+        if has_effect:
+            with send(connection, method, path, *rest) as answer:
+                assert answer.answer().ok
+        raise CommandError("the connection has failed")
 
-    with (
-        operated(tmp_path / "new") as new,
-        patch("node.cli.backup.restore.small.THREADS", 3),
-        patch.object(Connection, "request", watched),
-        restoring(new.url, where, Recorder()) as report,
-    ):
-        assert sorted(report.restored) == sorted(map(name_of, range(5)))
-    group_of_two = ["create", "create", "push", "push"]
-    assert steps == [*group_of_two, *group_of_two, "create", "push"]
+    with operated(tmp_path / "new") as new:
+        with (
+            patch.object(Connection, "request", failing),
+            restoring(new.url, where, Recorder()) as report,
+        ):
+            report.check()
+        assert len(writes) > step
+        assert all_refs(new) == refs
+        assert repository_records(new) == records
 
 
 @pytest.mark.long
