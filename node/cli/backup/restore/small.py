@@ -83,7 +83,7 @@ class SmallRepositories:
 
         size_bytes = len(pack) + sum(len(ref.encode()) + REF_BYTES for ref in refs)
         if len(self._batch) == RESTORED_MAX or self._batch_bytes + size_bytes > RESTORED_BYTES_MAX:
-            self._send_batch()
+            self._sent.append(in_background(partial(self._restore, self._take_batch())))
         self._batch[repository] = ToRestore(wanted.name, repository.creation, refs, pack)
         self._batch_bytes += size_bytes
         return True
@@ -92,7 +92,7 @@ class SmallRepositories:
         """Yields the repositories that have turned out not to be completely restored. With
         ``wait``, all others are restored afterwards."""
         if wait:
-            self._send_batch()
+            yield from self._restore(self._take_batch())
         while self._sent and (wait or self._sent[0].done()):
             yield from self._sent.popleft().result()
 
@@ -100,13 +100,14 @@ class SmallRepositories:
         """Waits for the batches that are under way, and sends no other."""
         futures.wait(self._sent)
 
-    def _send_batch(self) -> None:
+    def _take_batch(self) -> _Batch:
+        """Waits until another batch may be sent."""
         if len(self._sent) >= BATCHES_AT_ONCE:
             self._sent[-BATCHES_AT_ONCE].result()
-        if self._batch:
-            self._sent.append(in_background(partial(self._restore, self._batch)))
+        batch = self._batch
         self._batch = {}
         self._batch_bytes = 0
+        return batch
 
     def _restore(self, batch: _Batch) -> list[SmallRepository]:
         """Returns the repositories that have failed. One with settings gets its refs only after its

@@ -1,11 +1,14 @@
 """A restore's batch obeys the same checks as single creations and pushes, on any node."""
 
 from base64 import b64encode
+from unittest.mock import patch
 
 import pytest
 
-from node.protocol.model.ids import NodeId
-from tests.support.in_process.runtime import A, B, C
+from node.cli.backup.restore import small
+from node.cli.backup.restore.rebuild import Rebuild
+from node.cli.backup.restore.small import REPOSITORIES_MIN
+from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.git import MAIN, history, pack_of
@@ -58,18 +61,25 @@ async def test_a_batch_omits_what_a_creation_or_a_push_refuses(tmp_path, capsys)
             assert (await shell.rest("POST", PATH, {"repositories": [bad]})).status == 422
 
 
-async def test_a_node_names_a_voter_for_each_repository_that_it_does_not_store(tmp_path, capsys):
-    names = [f"acme/r{number}" for number in range(12)]
-    async with (
-        site(tmp_path, (A, B, C, NodeId("node-4")), replicas=1) as here,
-        terminal(here, capsys) as shell,
-    ):
-        batch = {"repositories": list(map(to_restore, names))}
-        answer = (await shell.rest("POST", PATH, batch)).body
-        assert answer["elsewhere"]
-        done = answer["done"]
-        for node, theirs in answer["elsewhere"].items():
-            async with terminal(here, capsys, node) as other:
-                batch = {"repositories": list(map(to_restore, theirs))}
-                done += (await other.rest("POST", PATH, batch)).body["done"]
-        assert sorted(done) == sorted(names)
+@pytest.mark.long
+async def test_a_restore_sends_each_part_of_a_batch_to_a_node_that_stores_it(tmp_path, capsys):
+    names = [f"acme/r{number}" for number in range(REPOSITORIES_MIN)]
+    rules = {"protect": {MAIN: {"push": []}}}
+    async with site(tmp_path / "old") as here, terminal(here, capsys) as shell:
+        await shell.rest("POST", PATH, {"repositories": list(map(to_restore, names))})
+        await here.edit(dict.fromkeys(names[::2], rules))
+        await shell.run(f"backup {tmp_path / 'saved'}")
+
+    async with forwarding_site(tmp_path / "new") as here, terminal(here, capsys) as shell:
+        with (
+            patch.object(small, "restore_batch", wraps=small.restore_batch) as sent,
+            patch.object(Rebuild, "_send") as alone,
+        ):
+            await shell.run(f"restore {tmp_path / 'saved'} --yes")
+        assert any(node for _, _, node in (call.args for call in sent.call_args_list))
+        assert not alone.called
+        for name in names:
+            refs = (await shell.rest("GET", f"/repos/{name}/refs")).body["refs"]
+            assert {ref["name"]: ref["oid"] for ref in refs} == to_restore(name)["refs"]
+        records = (await shell.rest("GET", "/access")).body["records"]
+        assert all(records[name] == rules for name in names[::2])
