@@ -11,6 +11,7 @@ from api.web.pulls import forms as pull_forms
 from api.web.pulls.choices import branch_names
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import number_of, pull_page, viewed
+from node.records.access.rules import Right
 from node.records.pulls.errors import PullAbsent
 from node.records.pulls.records import Pull, number_of_id
 from node.records.pulls.stale import fingerprint
@@ -23,6 +24,8 @@ _ANCHORS = {"conversation": "issuecomment-", "line": "discussion_r", "review": "
 
 async def ask(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     view = await viewed(req)
+    if not view.viewer.may_edit(view.pull):
+        await req.service.access.require(req.by, Right.WRITE, req.name)
     fields, unseen = _edit_form(editable_fields(view.pull), typed)
     return pull_page(
         req,

@@ -91,6 +91,8 @@ class Box:
     """The methods that work with each button of the form."""
     commands: str = ""
     """The commands with which a conflict is resolved."""
+    push_commands: str = ""
+    """The commands with which a commit is added to a proposal."""
     merged_by: str = ""
     shows_rules: bool = False
     """A guest does not learn whom a rule exempts."""
@@ -176,6 +178,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         commands=_conflict_commands(facts) if has_conflict else "",
         is_held=is_held(pull),
         can_release=view.viewer.may_write and not releases.refusal(req.who, pull),
+        push_commands=_push_commands(pull) if pull.proposal else "",
         auto=auto,
     )
 
@@ -224,19 +227,30 @@ async def _other_base(req: PageRequest, pull: Pull) -> str:
 
 def _conflict_commands(facts: MergeFacts) -> str:
     pull = facts.pull
-    copy = f"resolve-{pull.number}"
-    commands = [["git", "fetch", "origin"]]
     if pull.branch is None:
-        commands += [["git", "fetch", "origin", f"{pull.head_ref}:{copy}"], ["git", "switch", copy]]
-    elif facts.is_head_protected:
-        commands += [["git", "switch", "--no-track", "-c", copy, f"origin/{pull.branch}"]]
+        return _push_commands(
+            pull, shlex.join(("git", "pull", "--no-rebase", "origin", pull.base_ref))
+        )
+    if facts.is_head_protected:
+        branch = ["--no-track", "-c", f"resolve-{pull.number}", f"origin/{pull.branch}"]
     else:
-        separator = ["--"] if pull.branch.startswith("-") else []
-        commands += [["git", "switch", *separator, pull.branch]]
-    commands += [["git", "merge", f"origin/{pull.base}"]]
-    if pull.proposal:
-        commands += [["git", "push", "origin", f"HEAD:{pull.head_ref}"]]
+        branch = ["--", pull.branch] if pull.branch.startswith("-") else [pull.branch]
+    commands = (
+        ("git", "fetch", "origin"),
+        ("git", "switch", *branch),
+        ("git", "merge", f"origin/{pull.base}"),
+    )
     return "\n".join(map(shlex.join, commands))
+
+
+def _push_commands(proposal: Pull, change: str = "git commit") -> str:
+    commands = (
+        f"git fetch origin {proposal.head_ref}",
+        "git switch --detach FETCH_HEAD",
+        change,
+        f"git push origin HEAD:{proposal.head_ref}",
+    )
+    return "\n".join(commands)
 
 
 def back(req: PageRequest) -> Response:
@@ -300,6 +314,15 @@ async def _set_draft(is_draft: bool, req: PageRequest, form: PullForm) -> Respon
     await form.write(
         lambda caller: requests.edit(caller, number_of(req), Changes(draft=is_draft)),
         lambda pull: pull.draft == is_draft,
+    )
+    return back(req)
+
+
+async def _let_writers_push(is_allowed: bool, req: PageRequest, form: PullForm) -> Response:
+    requests = req.service.pulls.requests
+    await form.write(
+        lambda caller: requests.edit(caller, number_of(req), Changes(writers_may_push=is_allowed)),
+        lambda pull: pull.proposal is None or pull.proposal.writers_may_push == is_allowed,
     )
     return back(req)
 
@@ -368,6 +391,8 @@ CHANGES: dict[str, pull_forms.Change] = {
     "release": _release,
     "ready": partial(_set_draft, False),
     "draft": partial(_set_draft, True),
+    "let-writers-push": partial(_let_writers_push, True),
+    "keep-writers-out": partial(_let_writers_push, False),
     "ask": _ask,
     "stop-asking": _stop_asking,
     "delete-branch": _delete_branch,

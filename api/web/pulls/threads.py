@@ -23,6 +23,7 @@ from node.protocol.model.ids import Oid
 from node.records.pulls.commits import Diff, Moved
 from node.records.pulls.records import Anchor, Comment, Pull, Resolution, number_of_id
 from node.records.pulls.suggestions import lines_of
+from node.service.pulls.reads import head_tip
 from node.service.workers.charsets import revealed, visible
 from node.service.workers.html.rows import row_html, rows_of
 
@@ -111,13 +112,13 @@ async def threads_of(
     excerpts = await asyncio.to_thread(texts.fitted, req, hunks, lambda each: _excerpt(hunks[each]))
     resolutions = {each.thread: each for each in view.pull.resolutions}
     viewer = view.viewer
-    has_branch = view.pull.is_open and view.pull.head_ref in req.register.refs
-    may_apply = has_branch and viewer.may_change(view.pull.head)
+    has_head = view.pull.is_open and head_tip(req.register, view.pull) is not None
+    may_apply = has_head and viewer.may_push(view.pull)
 
     def may_resolve(first: Comment) -> bool:
         has_begun = first.id == first.thread and viewer.wrote(first.author)
         is_writer = viewer.may_change(view.pull.head, view.pull.base)
-        return is_writer or (viewer.may_comment and has_begun)
+        return is_writer or viewer.may_edit(view.pull) or (viewer.may_comment and has_begun)
 
     return [
         Thread(

@@ -5,11 +5,13 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any, Literal
 
+from msgspec.structs import replace
+
 from api.shared.pulls import commits_of
 from api.web.autolinks import for_reader
 from api.web.page_request import Page, PageRequest
 from node.common.ports.errors import Busy
-from node.records.access.rules import Right
+from node.records.access.rules import Proposing, Right
 from node.records.pulls import people
 from node.records.pulls.records import Head, Pull, Size
 from node.service.pulls.store import StoredPull
@@ -39,10 +41,32 @@ class Viewer:
         self.may_write = may(Right.WRITE)
         self.is_admin = may(Right.ADMIN)
         self._who = req.who
+        self._state = state
+        self._repository = repository
+        self._has_voice = req.is_open or (req.who.may >= Right.PROPOSE and not self.is_archived)
+        self._may_propose = req.service.access.allows(req.by, Right.PROPOSE, Proposing(repository))
+
+    def may_edit(self, pull: Pull) -> bool:
+        """Whether the viewer may change its title, its state and its reviewers."""
+        is_proposer = bool(pull.proposal) and self._has_voice and self.wrote(pull.author)
+        return (is_proposer and not self._who.refs) or self.may_change(pull.head)
+
+    def may_push(self, pull: Pull) -> bool:
+        """The rules of a branch may still refuse the push."""
+        if not pull.proposal:
+            return self.may_change(pull.head)
+        refusal = people.why_not_pushable(self._state, self._who, self._repository, pull)
+        return self._may_propose and not refusal
 
     def may_change(self, *branches: Head) -> bool:
         """Whether the viewer may write, with a credential that is not limited to other refs."""
         return self.may_write and not people.limit_of_refs(self._who, *branches)
+
+    def label_of(self, head: Head) -> str:
+        """Returns the name of a branch, or a proposal's label with its author's present name."""
+        return (
+            head if isinstance(head, str) else str(replace(head, author=self.present(head.author)))
+        )
 
     def wrote(self, author: str) -> bool:
         return self._identity(author) == self._identity(self.login)

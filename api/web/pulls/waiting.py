@@ -39,6 +39,10 @@ _WORDS = {
     ),
     Reason.VETOED: ("{by} requested changes", "{by} requested changes"),
     Reason.APPROVED: ("{by} approved", "{by} approved"),
+    Reason.TO_MERGE: (
+        "You approved this proposal, and its author cannot merge it",
+        "they approved, and its author cannot merge it",
+    ),
     Reason.WITHDRAWN: ("{by} withdrew a review", "{by} withdrew a review"),
     Reason.DISMISSED: ("{by} dismissed a review", "{by} dismissed a review"),
     Reason.DECLINED: ("{by} declined to review it", "{by} declined to review it"),
@@ -54,6 +58,10 @@ _WORDS = {
     Reason.AUTHOR_GONE: (
         "Its author can no longer write here. Request a review, merge it, or close it",
         "its author can no longer write here",
+    ),
+    Reason.PROPOSED: (
+        "{by} has proposed it, and nobody is asked. Review it, or request a review",
+        "nobody is asked for a review",
     ),
     Reason.CI: ("", "the automatic merge needs its result"),
 }

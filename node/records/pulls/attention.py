@@ -10,7 +10,8 @@
     a required status fails, or an         the author, and whoever has asked for the merge
       automatic merge ends unmerged
     a merge or a close                     the author
-    it waits for an author who is gone     the nearest admins
+    it waits for an author who is gone,    the nearest admins
+      or a reader's proposal for anybody
 
 Each row is a function that returns the notices of one event. ``told`` turns notices into accounts,
 with the rights of now. ``unanswered.py`` applies the same rows to a pull request's present state.
@@ -45,6 +46,8 @@ class Reason(Enum):
     """The automatic merge of a proposal waits for its release for building."""
     VETOED = "vetoed"
     APPROVED = "approved"
+    TO_MERGE = "to-merge"
+    """This person has approved a proposal, which its author cannot merge."""
     WITHDRAWN = "withdrawn"
     DISMISSED = "dismissed"
     DECLINED = "declined"
@@ -59,6 +62,7 @@ class Reason(Enum):
     """This and the following reasons apply only if no other does (``last_resort.py``)."""
     DRAFT = "draft"
     AUTHOR_GONE = "author-gone"
+    PROPOSED = "proposed"
     CI = "ci"
 
     @property
@@ -257,5 +261,11 @@ def of_close(pull: Pull, by: str, *, is_merged: bool) -> list[Notice]:
     return [Notice(pull.author, Reason.MERGED if is_merged else Reason.CLOSED, by)]
 
 
-def of_abandonment(admins: Iterable[str]) -> list[Notice]:
-    return [Notice(name, Reason.AUTHOR_GONE) for name in admins]
+def of_approved_proposal(approval: Review) -> list[Notice]:
+    """Only the list of what waits has this notice, because the approval is one's own action."""
+    return [Notice(approval.author, Reason.TO_MERGE, id=approval.id)]
+
+
+def of_abandonment(admins: Iterable[str], by: str = "", *, is_proposal: bool) -> list[Notice]:
+    reason = Reason.PROPOSED if is_proposal else Reason.AUTHOR_GONE
+    return [Notice(name, reason, by) for name in admins]

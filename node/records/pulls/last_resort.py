@@ -2,7 +2,8 @@
 a person, or for CI.
 
     an automatic merge lacks a status, or is queued    CI
-    the author can no longer write                     the nearest admins
+    the author cannot write                            the nearest admins, unless it is a reader's
+                                                       draft of a proposal
     otherwise                                          the author
 
 That depends on the rights of now, so it is added to the cached notices for each answer. It cannot
@@ -56,14 +57,17 @@ def turn_of(access: AccessState, repository: RepoId, unanswered: Unanswered) -> 
     unanswered = replace(unanswered, notices=notices)
 
     author = people.present(access, unanswered.author)
-    is_gone = not people.may_write(access, author, repository)
+    is_writer = people.may_write(access, author, repository)
+    is_reader = unanswered.is_proposal and people.may_be_asked(access, author, repository)
+    is_gone = not (is_writer or is_reader)
     awaited = (each.name for each in unanswered.awaited(access, repository))
     if any(name != author or not is_gone for name in awaited):
         return Turn(unanswered)
     if unanswered.idle is Reason.CI:
         return Turn(unanswered, (Notice(CI, Reason.CI),), is_listed=False)
-    if is_gone:
+    if is_gone or not (is_writer or unanswered.idle is Reason.DRAFT):
         admins = people.nearest_admins(access, repository)
-        return Turn(unanswered, tuple(Notice(each, Reason.AUTHOR_GONE, author) for each in admins))
+        for_admins = attention.of_abandonment(admins, author, is_proposal=unanswered.is_proposal)
+        return Turn(unanswered, tuple(for_admins))
     is_put_off = unanswered.idle is Reason.DRAFT or (unanswered.is_put_off and not notices)
     return Turn(unanswered, (Notice(author, unanswered.idle),), is_listed=not is_put_off)

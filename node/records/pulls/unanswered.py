@@ -8,6 +8,7 @@ that they have not dealt with.
     a review or a comment         the person writes anything. The author can also answer a review
                                   by a push, or by asking its reviewer again
     an outdated verdict           the reviewer reviews the present change
+    one's approval of a proposal  it no longer stands, or somebody asks for an automatic merge
     a failed status               the status or the head changes
     an ended automatic merge      somebody asks for a new one
 
@@ -67,6 +68,7 @@ class Unanswered:
     """Why the pull request waits if no notice reaches anybody."""
     is_put_off: bool = False
     """Whether the author has marked it as done, and nothing has happened since."""
+    is_proposal: bool = False
 
     def for_guests(self) -> Unanswered:
         """Follows ``as_guests_see``. It also omits mentions, which would reveal whether an account
@@ -158,6 +160,7 @@ def unanswered(access: AccessState, facts: Facts) -> Unanswered:
         author=pull.author,
         idle=Reason.CI if facts.awaits_ci else idle,
         is_put_off=_is_put_off(access, pull),
+        is_proposal=pull.proposal is not None,
     )
 
 
@@ -246,6 +249,10 @@ def _of_merging(access: AccessState, facts: Facts) -> Iterator[Notice]:
             if done is None or done.at_ms < at_ms:
                 yield notice
 
+    if pull.proposal and not pull.intent:
+        for verdict in standing_verdicts(access, pull):
+            if verdict.verdict == "approved" and verdict not in facts.outdated:
+                yield from unless_done(attention.of_approved_proposal(verdict), verdict.at_ms)
     if facts.failed_ms is not None:
         yield from unless_done(attention.of_failed_status(pull, merger_of(pull)), facts.failed_ms)
     if pull.intent and facts.awaits_ci and is_held(pull):
@@ -318,12 +325,12 @@ def _is_answered(
     access: AccessState, facts: Facts, review: Review, standing: Collection[Review]
 ) -> bool:
     """Whether the author has answered without words. An approval that still counts leaves the
-    merge to be done."""
+    merge to be done, except to the author of a proposal."""
     pull = facts.pull
     if people.is_among(access, review.author, pull.reviewers):
         return True
     if review.verdict == "approved" and review in standing:
-        return review in facts.outdated or bool(merger_of(pull))
+        return review in facts.outdated or bool(merger_of(pull) or pull.proposal)
     return review.head != pull.head_oid
 
 

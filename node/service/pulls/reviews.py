@@ -294,6 +294,9 @@ class Reviews:
         access = self.access.state
         if self.access.open or people.is_among(access, attempt.login, starters):
             return
+        if people.is_proposer(access, attempt.login, pull):
+            attempt.require_branch(pull.head)
+            return
         if right_of(access, attempt.who, attempt.register.repository) < Right.WRITE:
             reason = "only a writer, or whoever began the thread, can resolve or reopen it"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))

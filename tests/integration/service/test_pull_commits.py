@@ -12,11 +12,12 @@ from node.protocol.model.names import RepositoryName
 from node.service.pulls.store import PullStore
 from tests.support.github import WEB
 from tests.support.in_process import insides
-from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
+from tests.support.in_process.garbage import SOON, held_up, short_delays  # noqa: F401
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import A
+from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
+from tests.support.proposers import Proposer
 from tests.support.pulls import team
 
 pytestmark = pytest.mark.slow
@@ -246,3 +247,59 @@ async def test_a_squash_that_has_left_the_secret_out_stays(tmp_path, capsys):
         found = await commits_in(t.site)
         assert secret not in found
         assert later in found
+
+
+@pytest.mark.long
+async def test_proposals_outlast_a_restore_and_a_sweep(tmp_path, capsys):
+    saved = tmp_path / "saved"
+    async with team(tmp_path / "old") as t, terminal(t.site, capsys) as shell:
+        p = Proposer(t)
+        heads = [await p.propose(each, path=each, onto=p.main) for each in ("open", "closed")]
+        await t.rita("PATCH", "pulls/2", {"state": "closed"})
+        await t.review(1)
+        await shell.run(f"backup {saved}")
+
+    async with site(tmp_path / "new", **SOON) as here, terminal(here, capsys) as shell:
+        await shell.run(f"restore {saved} --trust-names")
+        restored = p.t = type(t)(here, t.tokens)
+        await shell.run(f"repo sweep {WEB} --now --yes")
+        await check_readable(restored, heads)
+        await restored.merge(1)
+        await restored.rita("PATCH", "pulls/2", {"state": "open"})
+        assert await p.propose("closed") == (await restored.bob.get("pulls/2"))["head"]["sha"]
+
+
+@pytest.mark.long
+async def test_an_admin_removes_a_secret_from_a_proposal(tmp_path, capsys):
+    async with team(tmp_path, **SOON) as t, terminal(t.site, capsys) as shell:
+        secret = await Proposer(t).propose(content="secret\n")
+        sweep = f"repo sweep {WEB} --commit {secret[:10]} --yes"
+        assert "close each such proposal" in (await shell.run(sweep, code=2)).err
+        await t.ada("PATCH", "pulls/1", {"state": "closed"})
+        await shell.run(sweep)
+        assert secret not in await commits_in(t.site)
+        refused = await t.rita("PATCH", "pulls/1", {"state": "open"}, 422)
+        assert "were removed" in refused.json["message"]
+
+
+@pytest.mark.long
+async def test_a_proposal_keeps_the_garbage_that_a_sweep_was_about_to_remove(tmp_path):
+    """The sweep begins after the pack was checked. The client has left out the commit's parent."""
+    async with team(tmp_path, **SOON) as t:
+        p = Proposer(t)
+        p.commit("parent")
+        assert await p.push("refs/heads/gone", by=t.bob) == ""
+        p.main = p.head
+        await t.bob("DELETE", "git/refs/heads/gone")
+        head = p.commit()
+        service = t.site.service
+        reached, go_on = held_up(service.writes, "submit")
+        pushing = asyncio.create_task(p.push())
+        await reached.wait()
+        del service.writes.submit
+        await service.writes.start_gc(NAME, by=OPERATOR, now=True)
+        go_on.set()
+
+        assert await pushing == ""
+        assert {p.main, head} <= await commits_in(t.site)
+        assert len(await t.bob.get("pulls/1/files")) == 2

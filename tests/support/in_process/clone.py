@@ -69,15 +69,16 @@ class Clone:
         assert answer.status == 200, answer.body
         self.git("unpack-objects", "-q", stdin=answer.body[answer.body.index(b"PACK") :])
 
-    async def push(self, by, tips, known, prefix=_BRANCHES):
+    async def push(self, by, tips, known, prefix=_BRANCHES, options=()):
         """Moves branches, or other refs, from their ``known`` tips, with force. ``None`` deletes.
         Returns the refusal, or an empty string."""
         commands = [
             f"{known.get(branch, ZERO)} {tip or ZERO} {prefix}{branch}"
             for branch, tip in tips.items()
         ]
-        commands[0] += "\0report-status atomic"
-        request = "".join(map(_line, commands)).encode() + b"0000"
+        commands[0] += "\0report-status atomic push-options"
+        parts = ("".join(map(_line, lines)) for lines in (commands, options))
+        request = "".join(f"{part}0000" for part in parts).encode()
         if any(tips.values()):
             revisions = [*filter(None, tips.values()), *(f"^{oid}" for oid in known.values())]
             listed = "\n".join([*revisions, ""]).encode()

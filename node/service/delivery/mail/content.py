@@ -47,6 +47,7 @@ _WHY = {
     Reason.GROUP_MENTIONED: "your group was mentioned",
     Reason.ANSWERED: "you have written in this thread",
     Reason.AUTHOR_GONE: "you are an admin of this repository",
+    Reason.PROPOSED: "you are an admin of this repository",
 }
 _HTML_START = '<!DOCTYPE html>\n<html lang="en"><body style="font-family:sans-serif">'
 _QUOTE_STYLE = (
@@ -122,6 +123,9 @@ def _story(waiting: WaitingMail, pull: Pull, texts: Sequence[Comment], name: str
     if notice.reason is Reason.AUTHOR_GONE:
         gone = f"{name} waits for you, because {pull.author} can no longer write there."
         return _Story(f"{gone} Request a review, merge it, or close it.", "waiting")
+    if notice.reason is Reason.PROPOSED:
+        proposed = f"{pull.author} has proposed {name}, and nobody is asked for a review."
+        return _Story(f"{proposed} Review it, or request a review.", "waiting")
     if notice.reason is Reason.DECLINED:
         return _of_decline(by, pull, name)
     if notice.reason in (Reason.REQUESTED, Reason.GROUP_REQUESTED):

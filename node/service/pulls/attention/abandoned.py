@@ -34,6 +34,8 @@ from node.service.read.reads import Consistency, Reads
 
 ROUND_S = 60.0
 
+_FOR_ADMINS = (Reason.AUTHOR_GONE, Reason.PROPOSED)
+
 
 class _Examined(NamedTuple):
     position: Position
@@ -138,4 +140,4 @@ class AbandonedPulls:
     async def _admins(self, register: Register, stored: StoredPull) -> tuple[str, ...]:
         (unanswered,) = await self._attention.unanswered(register, [stored])
         notices = turn_of(self._access.state, register.repository, unanswered).last_resort
-        return tuple(each.name for each in notices if each.reason is Reason.AUTHOR_GONE)
+        return tuple(each.name for each in notices if each.reason in _FOR_ADMINS)

@@ -135,7 +135,8 @@ class PullNewsReader:
         identifier = f"{register.repository} {request.txn} {pull.number}"
         news = News(identifier, pull.number, request.at_ms, by, note)
         if note.admins:
-            return [Told(news, pull, attention.of_abandonment(note.admins))]
+            notices = attention.of_abandonment(note.admins, is_proposal=bool(pull.proposal))
+            return [Told(news, pull, notices)]
         return [Told(news, pull, attention.of_decline(pull, by))]
 
     async def _of_deletions(self, register: Register, request: Request) -> AsyncIterator[Told]:

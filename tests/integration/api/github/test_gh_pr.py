@@ -102,11 +102,34 @@ async def test_a_team_reviews_and_merges_with_gh(tmp_path):
         assert here.forwarded
 
 
-async def commit(gh, name, text="1\n"):
+async def test_a_reader_proposes_and_a_writer_checks_it_out_with_gh(tmp_path):
+    async with team(tmp_path) as (_, _, (_, bob, carol, rita, _)):
+        await commit(rita, "typo", push="origin HEAD:refs/for/main/fix")
+        assert "rita:fix" in await bob("pr list")
+        assert "rita" in await bob.in_terminal("pr view rita:fix")
+        await rita("pr edit 1 --title Typo --add-reviewer carol")
+        await rita("pr close 1")
+        await rita("pr reopen 1")
+
+        await bob("pr checkout 1")
+        assert await bob.git("rev-parse HEAD") == await rita.git("rev-parse HEAD")
+        assert await bob("pr view --json title --jq .title") == "Typo\n"
+        await commit(rita, "typo", "2\n", push="origin HEAD:refs/for/main/fix")
+        await bob.git("pull")
+        head = await bob.git("rev-parse HEAD")
+        assert head == await rita.git("rev-parse HEAD")
+
+        await report(bob, head, "ci", "success")
+        await carol("pr review 1 --approve")
+        await bob("pr merge 1 --squash --delete-branch")
+        assert await field(bob, 1, "state") == "MERGED"
+
+
+async def commit(gh, name, text="1\n", push="-u origin HEAD"):
     (gh.folder / name).write_text(text)
     await gh.git(f"add {name}")
     await gh.git(f"commit -m 'Write {name}' -m 'It was missing.'")
-    await gh.git("push -u origin HEAD")
+    await gh.git(f"push {push}")
     return await gh.git("rev-parse HEAD")
 
 

@@ -9,6 +9,7 @@ from tests.support.github import WEB
 from tests.support.in_process.runtime import A, B, C
 from tests.support.merge_queue import Queue
 from tests.support.page_forms import visit
+from tests.support.proposers import Proposer
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("unpaced_queries")]
@@ -190,6 +191,26 @@ async def test_the_admins_are_told_once_when_a_pull_request_begins_to_wait_for_t
         assert (await news()).keys() == {"carol"}
         await t.review(1)
         assert await news() == {"ada": [told]}
+
+
+@pytest.mark.long
+async def test_the_admins_and_the_reviewers_of_a_proposal_are_told(tmp_path):
+    async with mailing(tmp_path) as (t, post):
+        p = Proposer(t)
+        await p.propose(message="Fix a typo\n\nFor @dave")
+        await t.site.service.pulls.abandoned.job.run_until_idle()
+        assert await post.news() == {"dave": [f"rita opened {WEB}#1, and mentioned you."]}
+        await p.propose("other", onto=p.main, path="other")
+        await t.site.service.pulls.abandoned.job.run_until_idle()
+        (told,) = (await post.news())["ada"]
+        assert told.startswith(f"rita has proposed {WEB}#2")
+
+        await t.review(2)
+        head = await p.propose("other")
+        assert await post.news() == {
+            "rita": [f"carol approved {WEB}#2."],
+            "carol": [f"rita pushed {head[:7]} to {WEB}#2, so your approval no longer counts."],
+        }
 
 
 async def test_a_new_repository_does_not_make_a_node_read_all_open_pull_requests(
