@@ -1,7 +1,8 @@
 """Times pull requests on three nodes: ``python -m bench.pulls --gitea PATH``. It exits with 1 if a
 goal is missed.
 
-    gitea   opening, listing files, approving and merging, against one Gitea
+    gitea   opening, listing files, approving and merging, and a reader's proposal with git,
+            against one Gitea
     pages   the conversation and the files of a request with 100 files and 200 comments, at the
             first view and again, against one Gitea
     size    the first part's calls and the first page of the list, with 500 open and 20,000 closed
@@ -14,7 +15,8 @@ goal is missed.
 Clients use the nodes in turn. The times are medians of interleaved rounds, after a warm-up. Each
 branch is 1 to 10 commits behind main, changes one file and adds another, and main needs one
 approval. The repositories of the part size have the same branches, and differ only in their
-requests. Pushes are sent without running git. Gitea's background work is awaited, but not timed.
+requests. Its pushes are sent without running git. Gitea's background work is awaited, but not
+timed.
 """
 
 import argparse
@@ -29,7 +31,7 @@ from bench.github_api import COMMITS
 from bench.pulls.neighbors import BRANCHES, beside_readers
 from bench.pulls.operations import against_gitea
 from bench.pulls.pages import pages_against_gitea
-from bench.pulls.seeds import AUTHOR, REVIEWER
+from bench.pulls.seeds import AUTHOR, READER, REVIEWER
 from bench.pulls.servers import AT_ONCE, WARM_UP, Source
 from bench.pulls.size import FEW, against_few
 from node.cli.client.rest import request
@@ -67,7 +69,10 @@ def main() -> int:
         lab(options.broker, access="tokens") as cluster,
         keeping_logs(cluster),
     ):
-        accounts = {AUTHOR: user(AUTHOR, admin=True), REVIEWER: user(REVIEWER)}
+        accounts = {
+            AUTHOR: user(AUTHOR, admin=True),
+            **{each: user(each) for each in (REVIEWER, READER)},
+        }
         assert request(cluster.node(1).url, "PATCH", "/access", body=accounts).ok
         source = Source(Path(folder), max(branches, BRANCHES))
         if options.only in (None, "gitea"):

@@ -18,6 +18,7 @@ from node.service.pulls.store import COUNTER_REF, closed_ref, open_ref
 
 AUTHOR = "bench"
 REVIEWER = "carol"
+READER = "rita"
 
 
 def seeds(

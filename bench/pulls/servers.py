@@ -12,7 +12,7 @@ from typing import Any
 import urllib3
 
 from bench.github_api import COMMITS, path_of, repository
-from bench.pulls.seeds import AUTHOR, REVIEWER
+from bench.pulls.seeds import AUTHOR, READER, REVIEWER
 from tests.support.cluster.gitea import Gitea
 from tests.support.cluster.harness import git
 from tests.support.cluster.lab import Lab
@@ -96,6 +96,7 @@ class Repository:
 
     def protect(self) -> None:
         self.call("PUT", f"collaborators/{REVIEWER}", {"permission": "push"})
+        self.call("PUT", f"collaborators/{READER}", {"permission": "pull"})
         rule = {
             "required_pull_request_reviews": {"required_approving_review_count": 1},
             "enforce_admins": True,
@@ -113,6 +114,16 @@ class Repository:
         self.timed("approve", partial(self.approve, number, head))
         self._require(self.timed("merge", partial(self.merge, number)))
         assert self.call("GET", f"pulls/{number}")["merged"]
+
+    def propose(self, source: Source, branch: str) -> None:
+        """Times a reader's push of a branch that the server lacks, including git's own work."""
+        headers = {"Authorization": f"token {self._tokens[READER]}"}
+        remote = Remote(f"{next(self._urls)}/{self.name}.git", headers)
+        words = (*remote.git_options, "push", remote.url, f"{branch}:refs/for/main/{branch}")
+        self.timed("propose", partial(source.git, *words))
+        (opened,) = self.call("GET", "pulls?state=open")
+        assert opened["head"]["sha"] == source.tips[branch], opened
+        self.call("PATCH", f"pulls/{opened['number']}", {"state": "closed"})
 
     def list_pages(self) -> None:
         for state in ("open", "all"):
@@ -167,25 +178,34 @@ class GiteaRepository(Repository):
     line_field = "new_position"
 
     def __init__(self, server: Gitea, name: str) -> None:
-        account = {"username": REVIEWER, "email": f"{REVIEWER}@example.org"}
+        tokens = {each: self._add_account(server, each) for each in (REVIEWER, READER)}
+        super().__init__([server.url], {AUTHOR: server.token, **tokens}, name)
+
+    def _add_account(self, server: Gitea, login: str) -> str:
+        """Returns its token."""
+        account = {"username": login, "email": f"{login}@example.org"}
         password = {"password": server.password, "must_change_password": False}
         server.call("POST", "/admin/users", account | password)
         made = urllib3.request(
             "POST",
-            f"{server.url}{self.prefix}/users/{REVIEWER}/tokens",
+            f"{server.url}{self.prefix}/users/{login}/tokens",
             json={"name": "bench", "scopes": ["all"]},
-            headers=urllib3.make_headers(basic_auth=f"{REVIEWER}:{server.password}"),
+            headers=urllib3.make_headers(basic_auth=f"{login}:{server.password}"),
         )
-        tokens = {AUTHOR: server.token, REVIEWER: self._require(made)["sha1"]}
-        super().__init__([server.url], tokens, name)
+        return str(self._require(made)["sha1"])
 
     def protect(self) -> None:
         time.sleep(GITEA_QUIET_S)
         self.call("PUT", f"collaborators/{REVIEWER}", {"permission": "write"})
+        self.call("PUT", f"collaborators/{READER}", {"permission": "read"})
         self.call("POST", "branch_protections", {"rule_name": "main", "required_approvals": 1})
 
     def land(self, branch: str, head: str) -> None:
         super().land(branch, head)
+        time.sleep(GITEA_QUIET_S)
+
+    def propose(self, source: Source, branch: str) -> None:
+        super().propose(source, branch)
         time.sleep(GITEA_QUIET_S)
 
     def await_mergeable(self, number: int) -> None:
@@ -196,5 +216,5 @@ class GiteaRepository(Repository):
 
 
 def on_nodes(cluster: Lab, name: str) -> Repository:
-    tokens = {each: f"{each}-all" for each in (AUTHOR, REVIEWER)}
+    tokens = {each: f"{each}-all" for each in (AUTHOR, REVIEWER, READER)}
     return Repository([node.url for node in cluster.nodes], tokens, name)
