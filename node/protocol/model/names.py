@@ -27,9 +27,8 @@ REFUSED_NAMESPACES = {
     ),
     "original": "it holds the history that git filter-branch removed",
     "pull": "it is reserved for pull requests",
-    **dict.fromkeys(
-        ("merge-requests", "changes", "for"), "it belongs to another server's code review"
-    ),
+    "for": "it only opens a proposal, which must be the one ref of its push",
+    **dict.fromkeys(("merge-requests", "changes"), "it belongs to another server's code review"),
     **dict.fromkeys(("home", "conflicts"), "it is reserved for gitquorum"),
 }
 """Maps each forbidden namespace (ignoring case) to the reason.

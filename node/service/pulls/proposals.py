@@ -69,7 +69,9 @@ class Offer:
 
 
 def is_for_proposal(commands: Sequence[Command]) -> bool:
-    return any(command.ref.startswith(PROPOSAL_PREFIXES) for command in commands)
+    """A push of several refs is an ordinary one. So the mirror of another server's repository
+    still brings its branches, although its pull requests' refs are refused."""
+    return len(commands) == 1 and commands[0].ref.startswith(PROPOSAL_PREFIXES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,10 +85,8 @@ class Proposals:
     access: Access
 
     async def push(self, caller: Caller, request: PushRequest) -> Written[Edited]:
-        """Serves a push with git, one of whose commands is for a proposal."""
-        command, *others = request.commands
-        if others:
-            raise EditRefused("a push to a proposal must name no other ref: push each by itself")
+        """Serves a push with git that ``is_for_proposal``."""
+        (command,) = request.commands
         if command.deletes:
             raise EditRefused("a proposal has no ref to delete: close its pull request instead")
         options = Options.parse(request.options)

@@ -78,9 +78,9 @@ async def test_a_reader_proposes_through_a_node_without_a_copy(tmp_path):
                 assert "-o force-push" in (await run("push", "origin", refspec, ok=False)).err
                 await run("push", "-o", "force-push", "origin", refspec)
                 await run("fetch", "origin", f"pull/{number}/head")
-                assert (await run("diff", "HEAD", "FETCH_HEAD")).out == ""
+                assert (await run("rev-parse", "FETCH_HEAD")).out.strip() == head
                 mixed = await run("push", "origin", refspec, "HEAD:refs/heads/new", ok=False)
-                assert "push each by itself" in mixed.err
+                assert f"git push origin {head[:12]}:refs/for/main/new" in mixed.err
             assert (await run("ls-remote", http)).out == refs
 
 
