@@ -69,10 +69,7 @@ def main() -> int:
         lab(options.broker, access="tokens") as cluster,
         keeping_logs(cluster),
     ):
-        accounts = {
-            AUTHOR: user(AUTHOR, admin=True),
-            **{each: user(each) for each in (REVIEWER, READER)},
-        }
+        accounts = {each: user(each, admin=each == AUTHOR) for each in (AUTHOR, REVIEWER, READER)}
         assert request(cluster.node(1).url, "PATCH", "/access", body=accounts).ok
         source = Source(Path(folder), max(branches, BRANCHES))
         if options.only in (None, "gitea"):

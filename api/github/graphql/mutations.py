@@ -49,7 +49,8 @@ async def _create(work: Work, given: Json) -> Json:
 async def _update(work: Work, given: Json) -> Json:
     if any(map(given.get, _LACKING)):
         raise problem("invalid-request", EXCLUDED)
-    return await _patch(_body(given, "title body baseRefName:base"), work, given)
+    fields = "title body baseRefName:base maintainerCanModify:maintainer_can_modify"
+    return await _patch(_body(given, fields), work, given)
 
 
 async def _patch(changes: Json, work: Work, given: Json) -> Json:

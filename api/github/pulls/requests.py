@@ -23,7 +23,7 @@ from api.shared.pulls import commits_of, note_reading
 from api.shared.revisions import Rev
 from node.protocol.model.ids import Oid
 from node.records.pulls.decision import review_decision
-from node.records.pulls.records import Pull
+from node.records.pulls.records import Head, Proposal, Pull
 from node.records.pulls.requirements import allowed_methods
 from node.service.pulls.origins import numbers_for
 from node.service.pulls.reads import Selection
@@ -70,9 +70,9 @@ async def index(req: ApiRequest) -> Response:
     direction = req.choice(
         "direction", *(("desc", "asc") if sort == "created" else ("asc", "desc"))
     )
-    head = _branch_in(req, req.query("head"))
+    head = _head_in(req, req.query("head"))
     # An owner without a branch, as from an unset variable, must not select every request.
-    if head is None or (req.query("head") and not head):
+    if req.query("head") and not head:
         return req.answer([])
     wanted = Selection(
         state=cast(
@@ -111,6 +111,13 @@ async def commit_or_its_requests(req: ApiRequest) -> Response:
 async def _dated(req: ApiRequest, pull: Pull) -> Pull:
     (dated,) = await req.service.pulls.reader.with_push_times(req.register, [pull])
     return dated
+
+
+def _head_in(req: ApiRequest, label: str) -> Head:
+    """Like the branch of a fork, a proposal is named with its author."""
+    branch = _branch_in(req, label)
+    author, _, topic = label.rpartition(":")
+    return Proposal(author.lower(), topic) if branch is None else branch
 
 
 def _branch_in(req: ApiRequest, head: str) -> str | None:

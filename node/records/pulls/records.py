@@ -115,6 +115,11 @@ class WithHead:
         return self.head if isinstance(self.head, Proposal) else None
 
     @property
+    def head_name(self) -> str:
+        """The branch or the topic. On GitHub, such a name also finds the branches of forks."""
+        return self.head if isinstance(self.head, str) else self.head.topic
+
+    @property
     def head_ref(self) -> RefName:
         """A proposal's ref is computed, so the repository's refs never include it."""
         return branch_ref(self.head) if isinstance(self.head, str) else pull_ref(self.number)

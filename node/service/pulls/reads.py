@@ -26,6 +26,7 @@ from node.records.access.protection.protect import (
     required_by,
 )
 from node.records.access.rules import Credential, Right, Who, right_of
+from node.records.access.state import AccessState
 from node.records.pulls import intents, people
 from node.records.pulls.building import IsHidden, hidden_from, is_held
 from node.records.pulls.commits import Assessment, Commits
@@ -33,6 +34,7 @@ from node.records.pulls.edits import joined, with_base
 from node.records.pulls.queue import without_exemptions
 from node.records.pulls.records import (
     NUMBER_MAX,
+    Head,
     Method,
     Origin,
     Pull,
@@ -76,13 +78,16 @@ NUMBERS_LISTED_MAX = 100
 @dataclass(frozen=True, slots=True)
 class Selection:
     state: Literal["open", "closed", "all"] = "open"
-    head: str = ""
+    head: Head = ""
+    head_name: str = ""
     base: str = ""
     by_update: bool = False
     ascending: bool = False
 
-    def has_branches_of(self, summary: Summary) -> bool:
-        return self.head in ("", str(summary.head)) and self.base in ("", summary.base)
+    def has_branches_of(self, access: AccessState, summary: Summary) -> bool:
+        if self.head and not people.is_same(access, self.head, summary.head):
+            return False
+        return self.head_name in ("", summary.head_name) and self.base in ("", summary.base)
 
 
 class Page(NamedTuple):
@@ -228,7 +233,8 @@ class PullReader:
                 closed = await self.store.entries(register, CLOSED_REFS)
             entries = [*entries, *closed]
 
-        entries = [entry for entry in entries if wanted.has_branches_of(entry.summary)]
+        state = self._access.state
+        entries = [entry for entry in entries if wanted.has_branches_of(state, entry.summary)]
         key = partial(_updated, await self._pushed_ms(register)) if wanted.by_update else _number
         entries.sort(key=lambda entry: key(entry.summary), reverse=not wanted.ascending)
         stored = await self.store.load(register, entries[window])

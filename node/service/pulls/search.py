@@ -47,7 +47,7 @@ async def search(
     states = next(each for each in _INDEXED if wanted.states <= each)
     candidates = Selection(
         _INDEXED[states],
-        head=wanted.head,
+        head_name=wanted.head,
         base=wanted.base,
         by_update=wanted.by_update,
         ascending=wanted.ascending,

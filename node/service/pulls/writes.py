@@ -278,7 +278,7 @@ class PullWriter:
         """Raises ``AlreadyWritten``. The pull request that the key has opened may be closed."""
         if not attempt.caller.key:
             return
-        wanted = Selection("all", head=str(head))
+        wanted = Selection("all", head=head)
         latest = await self._reader.select(attempt.register, wanted, slice(SEARCHED_MAX))
         for pull in latest.pulls:
             check_unwritten(pull, attempt.caller.key)

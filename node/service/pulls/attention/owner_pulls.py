@@ -175,7 +175,7 @@ def _selected(
     for entry in entries:
         summary = entry.summary
         cursor = inbox.cursor_of(row.repository, summary.number, summary.updated_ms)
-        is_wanted = summary.state in wanted.states and wanted.head in ("", str(summary.head))
+        is_wanted = summary.state in wanted.states and wanted.head in ("", summary.head_name)
         if is_wanted and (before is None or cursor < before):
             candidates.append(_Candidate(cursor, row, entry))
     return _newest(candidates)

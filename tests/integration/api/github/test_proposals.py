@@ -163,6 +163,9 @@ async def test_it_stays_its_authors_after_a_rename(t, p, capsys):
     async with terminal(t.site, capsys) as shell:
         await shell.run("user rename rita rose")
     await t.site.service.access.require_fresh()
+    assert len(await t.bob.get("pulls?head=rose:fix")) == 1
+    for label in ("fix", "acme:fix", "bob:fix"):
+        assert await t.bob.get(f"pulls?head={label}") == []
     head = await p.propose(content="2\n")
     (pull,) = await t.bob.get("pulls")
     assert (pull["head"]["sha"], pull["head"]["label"]) == (head, "rose:fix")
