@@ -53,6 +53,7 @@ async def _run_for_pull(
         "fork",
         "outline",
         "quote",
+        "pick",
     ):
         # The base of ``fork`` is the target branch, of which the result reveals nothing.
         named = {job.oid} if job.operation == "fork" else {job.oid, job.base}

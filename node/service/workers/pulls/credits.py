@@ -1,4 +1,4 @@
-"""Credits the authors of squashed commits, in the trailers that GitHub uses."""
+"""Credits the authors of squashed commits, and the origin of a copy, in the usual trailers."""
 
 import re
 from collections.abc import Sequence
@@ -9,6 +9,9 @@ _PEOPLE = "--format=%an <%ae>%n%(trailers:key=Co-authored-by,valueonly,unfold)"
 _PERSON = re.compile(r"^[^<>\n]*<[^<>\n]*>$", re.MULTILINE)
 _CREDITED = re.compile(r"^Co-authored-by: *(.*>) *$", re.MULTILINE | re.IGNORECASE)
 _LAST_TRAILERS = re.compile(r"(?:[A-Za-z0-9-]+ *:.*\n(?:[ \t].*\n)*)+")
+_TRAILERS_AT_END = re.compile(
+    rb"\n\n(?:(?:[A-Za-z0-9-]+ *:|\(cherry picked from commit ).*\n(?:[ \t].*\n)*+)++\Z"
+)
 
 
 def authors_of(git: Git, head: str, forks: Sequence[str]) -> list[str]:
@@ -31,6 +34,12 @@ def with_co_authors(message: bytes, author: bytes, people: Sequence[str]) -> byt
             added.append(f"Co-authored-by: {person.strip()}\n")
     separator = "\n" if added and not trailers else ""
     return message + "".join([separator, *added]).encode()
+
+
+def with_origin(message: bytes, oid: str) -> bytes:
+    """Adds the line of ``git cherry-pick -x``. ``message`` must end with a newline."""
+    separator = "" if _TRAILERS_AT_END.search(message) else "\n"
+    return message + f"{separator}(cherry picked from commit {oid})\n".encode()
 
 
 def _identity(person: str) -> str:

@@ -7,6 +7,7 @@ from msgspec import Struct
 from node.protocol.model.ids import Oid
 from node.records.pulls.commits import CommitOptions, Comparison, Diff, Landing, Moved, Place
 from node.records.pulls.owners.ownership import Outline, Ownership
+from node.records.pulls.picks import Pick, Picked
 from node.records.pulls.records import Anchor
 from node.records.pulls.suggestions import Applied, Chosen, Lines, Suggestion
 from node.service.workers.html.diffs.changes import Changes
@@ -61,6 +62,7 @@ class PullResult(Result):
     quoted: str = ""
     applied: Applied | None = None
     templates: tuple[Template, ...] = ()
+    picked: Picked | None = None
     refusal: str = ""
 
 
@@ -86,6 +88,7 @@ class PullJob(Job[PullResult], frozen=True, kw_only=True):
         "quote",
         "apply",
         "templates",
+        "pick",
     ]
     base: str
     default_tip: str = ""
@@ -103,10 +106,14 @@ class PullJob(Job[PullResult], frozen=True, kw_only=True):
     quoted: Lines | None = None
     chosen: tuple[Chosen, ...] = ()
     """``apply`` commits these, as ``options`` say."""
+    pick: Pick | None = None
     since: Diff | None = None
     """``show`` leaves out what this reviewed diff already had."""
     choices: Choices = Choices()
 
     def too_large(self) -> PullResult:
         refusal = f"the change is too large for the server, whose limits are {LIMITS}"
+        if self.pick:
+            obstacle = refusal[0].upper() + refusal[1:]
+            return PullResult(picked=Picked(obstacle=obstacle), cache_s=0)
         return PullResult(refusal=refusal, cache_s=0)

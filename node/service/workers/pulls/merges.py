@@ -20,11 +20,11 @@ from node.service.workers.pulls import owners
 from node.service.workers.pulls.coverage import Coverage
 from node.service.workers.pulls.credits import authors_of, with_co_authors
 from node.service.workers.pulls.jobs import PullJob
+from node.service.workers.pulls.replay import RawCommit, message_of, replay, signature, write_commit
 
 SQUASHED_SHOWN = 100
 """How many commits give their messages to that of a squashed commit."""
 
-_HEADER = re.compile(rb"^(\w+) (.*(?:\n .*)*)", re.MULTILINE)
 _SKIPS_CI = re.compile(
     rb"\[( *(?:(?:skip|no)[ _-]*(?:ci|actions)|(?:ci|actions)[ _-]*skip) *)\]", re.IGNORECASE
 )
@@ -33,19 +33,6 @@ _TOO_LARGE = (
     f"The server makes at most {PACK_BYTES_MAX >> 20} MiB of new objects for a merge: "
     "merge the base into the branch with git, and push"
 )
-
-
-class _Commit:
-    """A commit's bytes. A copy keeps its author and message exactly, in whatever encoding."""
-
-    def __init__(self, content: bytes) -> None:
-        head, _, self.message = content.partition(b"\n\n")
-        headers = _HEADER.findall(head)
-        first = dict(reversed(headers))
-        self.tree: str = first[b"tree"].decode()
-        self.parents = [value.decode() for name, value in headers if name == b"parent"]
-        self.author: bytes = first.get(b"author", b"")
-        self.encoding: bytes = first.get(b"encoding", b"")
 
 
 def size_of(git: Git, head: str, forks: Sequence[str]) -> Size:
@@ -76,7 +63,7 @@ def merge(git: Git, job: PullJob, forks: tuple[Oid, ...]) -> Landing:
 
         builder = Builder(git, job.options.committer.name, job.options.committer.email)
         try:
-            commit = work.land(assessment.tree, job.options, builder)
+            commit = work.land(assessment.tree, job.options)
             if job.options.is_candidate:
                 commit = work.without_skipping(commit)
         except Refused as refused:
@@ -156,37 +143,39 @@ class _Merge:
         if old is None or new is None:
             return None
         try:
-            return self._objects.apply(self._base_tree, _Commit(old).tree, _Commit(new).tree).tree
+            return self._objects.apply(
+                self._base_tree, RawCommit(old).tree, RawCommit(new).tree
+            ).tree
         except Refused:
             return ""
         except Unreadable:  # a collection can remove a commit's files before the commit
             return None
 
-    def land(self, tree: str, options: CommitOptions, builder: Builder) -> str:
+    def land(self, tree: str, options: CommitOptions) -> str:
         """Returns the base's new tip, whose tree is ``tree``. Raises ``Refused``."""
         self._objects.check_changes(self._base, tree)
-        committer = _signature(builder)
+        committer = signature(self._objects.git, options.committer)
         if options.method == "rebase":
             return self._rebased(tree, committer)
         if options.method == "merge":
-            message = _message(options.title, (options.message or "").encode())
-            return self._write(tree, [self._base, self._head], committer, committer, message)
+            message = message_of(options.title, (options.message or "").encode())
+            return write_commit(
+                self._objects, tree, [self._base, self._head], committer, committer, message
+            )
 
         commits = [each for each in self._own(SQUASHED_SHOWN) if len(each.parents) == 1]
         people = {each.author.rpartition(b">")[0] + b">" for each in commits if not each.encoding}
         if len(people) == 1 and not any(each.encoding for each in commits):
             author = people.pop() + committer.rpartition(b">")[2]
         else:
-            author = _signature(
-                Builder(self._objects.git, options.author.name, options.author.email)
-            )
+            author = signature(self._objects.git, options.author)
         if options.message is None:
-            body = b"\n\n".join(b"* " + _in_utf8(each).strip() for each in commits)
+            body = b"\n\n".join(b"* " + each.message_in_utf8().strip() for each in commits)
         else:
             body = options.message.encode()
         authors = authors_of(self._objects.git, self._head, self._forks)
-        message = with_co_authors(_message(options.title, body), author, authors)
-        return self._write(tree, [self._base], author, committer, message)
+        message = with_co_authors(message_of(options.title, body), author, authors)
+        return write_commit(self._objects, tree, [self._base], author, committer, message)
 
     def without_skipping(self, commit: str) -> str:
         """Turns ``[skip ci]`` into ``(skip ci)``, because the queue would wait for a build that
@@ -205,28 +194,17 @@ class _Merge:
         if len(commits) > REBASED_MAX:
             raise Refused(f"The server rebases at most {REBASED_MAX} commits: {_OTHER_METHOD}")
 
-        tip = self._base
-        tip_tree = self._base_tree
-        for commit in commits:
-            if len(commit.parents) > 1:
-                continue
-            empty = self._objects.git.object_format.empty_tree
-            before = self._read(commit.parents[0]).tree if commit.parents else empty
-            merged = self._objects.apply(tip_tree, before, commit.tree)
-            if merged.conflict:
-                raise Refused(f"{merged.conflict}, in one of the rebased commits: {_OTHER_METHOD}")
-            if merged.tree != tip_tree or before == commit.tree:
-                tip_tree = merged.tree
-                tip = self._write(
-                    tip_tree, [tip], commit.author, committer, commit.message, commit.encoding
-                )
+        ordinary = (each for each in commits if len(each.parents) < 2)
+        tip, tip_tree, conflict = replay(self._objects, ordinary, self._base, committer)
+        if conflict:
+            raise Refused(f"{conflict}, in one of the rebased commits: {_OTHER_METHOD}")
         if tip_tree != tree:
             raise Refused(f"A rebase would give other files than a merge: {_OTHER_METHOD}")
         if tip == self._base:
             raise Refused("The base already has all of these changes: close the pull request")
         return tip
 
-    def _own(self, count: int) -> list[_Commit]:
+    def _own(self, count: int) -> list[RawCommit]:
         """Returns the newest commits that the base lacks, oldest first."""
         oids = self._range("--reverse", "--topo-order", f"-n{count}")
         return [self._read(oid) for oid in oids]
@@ -235,37 +213,5 @@ class _Merge:
         words = ("rev-list", *options, self._head, "--not", *self._forks)
         return self._objects.git.output(*words).decode().split()
 
-    def _read(self, oid: str) -> _Commit:
-        return _Commit(content_of(self._objects.reader, oid))
-
-    def _write(
-        self,
-        tree: str,
-        parents: Sequence[str],
-        author: bytes,
-        committer: bytes,
-        message: bytes,
-        encoding: bytes = b"",
-    ) -> str:
-        lines = [f"tree {tree}".encode(), *(f"parent {each}".encode() for each in parents)]
-        lines += [b"author " + author, b"committer " + committer]
-        if encoding:
-            lines.append(b"encoding " + encoding)
-        return self._objects.write(b"\n".join([*lines, b"", message]))
-
-
-def _signature(builder: Builder) -> bytes:
-    person, seconds, _ = builder.identity(None)
-    return b"%b %d +0000" % (person, seconds)
-
-
-def _message(title: str, body: bytes) -> bytes:
-    paragraphs = filter(None, (title.encode(), body.strip()))
-    return b"\n\n".join(paragraphs).replace(b"\0", b"") + b"\n"
-
-
-def _in_utf8(commit: _Commit) -> bytes:
-    try:
-        return commit.message.decode(commit.encoding.decode() or "utf-8", "replace").encode()
-    except LookupError, ValueError:
-        return commit.message.decode(errors="replace").encode()
+    def _read(self, oid: str) -> RawCommit:
+        return RawCommit.read(self._objects, oid)

@@ -13,6 +13,7 @@ from node.service.workers.pulls import (
     lines,
     merges,
     owners,
+    picks,
     pushes,
     suggestions,
     templates,
@@ -58,6 +59,8 @@ def _answer(git: Git, job: PullJob) -> PullResult:
         return PullResult(quoted=suggestions.quoted(git, job.quoted))
     if job.operation == "templates":
         return PullResult(templates=templates.of(git, job.oid))
+    if job.operation == "pick":
+        return PullResult(picked=picks.pick(git, job), cache_s=0)
     if job.operation == "outline":
         return PullResult(outline=owners.outline(git, job.oid, job.base))
     if job.operation == "owners":
