@@ -2,8 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 
 from api.addresses import transaction_path
@@ -12,7 +11,7 @@ from api.git.exchange import take_txn
 from api.github.request import ApiRequest
 from api.problems import Problem, ProblemType, problem
 from api.rest.outcomes import note, raise_aborted
-from node.common.ports.errors import PackRefused, PreReceiveFailed
+from api.shared.pushes import HookOutput, as_problems, chunks, first_rejection
 from node.common.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
@@ -21,14 +20,11 @@ from node.protocol.model.reasons import Reason
 from node.service.records.notes import notes_of
 from node.service.workers.objects.calls import CallResult
 from node.service.write.command import Command, PushRequest
-from node.service.write.lfs_pointers import OPTION as MISSING_FILES_OPTION
 
 TRIES = 12
 PAUSE_S = 0.01
 """Each node serializes its writes to a ref.
 A write that loses a race with another node is rebuilt after a random pause."""
-HOOK_OUTPUT_MAX = 300
-CHUNK_BYTES = 256 * 1024
 NOTES_HEADER = "X-Gitquorum-Notes"
 """Says what a change has meant for a wiki or a rule, because GitHub's answers have no field for
 that."""
@@ -118,32 +114,15 @@ def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
             raise problem("push-refused", f"Refused: {outcome.reason}.")
 
 
-async def push_release(req: ApiRequest, commands: Sequence[Command], pack: bytes) -> Outcome:
-    """Atomically pushes a new tag and the hidden refs that store its release.
-    See ``NewTag.push``."""
-    output = _HookOutput()
-    txn = take_txn(req.request.scope)
-    name = await req.target()
-    request = PushRequest(name, commands, _chunks(pack), atomic=True, say=output.add, txn=txn)
-    # The node has built the pack, so a client's size limit does not apply, and another release's
-    # lost file is no obstacle.
-    request = replace(request, source_bytes=len(pack), options=(MISSING_FILES_OPTION,))
-    with as_problems():
-        outcome = await req.service.pushes.push_release(request, req.by)
-    if outcome.kind is OutcomeKind.REJECTED:
-        return replace(outcome, reason=output.explain(outcome).rstrip("."))
-    return outcome
-
-
 async def _push(
     req: ApiRequest, commands: Sequence[Command], result: CallResult, key: str | None
 ) -> Outcome:
     """Pushes the objects.
     Returns a rejected outcome only if the caller's read is outdated. Other rejections raise
     ``Problem``."""
-    pack = _chunks(result.pack or EMPTY_PACK)
+    pack = chunks(result.pack or EMPTY_PACK)
     stores = None if commands else Oid(result.oid)
-    output = _HookOutput()
+    output = HookOutput()
     with as_problems():
         name = await req.target()
         txn = take_txn(req.request.scope)
@@ -153,41 +132,7 @@ async def _push(
         outcome = await req.service.pushes.push(request, req.by)
 
     if outcome.kind is OutcomeKind.REJECTED:
-        ref, _ = _first_rejection(outcome)
+        ref, _ = first_rejection(outcome)
         if outcome.code_of(ref) not in _STALE:
             raise problem("push-refused", output.explain(outcome))
     return outcome
-
-
-class _HookOutput:
-    """Collects the beginning of what ``pre_receive`` prints."""
-
-    def __init__(self) -> None:
-        self._text = ""
-
-    def add(self, text: str) -> None:
-        self._text = (self._text + text)[:HOOK_OUTPUT_MAX]
-
-    def explain(self, rejected: Outcome) -> str:
-        ref, reason = _first_rejection(rejected)
-        output = " ".join(self._text.split())
-        return f"{ref}: {reason}. {output}".strip()
-
-
-def _first_rejection(outcome: Outcome) -> tuple[str, str]:
-    return outcome.rejections[0] if outcome.rejections else ("Refused", outcome.reason)
-
-
-@contextmanager
-def as_problems() -> Iterator[None]:
-    try:
-        yield
-    except PackRefused as error:
-        raise problem("push-refused", f"Git refuses these objects: {error}.") from error
-    except PreReceiveFailed as error:
-        raise problem("not-ready", f"Nothing was written: {error}.") from error
-
-
-async def _chunks(pack: bytes) -> AsyncIterator[bytes]:
-    for at in range(0, len(pack), CHUNK_BYTES):
-        yield pack[at : at + CHUNK_BYTES]

@@ -18,22 +18,28 @@ from starlette.types import ASGIApp
 
 from api.git.body import BodyRefused, ClientGone, RequestBody
 from api.github.imported import Imported, check_importer, imported_in_query
-from api.github.pushes import push_release, require_committed
+from api.github.pushes import require_committed
 from api.github.repositories import user_of
 from api.github.request import ApiRequest
 from api.github.statuses import commit_of
 from api.lfs.problems import lfs_problem, problem_of
 from api.problems import problem
-from api.shared.releases import download_asset, visible_releases
+from api.shared.releases import (
+    NOTES_LENGTH_MAX,
+    check_right,
+    download_asset,
+    file_name,
+    has_tag,
+    push_release,
+    tag_ref,
+    visible_releases,
+)
 from api.shared.revisions import default_branch
 from node.common.ports.errors import DiskFull, FileRefused
-from node.common.text.asset_name import NAME_LENGTH_MAX, asset_name
+from node.common.text.asset_name import NAME_LENGTH_MAX
 from node.protocol.features import Feature
-from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName
+from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.lfs import LargeFile
-from node.protocol.model.names import check_writable_ref
-from node.records.access.protection import protect
 from node.service.github.values import Json, timestamp
 from node.service.metadata.edits import NewTag
 from node.service.metadata.latest import UNRANKED, rank_of
@@ -49,11 +55,6 @@ from node.service.metadata.releases import (
 )
 from node.service.workers.objects.calls import CallResult
 
-TAG_POLL_S = 0.25
-TAG_POLLS = 20
-"""How many times a release looks for its tag.
-A tag that was pushed to an outpost reaches the home region later."""
-
 _NO_HASH = Digest("0" * 64)
 _Name = Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
 
@@ -64,7 +65,7 @@ class _Fields(Struct):
     tag: Annotated[str, Meta(min_length=1)] | None = msgspec.field(default=None, name="tag_name")
     target: _Name | None = msgspec.field(default=None, name="target_commitish")
     name: _Name | None = None
-    body: Annotated[str, Meta(max_length=125_000)] | None = None
+    body: Annotated[str, Meta(max_length=NOTES_LENGTH_MAX)] | None = None
     draft: bool | None = None
     prerelease: bool | None = None
     make_latest: Literal["true", "false", "legacy"] | bool | None = None
@@ -160,7 +161,7 @@ async def upload_asset(req: ApiRequest) -> Response:
         return replace(old, assets=tuple(by_id))
 
     async def check() -> None:
-        _check_right(req, release)
+        check_right(req, release)
         edit = changing(release, add, req.service.access.state.level)
         await req.service.metadata.check(req.register, edit, asset.size_bytes)
 
@@ -206,7 +207,7 @@ async def upload_asset(req: ApiRequest) -> Response:
         require_committed(req, outcome)
         release = await _release(req)
         asset = replace(asset, sha256=file.sha256)
-        release = await _write(req, release, add, uploaded=asset)
+        release = await _write(req, release, add, uploaded=[asset])
     added = next(each for each in release.assets if each.name == asset.name)
     return req.answer(_shown_asset(req, release, added), 201)
 
@@ -226,7 +227,7 @@ async def _announced_asset(req: ApiRequest) -> Asset:
 
     asset = Asset(
         id=0,
-        name=_file_name(req.query("name")),
+        name=file_name(req.query("name")),
         label=req.query("label"),
         content_type=content_type,
         sha256=_NO_HASH,
@@ -278,16 +279,6 @@ async def _asset(req: ApiRequest) -> tuple[Release, Asset]:
     raise problem("content-absent", "Not Found")
 
 
-def _file_name(given: str) -> str:
-    name = asset_name(given)
-    if not 0 < len(name.encode()) <= NAME_LENGTH_MAX:
-        raise problem(
-            "invalid-request",
-            f"Invalid asset name: must have a letter, and at most {NAME_LENGTH_MAX} bytes.",
-        )
-    return name
-
-
 async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
     """Creates or edits a release. If publishing creates the tag, one change writes both. An import
     never creates a tag, because only the source knows its commit."""
@@ -300,7 +291,7 @@ async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
     if old.lacks_tag and asked.draft is None and asked.tag not in (None, old.tag):
         asked = replace(asked, draft=True)  # the client has seen a draft, and does not publish it
     new = asked.applied(old.as_stored(), (), 1)
-    _check_right(req, old, new)
+    check_right(req, old, new)
     check_release(new, await visible_releases(req))
     if asked.imported:
         await check_importer(req)
@@ -315,20 +306,8 @@ async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
 
 async def _missing_tag(req: ApiRequest, release: Release) -> NewTag | None:
     """Returns the tag to create for the release, or ``None`` if it exists."""
-    ref = _tag_ref(release)
-    if req.service.outposts.of(req.register.repository):
-        # Do not create the tag: an outpost may already have a different one.
-        for _ in range(TAG_POLLS):
-            if ref in req.register.refs:
-                return None
-            await asyncio.sleep(TAG_POLL_S)
-            await req.read_repository()
-        raise problem(
-            "conflict",
-            f"The tag {release.tag} has not reached the home region. Push the tag, and try again.",
-        )
-
-    if ref in req.register.refs:
+    ref = tag_ref(release)
+    if await has_tag(req, release, req.read_repository):
         return None
     oid = await commit_of(req, release.target)
     if not oid:
@@ -336,27 +315,7 @@ async def _missing_tag(req: ApiRequest, release: Release) -> NewTag | None:
             "invalid-request",
             f"Invalid target_commitish: there is no branch or commit {release.target}.",
         )
-    return NewTag(ref, Oid(oid), partial(push_release, req))
-
-
-def _tag_ref(release: Release) -> RefName:
-    return check_writable_ref(f"refs/tags/{release.tag}")
-
-
-def _check_right(req: ApiRequest, *releases: Release) -> None:
-    """A client may change a release only if it could create the release's tag."""
-    access = req.service.access
-    register = req.register
-    creations = [
-        RefUpdate(ref, ZERO_OID, register.object_format.empty_tree)
-        for ref in set(map(_tag_ref, releases))
-    ]
-    if access.open:
-        return
-    refused = protect.refused(access.state, req.who, register.repository, register.head, creations)
-    for ref, reason in refused[0].items():
-        tag = ref.removeprefix("refs/tags/")
-        raise problem("forbidden", f"The tag {tag} is refused ({reason}).")
+    return NewTag(ref, Oid(oid), partial(push_release, req, await req.target()))
 
 
 async def _write(
@@ -365,9 +324,9 @@ async def _write(
     change: Change,
     *,
     tag: NewTag | None = None,
-    uploaded: Asset | None = None,
+    uploaded: Sequence[Asset] = (),
 ) -> Release:
-    _check_right(req, old)
+    check_right(req, old)
     edit = changing(old, change, req.service.access.state.level, tag=tag, uploaded=uploaded)
     outcome, release = await req.service.metadata.write(await req.target(), edit, by=req.by)
     require_committed(req, outcome)

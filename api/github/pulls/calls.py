@@ -4,10 +4,11 @@ from collections.abc import Awaitable, Callable
 
 import msgspec
 
-from api.github.pushes import as_problems, require_committed
+from api.github.pushes import require_committed
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.shared.pulls import caller_of
+from api.shared.pushes import as_problems
 from node.protocol.model.ids import Oid
 from node.protocol.model.names import check_oid
 from node.records.access.mail import commit_address

@@ -52,10 +52,10 @@ def removed_assets_in(tip: MetadataCommit | None) -> Sequence[Digest]:
 
 
 def with_removed_assets(
-    builder: PackBuilder, tip: MetadataCommit, checksums: Sequence[Digest]
+    builder: PackBuilder, tip: MetadataCommit | None, checksums: Sequence[Digest]
 ) -> MetadataCommit:
     """The entry has no pointers, so garbage collection still drops the files."""
-    if not trees.is_folder(tip):
+    if tip is None or not trees.is_folder(tip):
         tip = _as_tree(builder, releases_in(tip))
     entry = builder.commit(" ".join(checksums).encode() + b"\n") if checksums else None
     return trees.changed(builder, tip, {_REMOVED_PATH: entry})

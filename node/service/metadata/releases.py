@@ -6,6 +6,7 @@ that, so the release returns with its tag.
 
 import asyncio
 from collections.abc import Callable, Sequence
+from itertools import count
 from operator import attrgetter
 
 from msgspec import structs
@@ -38,6 +39,7 @@ __all__ = [
     "latest_of",
     "read_releases",
     "unreleased_files",
+    "with_ids",
     "withholding",
 ]
 
@@ -97,11 +99,11 @@ def changing(
     level: int,
     *,
     tag: NewTag | None = None,
-    uploaded: Asset | None = None,
+    uploaded: Sequence[Asset] = (),
 ) -> Edit[Release]:
     """Returns an edit that changes the given release, or creates it if its ID is 0. If the edit
-    adds an asset whose file has been ``uploaded``, no quota applies: the caller has checked it
-    before the upload, and the file already counts. ``change`` gets the releases as stored."""
+    adds assets whose files have been ``uploaded``, no quota applies: the caller has checked it
+    before the upload, and the files already count. ``change`` gets the releases as stored."""
     start = start.as_stored()
 
     def apply(tip: MetadataCommit | None, attempt: Attempt) -> Applied[Release]:
@@ -123,12 +125,12 @@ def changing(
             tip = written(attempt.builder, tip, rival, draft)
             releases = releases_in(tip)
         check_release(new, releases)
-        if uploaded and uploaded.sha256 not in attempt.register.files:
+        if any(each.sha256 not in attempt.register.files for each in uploaded):
             raise EditRefused("the asset's file is no longer in the repository; upload it again")
         shrinks = old is not None and _is_smaller(new, old)
         tip = written(attempt.builder, tip, old, new)
-        if old and Feature.REMOVED_ASSETS.allowed_at(level):
-            tip = _noting_removed_assets(attempt, tip, old, new)
+        if Feature.REMOVED_ASSETS.allowed_at(level):
+            tip = _noting_removed_assets(attempt, tip, old or new, new)
         releases = releases_in(tip)
         if (
             not shrinks
@@ -144,17 +146,22 @@ def changing(
     return Edit(RELEASES_REF, apply, tag)
 
 
-def withholding(checksum: Digest) -> Edit[None]:
-    """Returns the edit that must precede storing the file of a draft's asset. The file is then
-    private before the draft lists it, and also if the draft never does."""
+def withholding(*new: Digest) -> Edit[None]:
+    """Returns the edit that must precede storing the files of an unpublished release's assets. The
+    files are then private before the release lists them, and also if it never does."""
 
     def apply(tip: MetadataCommit | None, attempt: Attempt) -> Applied[None]:
-        if tip is None:
-            raise EditRefused("another request has deleted the release")
-        checksums = _remembered(attempt.register, removed_assets_in(tip), [checksum])
+        checksums = _remembered(attempt.register, removed_assets_in(tip), new)
         return Applied(with_removed_assets(attempt.builder, tip, checksums), None, exempt=True)
 
     return Edit(RELEASES_REF, apply)
+
+
+def with_ids(assets: Sequence[Asset], releases: Sequence[Release], now_ms: int) -> list[Asset]:
+    """Gives new assets the first IDs from ``now_ms`` on that no other asset has."""
+    used = {asset.id for each in releases for asset in each.assets if asset.id >= now_ms}
+    unused = (number for number in count(now_ms) if number not in used)
+    return [structs.replace(asset, id=next(unused)) for asset in assets]
 
 
 def _rival_without_tag(

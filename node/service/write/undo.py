@@ -6,40 +6,25 @@ remove the restored objects (K3).
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from node.common.ports.errors import PackRefused, RepositoryAbsent
-from node.common.ports.objects import EMPTY_PACK
-from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.common.ports.errors import EditRefused, RepositoryAbsent
+from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.ids import TxnId
 from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
-from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.records.access.rules import Credential
 from node.service.read.inspector import Inspector
 from node.service.write.client_pushes import ClientPushes
-from node.service.write.command import Command, PushRequest
-from node.service.write.push import as_stream
+from node.service.write.ref_updates import update_refs
 
 VERSIONS_PER_READ = 128
 VERSIONS_MAX = 4096
 """A page ends after this many versions have been searched, even if it is still empty."""
 UPDATES_MAX = 50_000
 """A page also ends after this many updates have been searched."""
-HOOK_OUTPUT_MAX = 500
-
-GONE = (
-    "its objects are not in the repository, or garbage collection has removed them; "
-    "push it from a clone or a backup"
-)
-_WORDING: Mapping[Reason | None, str] = {
-    Reason.REF_EXISTS: "reference already exists",
-    Reason.REF_MOVED: "it has changed meanwhile",
-    Reason.OBJECTS_MISSING: GONE,
-}
-"""Replaces the sentences that are written for a git client."""
 
 
 class NotRestored(Exception):
@@ -116,26 +101,7 @@ async def restore_refs(
     Raises ``NotRestored``, and the same errors as ``Pushes.run``."""
     if any(each.deletes for each in updates):
         raise NotRestored("the ref has no former value to restore")
-    output = ""
-
-    def keep(text: str) -> None:
-        nonlocal output
-        output = (output + text)[:HOOK_OUTPUT_MAX]
-
-    commands = [Command(each.ref, each.old, each.new) for each in updates]
-    is_several = len(updates) > 1
-    request = PushRequest(
-        name, commands, as_stream(EMPTY_PACK), atomic=is_several, say=keep, txn=txn
-    )
     try:
-        outcome = await pushes.push(request, by)
-    except PackRefused as error:
+        return await update_refs(pushes, name, updates, by, txn)
+    except EditRefused as error:
         raise NotRestored(str(error)) from error
-
-    if outcome.kind is OutcomeKind.REJECTED:
-        ref, reason_for_git = next(iter(outcome.rejections), (updates[0].ref, outcome.reason))
-        reason = _WORDING.get(outcome.code_of(ref)) or reason_for_git
-        hook_output = " ".join(output.split())
-        named = ref if is_several and outcome.rejections else ""
-        raise NotRestored(": ".join(filter(None, (named, reason, hook_output))))
-    return outcome

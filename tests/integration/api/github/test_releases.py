@@ -210,7 +210,7 @@ async def test_statuses_and_releases_survive_maintenance_and_a_restore(
 
 @pytest.mark.long
 async def test_an_outpost_forwards_statuses_and_releases_to_the_home_region(tmp_path, monkeypatch):
-    monkeypatch.setattr("api.github.releases.TAG_POLLS", 1)
+    monkeypatch.setattr("api.shared.releases.TAG_POLLS", 1)
     async with world(tmp_path) as regions:
         await regions.add_outpost()
         await regions.equal("eu")
