@@ -26,7 +26,7 @@ from api.authorization import (
 from api.web import cluster, manual, new, repositories, search, trash
 from api.web.account import account, mail, sign_in
 from api.web.admin import hooks, log, owners
-from api.web.browse import comparisons, contents, diffs, downloads, releases
+from api.web.browse import comparisons, contents, diffs, downloads, publishing, releases
 from api.web.editing import files as file_edits
 from api.web.editing import uploads
 from api.web.editing.saving import FILES_FORM, TEXT_FORM
@@ -39,6 +39,7 @@ from api.web.pulls import (
     inbox,
     listing,
     muting,
+    picks,
     review,
     threads,
 )
@@ -47,6 +48,7 @@ from api.web.pulls import queue as merge_queue
 from api.web.pulls.writing import names, quotes
 from api.web.pulls.writing.previews import with_preview
 from api.web.pushes import pushes, undo
+from api.web.refs import creation, deletion
 from api.web.settings import report, settings
 from node.records.access.mail import UNSUBSCRIBE_PATH
 from node.records.access.rules import Right
@@ -61,6 +63,11 @@ VISITOR = Needs(Right.NONE, On.SELF)
 
 _PULL = "/pull/(?P<number>[0-9]{1,10})"
 _COMMENT = _PULL + "/comments/(?P<comment>[0-9]{1,16})"
+_PICKED_COMMIT = "/pull/of/(?P<commit>[0-9a-f]{7,64})"
+_PICK = "/(?P<kind>revert|copy)"
+_KEYED = FormKind(has_key=True)
+_NEW_REF = "/refs/new/(?P<kind>branch|tag)"
+_DELETED_REF = "/refs/delete/(?P<ref>(heads|tags)/.+)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,6 +166,10 @@ ADDRESSES = (
     _of("/compare/?", FETCH, comparisons.choose),
     _of(r"/compare/(?:(?P<base>.+)\.\.\.)?(?P<rev>.+)", FETCH, contents.compare),
     _of("/(?:refs|branches|tags)", FETCH, contents.refs),
+    _of(_NEW_REF, WRITE, creation.ask),
+    _of(_NEW_REF, WRITE, creation.create, "POST", form=_KEYED),
+    _of(_DELETED_REF, WRITE, deletion.ask),
+    _of(_DELETED_REF, WRITE, deletion.delete, "POST", form=_KEYED),
     _of("/settings", ADMIN, settings.show),
     _of("/settings", ADMIN, settings.change, "POST"),
     _of("/settings/reviews", REPORT, report.show),
@@ -178,8 +189,14 @@ ADDRESSES = (
     _of(f"{_PULL}/commits", FETCH, commits.show),
     _of(f"{_PULL}/edit", READ, editing.ask),
     _of(f"{_PULL}/edit", READ, with_preview(editing.save), "POST"),
+    _of(_PULL + _PICK, READ, picks.ask),
+    _of(_PULL + _PICK, READ, with_preview(picks.create), "POST"),
+    _of(_PICKED_COMMIT + _PICK, READ, picks.ask),
+    _of(_PICKED_COMMIT + _PICK, READ, with_preview(picks.create), "POST"),
     _of(_COMMENT, READ, editing.ask_comment),
     _of(_COMMENT, READ, with_preview(editing.save_comment), "POST"),
+    _of("/releases/new", WRITE, publishing.ask),
+    _of("/releases/new", WRITE, publishing.publish, "POST", form=publishing.FORM),
     _of("/releases/?", FETCH, releases.index, for_programs=True),
     _of(
         "/releases/(?:latest|tag/(?P<tag>.+)|(?P<bare_tag>[^/]+))",

@@ -84,6 +84,8 @@ class Scene:
     push: str
     """The transaction ID of an ordinary push."""
     hostile_push: str
+    merge: str
+    """The commit that has merged pull request 2."""
     host: OtherHost
 
     @property
@@ -122,7 +124,11 @@ def arrange(cluster: Lab, host: OtherHost, folder: Path) -> Scene:
     _add_mirrors(cluster, host)
     _propose(ada, "ada/web", "topic", "Add a list", README)
     _propose(mallory, HOSTILE, HOSTILE_BRANCH, SCRIPT + BIDI + LONG[:100], HOSTILE_README)
-    return Scene(cluster, ada, ada.cookie(), push, hostile_push, host)
+    ada.call(
+        "POST", "ada/web/pulls", {"title": "Raise the version", "head": "patch", "base": "stable"}
+    )
+    merge = ada.call("PUT", "ada/web/pulls/2/merge", {})["sha"]
+    return Scene(cluster, ada, ada.cookie(), push, hostile_push, merge, host)
 
 
 def _publish(cluster: Lab) -> None:
@@ -194,6 +200,7 @@ def _ordinary() -> History:
     )
     history.tag("v1.0")
     history.commit("Keep a version", {"VERSION": "1.0\n"}, branch="stable", onto=1)
+    history.commit("Raise the version", {"VERSION": "1.1\n"}, branch="patch", onto=2)
     changed = {
         "src/pkt.py": CODE.replace("step_3", "third") + f"# {'long ' * 60}\n",
         "src/old.py": None,

@@ -52,6 +52,9 @@ VISITS = {
     "compare": Visit("/ada/web/compare/main...topic", "1 commit ahead"),
     "sides of a comparison": Visit("/ada/web/compare?base=v1.0", "Compare"),
     "refs": Visit("/ada/web/refs", "v1.0"),
+    "new branch": Visit("/ada/web/refs/new/branch", "Create it at"),
+    "delete a branch": Visit("/ada/web/refs/delete/heads/topic", "1 open pull request"),
+    "delete a tag": Visit("/ada/web/refs/delete/tags/v1.0", "the tag v1.0"),
     "pull requests": Visit("/ada/web/pulls", "Add a list"),
     "merge queue": Visit("/ada/web/queue", "No pull request is queued"),
     "new pull request": Visit("/ada/web/pull/new/stable...topic", "Create pull request"),
@@ -59,8 +62,13 @@ VISITS = {
     "commits of a request": Visit("/ada/web/pull/1/commits", "Add a list", signed_in=False),
     "files of a request": Visit("/ada/web/pull/1/files", "src/new.py"),
     "edit a request": Visit("/ada/web/pull/1/edit", "Base branch"),
+    "merged request": Visit("/ada/web/pull/2", "Copy to another branch"),
+    "revert a request": Visit("/ada/web/pull/2/revert", "Create pull request"),
+    "copy a request": Visit("/ada/web/pull/2/copy", "Continue"),
+    "copy a commit": Visit("/ada/web/pull/of/{merge}/copy?base=main", "Merge conflict: VERSION"),
     "edit a comment": Visit("/ada/web/pull/1/comments/1000001", "Delete comment"),
     "releases": Visit("/ada/web/releases", "The first release"),
+    "new release": Visit("/ada/web/releases/new", "Publish release"),
     "release": Visit("/ada/web/releases/tag/v1.0", "web.tar.gz"),
     "find": Visit("/ada/web/find/main:?q=pkt", "src/pkt.py"),
     "find files": Visit("/ada/web/find/main:", "src/pkt.py"),
@@ -106,6 +114,7 @@ VISITS = {
     "hostile pull request": Visit(f"/{HOSTILE}/pull/1", SCRIPT),
     "hostile edit": Visit(f"/{HOSTILE}/pull/1/edit", SCRIPT),
     "hostile refs": Visit(f"/{HOSTILE}/refs", "<script>alert(3)"),
+    "hostile deletion": Visit(f"/{HOSTILE}/refs/delete/heads/{quote(HOSTILE_BRANCH)}", "alert(3)"),
     "hostile find": Visit(f"/{HOSTILE}/find/main:?q={quote(SCRIPT)}", SCRIPT),
     "hostile search": Visit(f"/-/search?q={quote(SCRIPT)}", SCRIPT),
     "hostile blame": Visit(f"/{HOSTILE}/blame/main:{LONG}", SCRIPT),
@@ -136,7 +145,8 @@ def visit(page: Page, scene: Scene, wanted: Visit) -> None:
         page.context.add_cookies([{"name": "gitquorum", "value": scene.session, "url": scene.url}])
     if page.viewport_size != (wide := {"width": 1280, "height": 800}):
         page.set_viewport_size(wide)
-    answer = page.goto(wanted.path.format(push=scene.push, hostile_push=scene.hostile_push))
+    ids = {"push": scene.push, "hostile_push": scene.hostile_push, "merge": scene.merge}
+    answer = page.goto(wanted.path.format(**ids))
     assert answer.status == wanted.status
     assert wanted.says in page.inner_text("main")
 
@@ -147,9 +157,8 @@ def test_the_tests_visit_every_page_route() -> None:
     showing = {
         each for each in addresses.ADDRESSES if each.method == "GET" and each.answer not in files
     }
-    visited = {
-        addresses.find("GET", unquote(urlsplit(each.path).path))[0] for each in VISITS.values()
-    }
+    paths = (each.path.replace("{merge}", "1" * 40) for each in VISITS.values())
+    visited = {addresses.find("GET", unquote(urlsplit(each).path))[0] for each in paths}
     # test_company_login.py visits these routes.
     need_an_issuer = {sign_in.go_to_issuer, sign_in.return_from_issuer}
     # A redirect, not a page.

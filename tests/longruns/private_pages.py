@@ -106,11 +106,11 @@ OF_A_REPOSITORY = (
         "/find/main:?q=e",
     ),
     *("/blame/main:drill.txt", "/archive/main.tar.gz", "/zipball/main", "/restore"),
-    *("/compare", "/restore/push"),
-    *("/releases", "/releases/latest", "/releases/download/v1/app.zip"),
+    *("/compare", "/restore/push", "/refs/new/tag", "/refs/delete/heads/main"),
+    *("/releases", "/releases/new", "/releases/latest", "/releases/download/v1/app.zip"),
     *("/settings/reviews", "/settings/reviews.csv"),
     *("/pulls", "/pulls?q=author:viewer", "/pull/new/waits", "/pull/1", "/pull/1/edit"),
-    *("/pull/names?pull=1", "/pull/quote"),
+    *("/pull/names?pull=1", "/pull/quote", "/pull/1/revert", "/pull/of/1111111/copy"),
     *("/queue", "/pull/1/commits", "/pull/1/files", f"/pull/1/comments/{ON_LINE}"),
 )
 FORMS = (

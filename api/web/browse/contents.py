@@ -27,6 +27,7 @@ from api.web.editing.place import is_editable
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.pulls import links as pull_links
 from api.web.pulls.viewed import Viewer
+from api.web.refs.offers import with_buttons
 from node.common.search import parser
 from node.records.access.rules import Right
 from node.service.workers.charsets import visible
@@ -161,7 +162,7 @@ async def refs(req: PageRequest) -> Page:
     version = req.register.position.version
     query = _search_text(req)
     listed = await _streamed(req, "refs", "refs", rev, version=version, page=page, query=query)
-    return await pull_links.of_branches(req, listed)
+    return await with_buttons(req, await pull_links.of_branches(req, listed))
 
 
 async def resolved(req: PageRequest, word: str) -> Rev:

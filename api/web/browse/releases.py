@@ -14,6 +14,7 @@ from api.shared.releases import download_asset, visible_releases
 from api.shared.request import PAGES_MAX
 from api.shared.revisions import rev_of
 from api.web.page_request import Page, PageRequest
+from api.web.refs.offers import may_create
 from node.common.ports.errors import Busy
 from node.service.metadata.releases import Release, latest_of
 from node.service.workers.jobs import RESULT_BYTES_MAX
@@ -88,6 +89,7 @@ async def _page(
         releases=shown,
         notes=notes,
         latest=latest,
+        may_publish=may_create(req, "tag"),
         page=page,
         more=more,
     )

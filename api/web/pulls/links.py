@@ -4,6 +4,8 @@ viewers, so they leave placeholders that this module fills in.
 <!--branch NAME-->      the branch's open requests, or a link that opens one
 <!--merge HOW-->        how to merge a comparison, as far as the rules let the viewer
 <!--landed OID…-->      the requests that have merged a commit. Its nearest descendants follow
+<!--picks OID-->        the requests that revert or copy a commit, or all that has landed with it
+<!--pick OID REF-->     the links that do so. The ref, which may be missing, has the commit
 """
 
 import re
@@ -13,16 +15,20 @@ from urllib.parse import unquote
 
 from api.shared.revisions import Rev, ref_of
 from api.web.page_request import Page, PageRequest
+from api.web.pulls.viewed import Viewer
 from node.common.ports.errors import NodeError
 from node.protocol.model.candidate_refs import is_candidate
-from node.protocol.model.ids import RefName
+from node.protocol.model.ids import Oid, RefName
 from node.records.access.rules import Right
+from node.records.pulls.picks import Original
 from node.records.pulls.records import Summary
 from node.service.pulls.reads import tip_of
 
 _BRANCH = re.compile(rb"<!--branch (\S+?)-->")
 _MERGE = re.compile(rb"<!--merge (\S+?)-->")
 _LANDED = re.compile(rb"<!--landed ([0-9a-f ]+)-->")
+_PICKS = re.compile(rb"<!--picks ([0-9a-f]+)-->")
+_PICK = re.compile(rb"<!--pick ([0-9a-f]+) (\S*?)-->")
 _HEADS = "refs/heads/"
 
 
@@ -83,14 +89,23 @@ def _obstacle(req: PageRequest, base: str, *, is_fast_forward: bool) -> str:
 
 
 async def of_commit(req: PageRequest, page: Page) -> Page:
-    found = _LANDED.search(page.html)
-    if not found:
-        return page
-    html = b""
+    advice = req.service.pulls.advice
+
+    def fill(found: re.Match[bytes], template: str, **values: object) -> None:
+        page.html = page.html.replace(found[0], req.render(template, **values), 1)
+
+    if (found := _PICK.search(page.html)) and Viewer(req).may_open_pull:
+        base = _branch_of(req, Rev(unquote(found[2].decode()), ""))
+        fill(found, "pick_links.html", address=req.links(f"pull/of/{found[1].decode()}"), base=base)
     with suppress(NodeError):
-        pulls = await req.service.pulls.advice.landed_by(req.register, found[1].decode().split())
-        html = req.render("commit_pulls.html", pulls=pulls)
-    page.html = page.html[: found.start()] + html + page.html[found.end() :]
+        pulls = []
+        if found := _LANDED.search(page.html):
+            pulls = await advice.landed_by(req.register, found[1].decode().split())
+            fill(found, "commit_pulls.html", pulls=pulls)
+        if found := _PICKS.search(page.html):
+            commit = Original(Oid(found[1].decode()))
+            picks = await advice.picks_of(req.register, commit, *map(Original.of, pulls))
+            fill(found, "picks.html", picks=picks)
     return page
 
 

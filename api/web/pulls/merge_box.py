@@ -32,6 +32,7 @@ from node.records.pulls.building import is_held
 from node.records.pulls.commits import REBASED_MAX
 from node.records.pulls.owners import wording
 from node.records.pulls.people import is_among, may_be_asked
+from node.records.pulls.picks import Kind, Original
 from node.records.pulls.records import Method, Pull, Review
 from node.records.pulls.requirements import (
     MergeFacts,
@@ -97,6 +98,7 @@ class Box:
     shows_rules: bool = False
     """A guest does not learn whom a rule exempts."""
     can_delete: bool = False
+    picks: Sequence[tuple[Kind, Pull]] = ()
     ended_base: EndedBase | None = None
     other_base: str = ""
     """The base with which a closed pull request can be reopened, if its own was deleted."""
@@ -129,12 +131,14 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         can_delete = view.viewer.may_write and not await req.service.pulls.branches.why_kept(
             req.register, pull, req.who
         )
+        advice = req.service.pulls.advice
         merged_by = view.viewer.present(client_of(credential) or credential)
         return Box(
             reviewers=await _reviewers(req, view, None),
             merged_by=merged_by,
             shows_rules=req.has_role(req.register.repository),
             can_delete=can_delete,
+            picks=await advice.picks_of(req.register, Original.of(pull)) if pull.evidence else (),
             other_base=await _other_base(req, pull),
         )
 

@@ -40,6 +40,7 @@ class Viewer:
         self.may_comment = may(Right.READ)
         self.may_write = may(Right.WRITE)
         self.is_admin = may(Right.ADMIN)
+        self.may_open_pull = req.service.pulls.built_commits.can_open_pull(req.register, req.by)
         self._who = req.who
         self._state = state
         self._repository = repository

@@ -2,18 +2,21 @@
 and the caller checks rights."""
 
 from collections.abc import Sequence, Set
+from itertools import chain
 
 from node.protocol.model.ids import RefName
 from node.protocol.model.register import Register
 from node.records.access.protection.protect import lists_client, needs_review
 from node.records.access.rules import Who, right_of
+from node.records.pulls.picks import KINDS, Kind, Original
 from node.records.pulls.records import Pull, Summary
 from node.service.access.authorizer import Access
 from node.service.pulls.reads import PullReader
-from node.service.pulls.store import CLOSED_REFS
+from node.service.pulls.store import CLOSED_REFS, OPEN_REFS
 
 LANDINGS_MAX = 8
 """How many of the merges that follow a commit are examined. All but one may be of a stack."""
+PICKS_MAX = 20
 
 
 class Advice:
@@ -52,6 +55,23 @@ class Advice:
         entries.sort(key=lambda entry: places[entry.summary.commit or ""])
         stored = await self._reader.store.load(register, entries[:LANDINGS_MAX])
         return [each.pull for each in stored if each.pull.base_oid not in places]
+
+    async def picks_of(self, register: Register, *originals: Original) -> list[tuple[Kind, Pull]]:
+        """Returns the latest open or merged pull requests that revert or copy an original.
+        The name of a head says which records are worth reading."""
+        prefixes = tuple(f"{each.topic(kind)}-" for each in originals for kind in KINDS)
+
+        def is_named(summary: Summary) -> bool:
+            name = summary.proposal.topic if summary.proposal else str(summary.head)
+            return f"{name}-".startswith(prefixes)
+
+        store = self._reader.store
+        indexes = await store.indexes(register, (*OPEN_REFS, *CLOSED_REFS))
+        named = filter(is_named, chain.from_iterable(indexes))
+        numbers = sorted(each.number for each in named if each.state != "closed")
+        pulls = [(await store.get(register, number)).pull for number in numbers[-PICKS_MAX:]]
+        kinds = ((each.kind_of(pull), pull) for pull in pulls for each in originals)
+        return [(kind, pull) for kind, pull in kinds if kind]
 
     def needs_request(self, register: Register, who: Who, ref: RefName) -> bool:
         """Whether this client can move the branch only by merging a pull request."""

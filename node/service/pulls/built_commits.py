@@ -194,7 +194,7 @@ class BuiltCommits:
         check_writable_ref(branch_ref(target.topic))
         who = await self.writer.admit(caller, Right.READ)
         register = await self.reads.read(caller.name, Consistency.LOCAL)
-        is_barred = self.obstacle(register, who, _free_name(register, target.topic, ()))
+        is_barred = self.obstacle(register, who, free_name(register, target.topic, ()))
         needs_proposal = is_barred and self._may_propose(register, caller.by)
         if needs_proposal or not self._is_writing_account(register, caller.by):
             return await self._propose(caller, target, build)
@@ -217,7 +217,7 @@ class BuiltCommits:
                 return earlier
             register = attempt.register
             taken = {each.branch for each in await self.reader.open_summaries(register)}
-            branch = _free_name(register, target.topic, taken)
+            branch = free_name(register, target.topic, taken)
             return await self._push(attempt, branch, _required_tip(register, target.base), build)
 
         pushed = (await self.writer.run(caller, Right.WRITE, once)).value
@@ -289,7 +289,7 @@ def _required_tip(register: Register, branch: str) -> Oid:
     return tip
 
 
-def _free_name(register: Register, topic: str, taken: Container[str | None]) -> str:
+def free_name(register: Register, topic: str, taken: Container[str | None]) -> str:
     def is_free(name: str) -> bool:
         ref = branch_ref(name)
         return not (name in taken or ref in register.refs or ref in register.refs.folders)

@@ -50,6 +50,8 @@ SIGNED_IN = {
     "/pull/names?pull=1": 200,
     f"/pull/quote?suggest=body:{'1' * 40}:{'1' * 40}:RIGHT:1:a": 200,
     "/pull/1/comments/1000001": 404,
+    "/pull/1/revert": 404,
+    "/pull/of/1111111/copy": 404,
     "/log?page=2": 404,
     "/find/main:?q=the": 200,
     "/blame/main:README.md": 200,
@@ -66,6 +68,9 @@ ADMINS = {
     "/pull/1/edit": 200,
     f"/restore?ref=refs/heads/topic&to={'1' * 40}": 200,
     "/restore/push?version=1&id=none": 404,
+    "/refs/new/branch": 200,
+    "/releases/new": 200,
+    "/refs/delete/heads/topic": 200,
 }
 
 OF_A_REPOSITORY = OPEN | SIGNED_IN | ADMINS

@@ -1,0 +1,1 @@
+"""Creates and deletes branches and tags."""
