@@ -147,6 +147,10 @@ class RecordWriter:
             oid in shared and register.refs.get(shared[oid][0]) == Ref(oid) for oid in oids
         )
 
+    async def refresh(self) -> None:
+        """Reads the records from a majority, for a write that follows at once."""
+        await self._access.refresh_for_write()
+
     async def change(
         self,
         actor: str,
@@ -164,7 +168,7 @@ class RecordWriter:
         """
         for attempt in range(TRIES):
             if attempt or not refreshed:
-                await self._access.refresh_for_write()
+                await self.refresh()
             old = self._access.refs
             tags = edit(self._access.stored)
             if all(content is None and tag not in old for tag, content in tags.items()):

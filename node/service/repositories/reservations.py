@@ -1,8 +1,9 @@
 """Lets creations that wait together share one write of the list of repositories (N1).
 
-A lone creation writes at once. Those of the same actor that arrive meanwhile form a group, whose
-first member writes for all when the previous write has ended. A write names one actor in the access
-log. The coordinator combines the writes of different actors.
+A lone creation reads the list and writes at once. Those of the same actor that arrive during its
+read join it. Later ones form the next group, whose first member writes for all when the previous
+write has ended. A write names one actor in the access log. The coordinator combines the writes of
+different actors.
 
 Sharing is only an optimization. A creation that the group leaves out, or whose group has failed,
 then writes alone. So each gets its own error, and none is refused because of another.
@@ -97,9 +98,11 @@ class Reservations:
             if previous:
                 with suppress(TimeoutError):
                     await asyncio.wait_for(previous.ended.wait(), WAIT_S)
+            else:
+                await self._transitions.refresh()
             group.is_open = False
             if len(group.members) == 1:
-                await self._transitions.change(actor, own.edit, own.admit)
+                await self._transitions.change(actor, own.edit, own.admit, refreshed=not previous)
                 group.included = [own]
                 group.is_written = True
             else:

@@ -106,6 +106,11 @@ class Transitions:
         step = self.step("trashed", before, actor, key)
         return structs.replace(step, at_ms=max(step.at_ms, now.latest_ms))
 
+    async def refresh(self) -> None:
+        """Does ahead of time what ``change`` does first unless it is ``refreshed``."""
+        await self._writes.expect_write(ACCESS_REPOSITORY)
+        await self._writer.refresh()
+
     async def change(
         self,
         actor: str,

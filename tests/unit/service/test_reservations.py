@@ -44,14 +44,14 @@ async def signed_in(cluster, account):
 
 
 @simulated
-async def test_the_first_creation_writes_at_once_and_the_others_in_groups():
+async def test_creations_that_arrive_together_write_in_groups():
     async with InProcessCluster(access="tokens") as cluster:
         client = Client(cluster)
-        names = [f"acme/r{number}" for number in range(1 + GROUP_MAX + 5)]
+        names = [f"acme/r{number}" for number in range(GROUP_MAX + 5)]
         version = list_version(cluster)
         outcomes = await asyncio.gather(*map(client.create, names))
         assert set(kinds(outcomes)) == {OutcomeKind.COMMITTED}
-        assert await writes_since(cluster, version) == [1, GROUP_MAX, 5]
+        assert await writes_since(cluster, version) == [GROUP_MAX, 5]
         for name in names:
             assert (await cluster.read(B, parse(name))).exists
 
@@ -73,7 +73,7 @@ async def test_a_refused_creation_gets_its_own_error_and_the_others_succeed():
         made, exists = OutcomeKind.COMMITTED, OutcomeKind.REJECTED
         assert kinds(outcomes) == [made, made, NameUsed, exists, made, exists, made]
         assert outcomes[5].code is Reason.REPOSITORY_EXISTS
-        assert await writes_since(cluster, version) == [1, 3]
+        assert await writes_since(cluster, version) == [4]
 
 
 @simulated
@@ -108,7 +108,7 @@ async def test_accounts_do_not_share_a_write():
         )
         history = await cluster[A].journal.history(ACCESS_REPOSITORY.key, version, 100)
         requests = [request for entry in history for request in entry.change.requests]
-        assert sorted(len(each.updates) for each in requests) == [1, 1, 3, 3]
+        assert sorted(len(each.updates) for each in requests) == [4, 4]
         for request in requests:
             account = request.actor.partition("/")[0]
             assert all(f"/list/{account}/" in update.ref for update in request.updates)
@@ -124,7 +124,7 @@ async def test_a_right_that_is_lost_while_the_group_waits_stops_only_its_own_cre
         revoked = []
 
         async def write_after_revocation(writer, actor, admit, tags, *rest):
-            if len(tags) == 3 and not revoked:
+            if len(tags) == 4 and not revoked:
                 revoked.append(actor)
                 await edit(OPERATOR, {"acme": {"members": {"ada": None}}})
             return await write(writer, actor, admit, tags, *rest)
@@ -149,7 +149,7 @@ async def test_the_members_write_alone_if_their_group_fails_or_its_first_member_
         failed = []
 
         async def fail_shared_write(writer, actor, admit, tags, *rest):
-            if len(tags) == len(NAMES) - 1:
+            if len(tags) == len(NAMES):
                 failed.append(actor)
                 raise failure
             return await write(writer, actor, admit, tags, *rest)
@@ -158,9 +158,9 @@ async def test_the_members_write_alone_if_their_group_fails_or_its_first_member_
             patch.setattr(RecordWriter, "write", fail_shared_write)
             outcomes = await asyncio.gather(*map(client.create, NAMES), return_exceptions=True)
         assert len(failed) == 1
-        assert set(kinds(outcomes[2:])) == {OutcomeKind.COMMITTED}
+        assert set(kinds(outcomes[1:])) == {OutcomeKind.COMMITTED}
         has_left = isinstance(failure, asyncio.CancelledError)
-        assert (client.lists.get(NAMES[1]) is None) == has_left
+        assert (client.lists.get(NAMES[0]) is None) == has_left
 
 
 @simulated
