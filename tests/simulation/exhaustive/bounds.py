@@ -596,10 +596,10 @@ _TABLE = (
     ),
     Bound(
         "listed-delegation",
-        "1 lists the repository and creates it; 2 may delegate a push to it; no timer",
+        "1 lists the repository and creates it; 2 may delegate a push to it; nobody claims",
         3,
         ((1, "list"), (1, "c1"), (2, "t2s")),
-        Budget(claims=1),
+        Budget(claims=0),
         created=False,
         prompt=True,
     ),
