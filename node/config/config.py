@@ -1,9 +1,10 @@
 """Combines the sections, reads them from a file and the environment, and checks that they agree."""
 
-from collections.abc import Callable, Iterator
-from functools import cached_property
+import os
+from collections.abc import Callable, Hashable, Iterator
+from functools import cached_property, lru_cache
 from pathlib import Path
-from typing import ClassVar, Self
+from typing import ClassVar, Self, override
 from urllib.parse import urlsplit
 
 from pydantic import (
@@ -303,3 +304,18 @@ class StoredConfig(Config):
     Secrets may be missing, because they can be in the environment of the node alone."""
 
     needs_secrets = False
+
+    @override
+    @classmethod
+    def from_file(cls, path: Path) -> Config:
+        """Validates the same settings only once, because ``doctor`` reads them for many checks."""
+        if not path.is_file():
+            return super().from_file(path)
+        sources = path.resolve(), repr(read_toml(path)), frozenset(os.environ.items())
+        return cls._validated(path, sources)
+
+    @classmethod
+    @lru_cache
+    def _validated(cls, path: Path, sources: Hashable) -> Config:
+        """``sources`` is only the key of the cache."""
+        return super().from_file(path)

@@ -9,7 +9,7 @@ from pydantic import ValidationError
 
 from node.common.crypto.keys import KeyRefused, read_private, write_private
 from node.common.fault_points import FaultPoint
-from node.config import Config, plain
+from node.config import Config, StoredConfig, plain
 
 CORP = '{name = "corp", url = "https://login.example.org/", audience = "git"}'
 
@@ -31,6 +31,17 @@ def write(tmp_path: Path, *lines: str) -> Path:
 
 def test_a_quorum_may_be_written_as_a_number(tmp_path: Path) -> None:
     assert Config.from_file(write(tmp_path, "quorum = 3")).write_quorum == 3
+
+
+def test_stored_settings_are_validated_again_only_after_a_change(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = write(tmp_path, "quorum = 3")
+    assert StoredConfig.from_file(path) is StoredConfig.from_file(path)
+    path.write_text(path.read_text().replace("quorum = 3", "quorum = 2"))
+    assert StoredConfig.from_file(path).write_quorum == 2
+    monkeypatch.setenv("GITQUORUM_QUORUM", "all")
+    assert StoredConfig.from_file(path).write_quorum == 3
 
 
 def test_relative_paths_and_fault_point_names_are_resolved(tmp_path: Path) -> None:

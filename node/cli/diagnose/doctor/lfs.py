@@ -87,12 +87,18 @@ def _search(urls: Sequence[str], *, every: bool) -> tuple[list[MissingFilePage],
 def _missing_in(urls: Sequence[str], deadline_at: float, name: str) -> MissingFilePage | bool:
     """Without a page, returns whether the repository was deleted.
     The nodes share the work by name, so that the next run finds the result in a node's cache."""
+    if time.monotonic() >= deadline_at:
+        return False
     url = urls[crc32(name.encode()) % len(urls)]
+    path = f"{path_of(repository_name(name))}/missing-files?limit=1"
+    is_sample = deadline_at < inf
+    ask = partial(get, url, path, REQUEST_S if is_sample else TIMEOUT_S)
     with suppress(NodeSilent):
-        if time.monotonic() < deadline_at:
-            path = f"{path_of(repository_name(name))}/missing-files?limit=1"
-            answer = get(url, path, TIMEOUT_S if deadline_at == inf else REQUEST_S)
-            return answer.body_as(MissingFilePage) if answer.ok else answer.status == 404
+        # Asking a majority costs more than the search, so a sample does so only for a finding.
+        answer = ask(local=is_sample)
+        if is_sample and (not answer.ok or answer.body_as(MissingFilePage)["count"]):
+            answer = ask()
+        return answer.body_as(MissingFilePage) if answer.ok else answer.status == 404
     return False
 
 

@@ -60,3 +60,21 @@ def test_a_node_that_does_not_know_the_caller_as_an_admin_gets_no_share(servers)
 
 def test_the_first_node_searches_everything_for_a_caller_who_is_no_admin(servers):
     assert search(servers, {}, {}) == [NAMES, []]
+
+
+def test_a_sample_asks_a_majority_only_to_confirm_a_finding():
+    def answer_late(asked):
+        """The node's own copy has not yet seen the upload to ``acme/r1``."""
+        status, body, headers = answer(asked)
+        lacking = NAMES[:2] if is_local(asked) else NAMES[:1]
+        return status, body | {"count": int(repository_in(asked) in lacking)}, headers
+
+    def is_local(asked):
+        return "local" in asked.headers.values()
+
+    with answering(Server(otherwise=answer_late)) as server:
+        node = ClusterNode(server.url, 0, Path(), server.url)
+        checks = never_uploaded({node: {"ready": True, "health": {}}})
+    assert [each.detail.split()[0] for each in checks] == NAMES[:1]
+    searches = [each for each in server.asked if "missing-files" in each.path]
+    assert sorted(repository_in(each) for each in searches if not is_local(each)) == NAMES[:2]
