@@ -104,6 +104,8 @@ async def answer_fetch(
         heads = {}
         if asked.pull_prefixes:
             heads = await service.pulls.reader.head_refs(register, asked.pull_prefixes, by)
+            withheld = await service.published.withheld(register, by, set(heads.values()))
+            heads = {ref: oid for ref, oid in heads.items() if oid not in withheld}
         access = service.access.state
         pieces = await prepared(lambda each: ls_refs(each, asked, heads), access, register)
         await send_pieces(exchange, RESULT, pieces)

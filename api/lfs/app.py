@@ -16,12 +16,13 @@ from api.lfs import locks, transfer
 from api.lfs.batch import batch
 from api.lfs.call import MEDIA_TYPE, Call, shown
 from api.lfs.problems import FAILURES, for_batch, problem_of
-from api.outpost_routing import nearest
+from api.outpost_routing import nearest_for
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from node.common.text.printable import printable_lines
 from node.config import Config
 from node.protocol.model.names import RepositoryName
+from node.records.access.rules import Right
 from node.service.facade import Service
 from node.service.routing import allow_stand_in
 
@@ -74,10 +75,12 @@ class Lfs:
                 allow_stand_in()
                 secret = secret_of(shown(scope), basic=True)
                 by = await self._service.access.credential(secret, tickets=True)
-                name = await self._service.access.resolve(name, by)
-                # Outposts serve files, but locks exist only in the home repository.
+                access = self._service.access
+                name = await access.resolve(name, by)
+                # Outposts serve files, but locks and proposals exist only in the home repository.
                 if pattern.startswith("objects/"):
-                    name = nearest(self._service.access, name, scope)
+                    right = Right.PROPOSE if exchange.method == "PUT" else Right.FETCH
+                    name = nearest_for(access, name, scope, by, right)
                 call = Call(self._service, self._rate_limiter, exchange, name, by)
                 return await handlers[exchange.method](call, *found.groups())
         raise problem("no-such-path", "Git LFS endpoint not found")

@@ -21,13 +21,14 @@ from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.records.access.credentials.tickets import LIFETIME_S
-from node.records.access.rules import Credential, Right
+from node.records.access.rules import Credential, Right, sign_in_needed
+from node.records.pulls.allowance import uploads_to
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency
 
 FILES_MAX = 1000
 """The maximum number of files in one batch. git-lfs sends 100 at a time."""
-RIGHTS = {"download": Right.FETCH, "upload": Right.WRITE}
+RIGHTS = {"download": Right.FETCH, "upload": Right.PROPOSE}
 """The permission that a download or an upload requires."""
 
 _SKIPS_OUTPOST = {CONSISTENCY_HEADER: Consistency.LINEARIZABLE.value}
@@ -92,7 +93,7 @@ async def _uploads(
     """Returns an error for each file that is refused, and ``None`` for each file to upload.
     Omits already stored files."""
     register = await call.service.files.adopt(register, {file.sha256 for file in files}, by=call.by)
-    errors = await call.service.files.offer(register, files)
+    errors = await call.service.files.offer(register, files, by=call.by)
     problems = {file: error and problem_of(error) for file, error in errors.items()}
     return {
         file: (what.kind.status, what.detail) if what else None for file, what in problems.items()
@@ -107,9 +108,14 @@ async def _downloads(
     require_complete(register)
     hashes = [file.sha256 for file in files]
     found = await call.service.files.relatives.find(register, hashes, call.by)
+    withheld = {each for each in hashes if each in register.files} - found.keys()
+    if withheld and call.by == Credential():
+        proposed = uploads_to(call.service.access.state, register.repository)
+        if not withheld.isdisjoint(proposed):
+            raise sign_in_needed("this large file belongs to an unmerged proposal")
     at_home = set[Digest]()
     if region_of(call.name):
-        at_home = {each for each in hashes if each in register.files} - found.keys()
+        at_home = withheld
         found |= {each: register.files[each].file for each in at_home}
     # ``git lfs prune --verify-remote`` deletes its copy of every file that gets an action.
     unavailable = await call.service.files.availability.check(register, found.values())
@@ -128,7 +134,7 @@ def action(
 ) -> dict[str, Any]:
     """Returns the LFS action (a URL and headers).
     If no ticket is issued, the action repeats the client's header ``shown``."""
-    ticket = access.ticket(by, name.key, max(RIGHTS[direction], Right.READ))
+    ticket = access.ticket(by, name.key, Right.WRITE if direction == "upload" else Right.READ)
     secret = f"Bearer {ticket}" if ticket else shown
     header = {"header": {"Authorization": secret}} if secret else {}
     return {"href": f"{url}/{name}.git/info/lfs", **header, "expires_in": LIFETIME_S}

@@ -44,7 +44,7 @@ class Call:
         self.exchange.client = client_of(access, who, scope)
         self.rate_limiter.count(self.exchange.client)
         if what:
-            note(access, who, f"lfs {what}", self.name.key, scope, reads=right < Right.WRITE)
+            note(access, who, f"lfs {what}", self.name.key, scope, reads=right <= Right.READ)
         return who
 
     async def register(self) -> Register:

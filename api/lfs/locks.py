@@ -95,7 +95,7 @@ async def index(call: Call) -> None:
 async def verify(call: Call) -> None:
     """Lists the caller's and other users' locks before a push.
     A 404 or 501 makes git-lfs disable this check in the clone."""
-    who = await call.admit(Right.WRITE)
+    who = await call.admit(Right.PROPOSE)
     asked = await call.json(_Page)
     register = await call.newest_register()
     locks, following = _page(register.locks.values(), asked)

@@ -19,7 +19,7 @@ from node.service.lfs.small_uploads import is_small
 
 async def upload(call: Call, sha256: str) -> None:
     """Stores a large file. A 200 response gives the same guarantee as ``ok`` does for a push."""
-    await call.admit(Right.WRITE)
+    await call.admit(Right.PROPOSE)
     exchange = call.exchange
     length = exchange.headers.get(b"content-length", b"")
     if not (length.isdigit() and len(length) < 19) or b"content-encoding" in exchange.headers:
@@ -28,10 +28,15 @@ async def upload(call: Call, sha256: str) -> None:
     file = LargeFile(Digest(sha256), int(length))
     async with aclosing(exchange.body.pieces(file.size_bytes, "the file")) as pieces:
         register = await (call.recent_register() if is_small(file) else call.newest_register())
-        outcome = await call.service.files.upload(
-            register, file, pieces, by=call.by, restores=exchange.claims_restore
-        )
-        call.committed(outcome)
+        files = call.service.files
+        if await files.is_superfluous(register, file, call.by):
+            async for _ in pieces:  # git-lfs takes an early answer for a failure
+                pass
+        else:
+            restores = exchange.claims_restore
+            call.committed(
+                await files.upload(register, file, pieces, by=call.by, restores=restores)
+            )
     await call.answer({})
 
 

@@ -8,6 +8,9 @@ goal is missed.
     size    the first part's calls and the first page of the list, with 500 open and 20,000 closed
             requests against 30 open ones; a push and a clone against a repository with none; the
             growth of the nodes' memory; twenty approved requests that are merged at once
+    proposals
+            a push and a clone with 1,000 open proposals, which twenty readers have pushed, against
+            a repository with none
     neighbors
             pushes and merges while one reader repeats the most costly GraphQL queries and another
             edits a comment, against quiet phases in between
@@ -31,6 +34,7 @@ from bench.github_api import COMMITS
 from bench.pulls.neighbors import BRANCHES, beside_readers
 from bench.pulls.operations import against_gitea
 from bench.pulls.pages import pages_against_gitea
+from bench.pulls.proposals import among_proposals
 from bench.pulls.seeds import AUTHOR, READER, REVIEWER
 from bench.pulls.servers import AT_ONCE, WARM_UP, Source
 from bench.pulls.size import FEW, against_few
@@ -38,7 +42,7 @@ from node.cli.client.rest import request
 from tests.support.cluster.lab import keeping_logs, lab, machine, tell
 from tests.support.values.access import user
 
-PARTS = ("gitea", "pages", "size", "neighbors")
+PARTS = ("gitea", "pages", "size", "proposals", "neighbors")
 
 
 def main() -> int:
@@ -50,7 +54,7 @@ def main() -> int:
     parser.add_argument("--only", choices=PARTS, help="runs one part")
     parser.add_argument("--gitea-rounds", type=int, default=12)
     parser.add_argument("--page-rounds", type=int, default=3)
-    parser.add_argument("--rounds", type=int, default=30, help="of the part size")
+    parser.add_argument("--rounds", type=int, default=30, help="of size and proposals")
     parser.add_argument("--open", type=int, default=500, help="requests of the large repository")
     parser.add_argument("--closed", type=int, default=20_000)
     parser.add_argument("--json", action="store_true")
@@ -80,6 +84,8 @@ def main() -> int:
             sys.stderr.write(f"{time.strftime('%T')} the part pages is done\n")
         if options.only in (None, "size"):
             figures += against_few(cluster, source, options.rounds, options.open, options.closed)
+        if options.only in (None, "proposals"):
+            figures += among_proposals(cluster, source, options.rounds)
         if options.only in (None, "neighbors"):
             figures += beside_readers(cluster, source)
     sizes = {"open": options.open, "closed": options.closed, **machine()}

@@ -179,6 +179,32 @@ class UseReport(DirectReply):
     If ``None``, it cannot vouch for any period."""
 
 
+@wire("charge-query", 4 * KIB)
+@dataclass(frozen=True, slots=True)
+class ChargeQuery(DirectRequest["SettledCharges"]):
+    """Asks which proposals and large files no longer count toward an account's allowance."""
+
+    account: str
+    access_version: int
+    """The receiver reads a record of the allowance that is at least this new."""
+
+
+@dataclass(frozen=True, slots=True)
+class SettledIn:
+    repository: RepoId
+    numbers: tuple[int, ...]
+    files: tuple[tuple[Digest, int, int], ...]
+    """Each with the size and the time that its charge has."""
+
+
+@wire("settled-charges", 1 * MIB)
+@dataclass(frozen=True, slots=True)
+class SettledCharges(DirectReply):
+    """The reply to ``ChargeQuery``. It need not be complete."""
+
+    repositories: tuple[SettledIn, ...]
+
+
 @wire("file-query", 256 * KIB)
 @dataclass(frozen=True, slots=True)
 class FileQuery(DirectRequest["FileReport"]):

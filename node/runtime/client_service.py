@@ -59,7 +59,7 @@ def client_service(node: Components) -> Service:
     )
     old_records = replication.old_records
     former = FormerClusters(replicas, old_records, access)
-    pulls = pull_service(node.base, replication, git, pushes, access, former)
+    pulls = pull_service(node.base, replication, git, pushes, access, former, admin.writer)
     inspector = Inspector(config, storage, cluster, replicas, git.reads, read_repair)
     history_blocks = HistoryBlocks(journal, inspector, old_records, git.reads, access)
     locks = LockService(env, git.reads, git.writes, access, git.contents)

@@ -63,6 +63,7 @@ def peer_service(node: Components, service: Service) -> PeerService:
         directory=node.git.directory,
         feeds=service.feeds,
         open_pulls=service.pulls.inbox.local,
+        settlement=service.pulls.allowances.settlement,
         search=service.search.local,
         rejoins=RejoinSource(storage, cluster, replicas),
         vouchers=membership.vouchers,

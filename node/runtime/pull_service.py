@@ -8,6 +8,7 @@ from node.runtime.services import GitServices
 from node.service.access.authorizer import Access
 from node.service.access.record_history import RecordHistory
 from node.service.pulls.advice import Advice
+from node.service.pulls.allowances import Allowances
 from node.service.pulls.approvals.former_bases import FormerBases
 from node.service.pulls.approvals.makers import CredentialMakers
 from node.service.pulls.approvals.pushers import Pushers
@@ -33,15 +34,18 @@ from node.service.pulls.queue.intent_checks import IntentChecks
 from node.service.pulls.queue.runner import QueueRunner
 from node.service.pulls.queue.steps import QueueSteps
 from node.service.pulls.reads import PullReader
+from node.service.pulls.removal import Removals
 from node.service.pulls.report import ReviewReport
 from node.service.pulls.requests import Requests
 from node.service.pulls.reviews import Reviews
 from node.service.pulls.rule_history import RuleHistory
 from node.service.pulls.service import PullService
+from node.service.pulls.settlement import Settlement
 from node.service.pulls.suggestions import Suggestions
 from node.service.pulls.turns import RefTurns
 from node.service.pulls.writes import PullWriter
 from node.service.records.former_history import FormerClusters
+from node.service.records.writer import RecordWriter
 from node.service.write.client_pushes import ClientPushes
 
 
@@ -52,6 +56,7 @@ def pull_service(
     pushes: ClientPushes,
     access: Access,
     former_clusters: FormerClusters,
+    record_writer: RecordWriter,
 ) -> PullService:
     env, storage, cluster, _ = base.parts
     replicas = replication.replicas
@@ -78,6 +83,9 @@ def pull_service(
         access,
         identity,
     )
+    settlement = Settlement(env, cluster, reads, store, git.published, access)
+    allowances = Allowances(env, cluster, access, git.quotas, record_writer, settlement)
+    git.lfs.charge_proposers_with(allowances.charge_files)
     turns = RefTurns(env.config.timing.limit_s)
     writer = PullWriter(env, reads, metadata, reader, access, git.quotas, turns, commits_for)
     attention = Attention(env.config.me, reader, writer, metadata, access, commits_for)
@@ -86,7 +94,7 @@ def pull_service(
     )
     readings = Readings(store, writer, metadata, access)
     branches = Branches(reads, reader, pushes, access)
-    proposals = Proposals(reads, reader, writer, pushes, access)
+    proposals = Proposals(reads, reader, writer, pushes, access, allowances, git.published)
     merges = Merges(reader, writer, pushes, statuses, branches, proposals, access)
     candidates = Candidates(store, writer, git.pushes, git.protector, statuses, access)
     checks = IntentChecks(history, access)
@@ -95,6 +103,8 @@ def pull_service(
     requests = Requests(reader, writer, pushers, access, owners)
     return PullService(
         reader=reader,
+        allowances=allowances,
+        removals=Removals(writer),
         events=PullEvents(history, former),
         cross_references=CrossReferences(store, access, base.tasks),
         advice=Advice(reader, access),

@@ -21,6 +21,7 @@ from api.web.pulls.reading.placing import NO_CHANGES, PullDiff, Remarks
 from api.web.pulls.threads import Thread, threads_of
 from api.web.pulls.viewed import Viewed, pull_page, viewed
 from node.common.ports.errors import Busy, EditRefused, HistorySkipped
+from node.records.pulls import people
 from node.records.pulls.commits import Diff
 from node.records.pulls.records import Review
 from node.service.workers.html.diffs.changes import Changes
@@ -28,6 +29,7 @@ from node.service.workers.html.diffs.choices import joined
 from node.service.workers.pulls.jobs import PullResult
 
 _GONE = "garbage collection has removed the commits of this pull request"
+_WITHHELD = "until a proposal is merged, only its author and the repository's members can read it"
 _UNRELATED = "the branches have no history in common"
 _OTHER_FORKS = "what the other merge bases change in the result, until the branch is updated"
 _NO_STEP = "that commit is not among the newest 1,000 of this pull request"
@@ -54,7 +56,9 @@ async def show(
     lines = steps.current.diff if steps.current else shown.diff
 
     result = PullResult(refusal=_UNRELATED if diff else _GONE)
-    if shown.commit and not steps.current:
+    if people.is_withheld(req.service.access.state, req.who, req.register.repository, pull):
+        result = PullResult(refusal=_WITHHELD)
+    elif shown.commit and not steps.current:
         result = PullResult(refusal=_NO_STEP)
     elif shown.diff.fork:
         result = await diff_view.rendered(req, shown, lines)

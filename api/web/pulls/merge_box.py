@@ -355,6 +355,12 @@ def _is_asked(req: PageRequest, pull: Pull, name: str) -> bool:
     return is_among(req.service.access.state, name.lower(), asked)
 
 
+async def _remove(req: PageRequest, form: PullForm) -> Response:
+    removals = req.service.pulls.removals
+    await form.write(lambda caller: removals.remove(caller, number_of(req)))
+    return back(req)
+
+
 async def _delete_branch(req: PageRequest, form: PullForm) -> Response:
     caller = caller_of(req, req.name)
     check(req, await req.service.pulls.branches.delete(caller, req.register, number_of(req)))
@@ -399,6 +405,7 @@ CHANGES: dict[str, pull_forms.Change] = {
     "keep-writers-out": partial(_let_writers_push, False),
     "ask": _ask,
     "stop-asking": _stop_asking,
+    "remove": _remove,
     "delete-branch": _delete_branch,
     "restore-branch": restore_branch,
     "change-base": _change_base,

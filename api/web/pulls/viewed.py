@@ -23,7 +23,8 @@ Tab = Literal["conversation", "commits", "files"]
 class Viewer:
     """What a page offers to its viewer. The service checks every write again."""
 
-    def __init__(self, req: PageRequest) -> None:
+    def __init__(self, req: PageRequest, *, is_removed: bool = False) -> None:
+        """``is_removed`` says that the page shows a removed proposal, which nobody can change."""
         state = req.service.access.state
         repository = req.register.repository
         self.present = cache(partial(people.present, state))
@@ -32,7 +33,9 @@ class Viewer:
         self.login = self.present(people.login_of(req.who)) if req.signed_in else ""
         self.is_guest = req.service.access.is_guest(req.by, repository)
         self.is_archived = state.repository(repository).archived
-        can_change = req.is_open or (req.who.may >= Right.WRITE and not self.is_archived)
+        self.is_removed = is_removed
+        is_final = self.is_archived or is_removed
+        can_change = not is_final and (req.is_open or req.who.may >= Right.WRITE)
 
         def may(right: Right) -> bool:
             return can_change and (req.is_open or req.may(right, repository))
@@ -44,7 +47,7 @@ class Viewer:
         self._who = req.who
         self._state = state
         self._repository = repository
-        self._has_voice = req.is_open or (req.who.may >= Right.PROPOSE and not self.is_archived)
+        self._has_voice = not is_final and (req.is_open or req.who.may >= Right.PROPOSE)
         self._may_propose = req.service.access.allows(req.by, Right.PROPOSE, Proposing(repository))
 
     def may_edit(self, pull: Pull) -> bool:
@@ -100,7 +103,7 @@ async def viewed(req: PageRequest) -> Viewed:
     with suppress(Busy):  # the last known size must do
         size = await reader.size_of(req.register, stored.pull, commits_of(req))
     is_muted = req.service.mail_choices.has_muted(req.who, stored.pull)
-    return Viewed(stored, size, Viewer(req), is_muted)
+    return Viewed(stored, size, Viewer(req, is_removed=stored.pull.is_removed), is_muted)
 
 
 def pull_page(

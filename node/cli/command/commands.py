@@ -131,6 +131,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
         "proposal": _group(
             "Manage proposals, which are pull requests without a branch.",
             release="proposals:release",
+            remove="proposals:remove",
         ),
         "hook": _group(
             "Manage webhooks, which notify other services of repository changes.",

@@ -6,7 +6,7 @@ import typer
 
 from node.cli.client.repositories import path_of, repository_name
 from node.cli.client.writes import write
-from node.cli.command.options import NodeUrl, RepoName
+from node.cli.command.options import Confirm, NodeUrl, RepoName, never_ask
 from node.cli.command.output import Output
 
 Number = Annotated[int, typer.Argument(description="The pull request's number.", min=1)]
@@ -30,3 +30,21 @@ def release(
     released = pull["proposal"]["released_sha"]
     result = {"repo_id": name, "number": number, "commit": released}
     output.result(result, f"released {released[:12]} of #{number} for building")
+
+
+def remove(
+    url: NodeUrl, name: RepoName, number: Number, output: Output, *, confirm: Confirm = never_ask
+) -> None:
+    """Remove a proposal for good, with its texts and comments.
+
+    It no longer counts toward its author's limits. Garbage collection deletes its commits and
+    large files."""
+    path = f"/api/v3{path_of(repository_name(name))}/pulls/{number}"
+    confirm(f"Remove #{number} of {name} for good?")
+    answer = write(url, "DELETE", path, None, check_with="the same command")
+    answer.require(f"#{number} was not removed")
+    output.result(
+        {"repo_id": name, "number": number, "removed": True},
+        f"removed #{number}; to delete its commits and large files now, run: "
+        f"gitquorum repo sweep {name} --now",
+    )

@@ -153,6 +153,15 @@ class Quarantine(Protocol):
         """``path`` must have no control characters."""
         ...
 
+    async def borrowed(self, tip: Oid, known: Collection[Oid]) -> set[Oid]:
+        """Returns the repository's objects that ``tip`` needs, and those from which the pack has
+        copied content. It may omit what ``known`` reach. Call it only before ``complete``.
+
+        Raises:
+            PackRefused: there are too many.
+        """
+        ...
+
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
         """Returns the ``oids`` that are in the given packs of the repository."""
         ...

@@ -647,6 +647,11 @@ def _decide(
     return Decision(Ruling.FORBIDDEN, who, reason)
 
 
+def sign_in_needed(why: str) -> AccessRefused:
+    """Builds the refusal that makes an anonymous client of a public repository send a token."""
+    return AccessRefused(Decision(Ruling.UNIDENTIFIED, ANONYMOUS, f"{why}: sign in with a token"))
+
+
 def hidden(who: Who, repository: Name) -> Decision:
     """Builds a refusal that does not reveal whether the repository exists."""
     return Decision(

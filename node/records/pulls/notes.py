@@ -150,7 +150,9 @@ def encode(
     former_base = None
     former_release = None
     departure = None
-    if before:
+    if before and pull.is_removed:
+        acts = [Act("pull_request", "closed")] if before.is_open else []
+    elif before:
         departure = _new_departure(before, pull)
         acts = [
             *(Act("pull_request", action) for action in _of_intent(before, pull, departure)),
@@ -190,7 +192,7 @@ def encode(
 
 def _former_head(before: Pull | None, pull: Pull) -> Oid | None:
     former = before.head_oid if before else ZERO_OID
-    return former if pull.proposal and former != pull.head_oid else None
+    return former if pull.proposal and former != pull.head_oid and not pull.is_removed else None
 
 
 def _released(pull: Pull) -> Oid | None:

@@ -8,7 +8,7 @@ from node.protocol.model.ids import RepoId
 from node.records.access.actors import Actor
 from node.records.access.protection.protect import Rule, lists_client
 from node.records.access.protection.ref_patterns import lookup
-from node.records.access.rules import CLUSTER, Right, Who, client_of, right_of
+from node.records.access.rules import CLUSTER, Right, Who, client_of, is_guest, right_of
 from node.records.access.state import AccessState
 from node.records.pulls.records import Head, Pull, branch_ref
 
@@ -131,6 +131,13 @@ def disqualification(
 def is_proposer(access: AccessState, login: str, pull: Pull) -> bool:
     """Whether the pull request is this account's own proposal."""
     return pull.proposal is not None and is_among(access, login, [pull.author])
+
+
+def is_withheld(access: AccessState, who: Who, repository: RepoId, pull: Pull) -> bool:
+    """Whether this is somebody else's unmerged proposal, and the client is a guest."""
+    if pull.proposal is None or pull.state == "merged":
+        return False
+    return is_guest(access, who.holder, repository) and not is_proposer(access, login_of(who), pull)
 
 
 def why_not_merger(access: AccessState, who: Who, pull: Pull) -> str:

@@ -83,8 +83,8 @@ class Proposal(_Record, frozen=True):
     released_by: str = ""
     size_bytes: int = 0
     """The size of all packs that were pushed to it."""
-    files_bytes: int = 0
-    """The size of the large files that those packs have brought."""
+    removed_by: str = ""
+    """The admin who has removed it for good. The record then has nothing that anybody has sent."""
 
     def __str__(self) -> str:
         """Returns GitHub's label for the branch of a fork. No branch can have such a name."""
@@ -118,6 +118,10 @@ class WithHead:
     def head_name(self) -> str:
         """The branch or the topic. On GitHub, such a name also finds the branches of forks."""
         return self.head if isinstance(self.head, str) else self.head.topic
+
+    @property
+    def is_removed(self) -> bool:
+        return bool(self.proposal and self.proposal.removed_by)
 
     @property
     def head_ref(self) -> RefName:

@@ -121,6 +121,9 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
     """Judges a merge by the client ``who``."""
     pull = facts.pull
     if obstacle := _obstacle(facts):
+        is_conflict = obstacle.requirement is Requirement.CONFLICT
+        if is_conflict and people.is_withheld(access, who, facts.repository, pull):
+            obstacle = Unmet(Requirement.CONFLICT, f"Git cannot merge this into {pull.base}")
         return Judgment([obstacle])
     assert facts.assessment is not None
 

@@ -79,7 +79,7 @@ from node.records.catalog.repositories import (
     requested_name,
 )
 from node.records.catalog.repository_edits import DAY_MS
-from node.records.pulls import viewed_files
+from node.records.pulls import allowance, viewed_files
 from node.service.access.age import AccessAge
 from node.service.access.issuers import Issuers
 from node.service.access.list_follower import ListFollower
@@ -117,7 +117,8 @@ EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
 shown_exemption = ContextVar("shown_exemption", default="")
 """The digest of the secret that the current request has sent (``protection/exemptions.py``)."""
 
-_MARKS_PREFIX = CLUSTER_PREFIX + viewed_files.PREFIX
+_MARK_PREFIXES = (CLUSTER_PREFIX + viewed_files.PREFIX, CLUSTER_PREFIX + allowance.PREFIX)
+"""The records that change often, and decide no right."""
 
 log = structlog.get_logger()
 
@@ -485,7 +486,7 @@ class Access:
 
     @property
     def revision(self) -> tuple[int, int]:
-        """A value that changes whenever the records do, unless a file was only marked as viewed."""
+        """A value that changes whenever the records do, except those of ``_MARK_PREFIXES``."""
         return self._loaded[0], self._catalog.rights_version
 
     @property
@@ -743,7 +744,7 @@ class Access:
             self._loaded = (incarnation, version)
             read = {**cluster_records, **followed.changed}
             listed = [tag for tag in read if tag.startswith(LIST_PREFIXES)]
-            are_marks = bool(read) and all(tag.startswith(_MARKS_PREFIX) for tag in read)
+            are_marks = bool(read) and all(tag.startswith(_MARK_PREFIXES) for tag in read)
             only_marks = is_next and are_marks
             self._catalog.advance(lists, version, listed, followed.index, only_marks=only_marks)
 

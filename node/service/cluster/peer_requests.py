@@ -36,6 +36,7 @@ from node.protocol.messages import (
 )
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.queries import (
+    ChargeQuery,
     FeedQuery,
     FileQuery,
     Latest,
@@ -55,6 +56,7 @@ from node.service.delivery.sender import Sender
 from node.service.health.sick_network import SickNetwork
 from node.service.lfs.borrowed import BorrowedFiles
 from node.service.pulls.attention.open_pulls import OpenPulls
+from node.service.pulls.settlement import Settlement
 from node.service.read.directory import Directory
 from node.service.repositories.feeds import NodeFeeds
 from node.service.search.local import LocalSearch
@@ -76,6 +78,7 @@ class PeerService:
     directory: Directory
     feeds: NodeFeeds
     open_pulls: OpenPulls
+    settlement: Settlement
     search: LocalSearch
     rejoins: RejoinSource
     vouchers: Vouchers
@@ -131,6 +134,8 @@ class PeerService:
                 return await self.feeds.report(message)
             case PullQuery():
                 return await self.open_pulls.report(message)
+            case ChargeQuery():
+                return await self.settlement.report(message)
             case CandidateQuery():
                 return await self.search.candidates(message)
             case IndexedQuery():

@@ -1,5 +1,8 @@
 """Serves large files.
-An upload is a change, like a push: its bytes go to a quorum or a bucket before the vote."""
+An upload is a change, like a push: its bytes go to a quorum or a bucket before the vote.
+
+A client that may only propose can add files within its account's allowance, and nothing else.
+"""
 
 import asyncio
 from collections.abc import (
@@ -33,7 +36,7 @@ from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LargeFile, LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.records.access.rules import Credential, Right
+from node.records.access.rules import Credential, Proposing, Right
 from node.service.access.authorizer import Access
 from node.service.health.disk import Disk
 from node.service.lfs import in_bucket
@@ -57,6 +60,9 @@ PIECE_BYTES = 256 * 1024
 FILES_MAX = 500_000
 """The maximum number of large files in one repository.
 Their list is held in memory while the repository is in use."""
+
+ChargeFiles = Callable[[Register, str, Collection[LargeFile]], Awaitable[None]]
+"""Counts new files toward an account's allowance, or raises ``QuotaExceeded``."""
 
 
 class LargeFileService:
@@ -92,9 +98,25 @@ class LargeFileService:
         self._small = SmallUploads(env, storage, relays, writes, access)
         self.limiter = _limiter("uploads")
         self._spools = _limiter("asset uploads")
+        self._charge_files: ChargeFiles | None = None
+
+    def charge_proposers_with(self, charge: ChargeFiles) -> None:
+        self._charge_files = charge
+
+    async def _charge(
+        self, register: Register, files: Collection[LargeFile], by: Credential
+    ) -> None:
+        if not files or self._may_push(by, register):
+            return
+        assert self._charge_files, "the runtime has supplied it"
+        who = await self._access.require(by, Right.PROPOSE, Proposing(register.repository))
+        await self._charge_files(register, who.holder, files)
+
+    def _may_push(self, by: Credential, register: Register) -> bool:
+        return self._access.allows(by, Right.WRITE, register.repository)
 
     async def offer(
-        self, register: Register, files: Collection[LargeFile]
+        self, register: Register, files: Collection[LargeFile], *, by: Credential
     ) -> Mapping[LargeFile, NodeError | None]:
         """Map each new or lost file to the reason to refuse its upload, or to ``None``.
         Only this repository counts (L3). A file that may be lost is asked for too, because that is
@@ -116,6 +138,9 @@ class LargeFileService:
         ]
         try:
             await self._quotas.check(register.repository, sum(file.size_bytes for file in new))
+            # An outpost leaves a proposer's uploads to home, which charges each of them.
+            if self._access.state.lists.home_id(register.repository) == register.repository:
+                await self._charge(register, new, by)
         except QuotaExceeded as error:
             # Refuse all new files, because the push cannot succeed with only some of them.
             refusals |= dict.fromkeys(new, error)
@@ -130,6 +155,8 @@ class LargeFileService:
         client must upload it, and that upload reports the problem."""
         unlisted = [name for name in names if name not in register.files]
         if not unlisted or self._env.config.me not in register.voters.nodes:
+            return register
+        if not self._may_push(by, register):
             return register
         found = list((await self.relatives.find(register, unlisted, by)).values())
         with suppress(NodeError):
@@ -223,7 +250,7 @@ class LargeFileService:
         restores: bool = False,
     ) -> Outcome:
         """Stores a large file. If the outcome is committed, a quorum has the file on disk, or the
-        bucket has it. The client's write access is checked again after the last byte has arrived.
+        bucket has it. The client's access is checked again after the last byte has arrived.
         If a cluster admin ``restores`` the file, quotas do not apply. For an operator, neither do
         the limits on size.
 
@@ -232,7 +259,9 @@ class LargeFileService:
                 ``pieces`` propagate.
         """
         name = RepositoryName.parse(register.name)
-        admit = partial(self._access.require, by, Right.WRITE, name.key)
+        # A writer that loses its role during the upload must not go on without a charge.
+        right = Right.WRITE if self._may_push(by, register) else Right.PROPOSE
+        admit = partial(self._access.require, by, right, name.key)
         who = await admit()
         if restores:
             await self._access.require(by, Right.ADMIN)
@@ -244,6 +273,8 @@ class LargeFileService:
         refusal = self._room_refusal(register, file) if is_exempt else self._refusal(register, file)
         if refusal:
             raise refusal
+        new = [] if file.sha256 in register.files else [file]
+        await self._charge(register, new, by)
         added_bytes = 0 if restores or file.sha256 in register.files else file.size_bytes
         reservation = await self._quotas.reserve(register.repository, added_bytes)
         with reservation, self._storage.store.files.kept([file]):
@@ -253,7 +284,7 @@ class LargeFileService:
                     raise NoQuorum(obstacle)
                 async with self.limiter.turn(account):
                     if self._bucket is None and is_small(file):
-                        return await self._small.upload(register, file, pieces, by, who.name)
+                        return await self._small.upload(register, file, pieces, by, right, who.name)
                     if self._bucket is None:
                         await self._relays.on_quorum(register, file, txn, pieces)
                     else:
@@ -261,11 +292,22 @@ class LargeFileService:
                         await in_bucket.put(self._bucket, file, pieces, self._env.config)
             except NoQuorum as error:
                 return aborted(self._env, txn, error.sentence)
+            # The charge for a very slow upload may have been settled.
+            await self._charge(register, new, by)
             request = Request(*new_header(self._env, who.name, txn), lfs=LfsUpdate(adds=(file,)))
             write = WriteRequest(
                 ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version
             )
             return await self._writes.submit(write)
+
+    async def is_superfluous(self, register: Register, file: LargeFile, by: Credential) -> bool:
+        """Whether a client that may only propose sends a file that the repository has intact.
+        Storing it again would cost nothing of the allowance, but would take a write and space."""
+        listed = register.files.get(file.sha256)
+        if listed is None or self._may_push(by, register):
+            return False
+        lost = (await self.availability.check(register, [listed.file])).files
+        return not lost or file.size_bytes != listed.file.size_bytes
 
     async def upload_unhashed(
         self,
@@ -282,7 +324,7 @@ class LargeFileService:
         checksum = sha256()
         async with self._spools.turn(account):
             unnamed = LargeFile(Digest(checksum.hexdigest()), size_bytes)
-            refusal = (await self.offer(register, [unnamed])).get(unnamed)
+            refusal = (await self.offer(register, [unnamed], by=by)).get(unnamed)
             if refusal:
                 raise refusal
             with closing(self._storage.store.spool()) as spool:

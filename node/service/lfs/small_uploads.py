@@ -67,12 +67,13 @@ class SmallUploads:
         file: LargeFile,
         pieces: AsyncIterator[bytes],
         by: Credential,
+        right: Right,
         actor: str,
     ) -> Outcome:
         """Returns the outcome of the file's group, or raises the group's error. The first upload of
         a group writes it. If that upload is cancelled, the others start over."""
         content = await _received(file, pieces)
-        key = _Key(register.repository, register.deleted_at_version, by, actor)
+        key = _Key(register.repository, register.deleted_at_version, by, right, actor)
         while (group := self._open.get(key)) and not group.is_full:
             group.files[file] = content
             group.grown.set()
@@ -113,7 +114,7 @@ class SmallUploads:
     ) -> Outcome:
         env = self._env
         name = RepositoryName.parse(register.name)
-        admit = partial(self._access.require, key.by, Right.WRITE, name.key)
+        admit = partial(self._access.require, key.by, key.right, name.key)
         txn = env.entropy.txn_id()
         with self._storage.store.files.kept(files):
             try:
@@ -134,6 +135,7 @@ class _Key:
     repository: RepoId
     deleted_at_version: int
     by: Credential
+    right: Right
     actor: str
 
 

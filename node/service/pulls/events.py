@@ -59,6 +59,8 @@ class PullEvents:
 
     async def of(self, register: Register, pull: Pull) -> Events:
         """``pull`` comes from ``PullReader.get``. Raises ``NodeError``."""
+        if pull.is_removed:
+            return Events((), lacks_earlier=False, lacks_later=False)
         eras = await self._former.eras(register)
         key = (
             register.repository,

@@ -10,6 +10,7 @@ it needs, and code owners are asked afterwards, as after a push to a branch.
 Pushing the commit that a proposal already has writes nothing. So git may send its request twice.
 """
 
+import dataclasses
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 
@@ -41,11 +42,14 @@ from node.records.pulls.edits import (
     with_next_number,
 )
 from node.records.pulls.errors import HeadMoved
-from node.records.pulls.records import OPEN_MAX, Counter, Proposal, Pull, branch_ref
+from node.records.pulls.open_limits import check_room
+from node.records.pulls.records import Counter, Proposal, Pull, branch_ref
 from node.service.access.authorizer import Access
+from node.service.pulls.allowances import Allowances
 from node.service.pulls.reads import PullReader, tip_of
 from node.service.pulls.store import StoredPull
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
+from node.service.read.published import PublishedObjects
 from node.service.read.reads import Consistency, Reads
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.command import Command, PushRequest
@@ -83,6 +87,8 @@ class Proposals:
     writer: PullWriter
     pushes: ClientPushes
     access: Access
+    allowances: Allowances
+    published: PublishedObjects
 
     async def push(self, caller: Caller, request: PushRequest) -> Written[Edited]:
         """Serves a push with git that ``is_for_proposal``."""
@@ -143,8 +149,19 @@ class Proposals:
             assert isinstance(destination, ToTopic)
             return await self._open(attempt, destination, offer, received)
 
+        if not self._may_push(caller):
+            who = await self.writer.admit(caller, Right.PROPOSE)
+            pack = self.allowances.capped(who.holder, request.pack)
+            request = dataclasses.replace(request, pack=pack)
         async with self.pushes.receive_proposal(request, caller.by) as received:
+            if self.access.is_guest(caller.by, caller.name.key):
+                register = await self.reads.read(caller.name, Consistency.LINEARIZABLE)
+                quarantine = received.quarantine
+                await self.published.check_proposed(register, caller.by, offer.commit, quarantine)
             return await self.writer.run(caller, Right.PROPOSE, once)
+
+    def _may_push(self, caller: Caller) -> bool:
+        return self.access.allows(caller.by, Right.WRITE, caller.name.key)
 
     async def _find(self, attempt: Attempt, destination: Destination) -> StoredPull | None:
         """Raises ``AlreadyWritten`` too."""
@@ -228,7 +245,7 @@ class Proposals:
         author = people.present(self.access.state, pull.author)
         size_bytes = pull.proposal.size_bytes + received.size_bytes
         edited.change(head=replace(pull.proposal, author=author, size_bytes=size_bytes))
-        await self._check_limits(attempt, before.pull if before else None, edited, received)
+        await self._check_limits(attempt, edited.pull, size_bytes, is_new=before is None)
 
         staged = await received.staged(attempt.register)
         return await self.writer.submit(
@@ -236,11 +253,17 @@ class Proposals:
         )
 
     async def _check_limits(
-        self, attempt: Attempt, before: Pull | None, edited: Edited, received: Received
+        self, attempt: Attempt, pull: Pull, size_bytes: int, *, is_new: bool
     ) -> None:
         """Runs before anything is copied to another node."""
-        if before is None and len(await self.reader.open_summaries(attempt.register)) >= OPEN_MAX:
-            raise EditRefused(f"a repository can have {OPEN_MAX:,} open pull requests: close some")
+        register = attempt.register
+        may_push = self._may_push(attempt.caller)
+        if is_new:
+            opened = await self.reader.open_summaries(register)
+            check_room(self.access.state, pull, opened, may_push=may_push)
+        if not may_push:
+            account = attempt.who.holder
+            await self.allowances.charge_proposal(register, account, pull.number, size_bytes)
 
 
 async def _required_base(register: Register, base: str, commit: Oid, received: Received) -> Oid:

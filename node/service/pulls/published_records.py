@@ -34,6 +34,17 @@ class PublishedRecords:
             if not (each.state == "open" and head_tip(register, each))
         }
 
+    async def proposed_heads(self, register: Register, account: str) -> set[Oid]:
+        """A removed proposal's head is a commit of its base, which may have been removed since."""
+        names = set(self._access.state.names_of(account))
+        indexes = await self._pulls.indexes(register, (*OPEN_REFS, *CLOSED_REFS))
+        return {
+            each.head_oid
+            for summaries in indexes
+            for each in summaries
+            if each.proposal and each.proposal.author in names and not each.is_removed
+        }
+
     async def released_files(self, register: Register) -> set[Digest]:
         releases = await read_releases(self._metadata, register)
         return {asset.sha256 for each in releases if not each.draft for asset in each.assets}

@@ -25,7 +25,7 @@ from node.records.access.protection.protect import (
     needs_review,
     required_by,
 )
-from node.records.access.rules import Credential, Right, Who, right_of
+from node.records.access.rules import Credential, Right, Who, right_of, sign_in_needed
 from node.records.access.state import AccessState
 from node.records.pulls import intents, people
 from node.records.pulls.building import IsHidden, hidden_from, is_held
@@ -258,7 +258,11 @@ class PullReader:
         """Computes ``refs/pull/N/head`` for a client that asks for these prefixes. A closed pull
         request must be asked for by its number, because its head may have been removed with a
         secret, and a fetch of all would then fail. So must a held proposal, because some jobs build
-        every ref that they find."""
+        every ref that they find.
+
+        Raises ``AccessRefused`` if an anonymous client asks for an unmerged proposal by its number.
+        Git sends no credential to a public repository until it is refused."""
+        is_anonymous = by == Credential() and not self._access.open
         is_hidden = self.hidden_from(register, by)
         heads = {
             each.number: tip
@@ -267,9 +271,13 @@ class PullReader:
         }
         numbers = filter(None, map(_number_in, prefixes))
         for number in list(numbers)[:NUMBERS_LISTED_MAX]:
-            entry = None if number in heads else await self.store.entry(register, number)
-            if entry and not is_hidden(entry.summary):
-                heads[number] = entry.summary.head_oid
+            entry = await self.store.entry(register, number)
+            if entry is None or entry.summary.is_removed:
+                continue
+            if is_anonymous and entry.summary.proposal and entry.summary.state != "merged":
+                raise sign_in_needed(f"#{number} is an unmerged proposal")
+            if not is_hidden(entry.summary):
+                heads.setdefault(number, entry.summary.head_oid)
         refs = {pull_ref(number): oid for number, oid in heads.items()}
         wanted = set(prefixes)
         return {ref: refs[ref] for ref in sorted(refs) if not wanted.isdisjoint(accumulate(ref))}

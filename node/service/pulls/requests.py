@@ -27,7 +27,8 @@ from node.records.pulls.edits import (
     with_base,
     with_next_number,
 )
-from node.records.pulls.records import NUMBER_MAX, OPEN_MAX, REVIEWERS_MAX, Pull, branch_ref
+from node.records.pulls.open_limits import check_room
+from node.records.pulls.records import NUMBER_MAX, REVIEWERS_MAX, Pull, branch_ref
 from node.records.pulls.review_requests import OWNERS_ASKED_MAX, TOO_MANY, with_asked, without_asked
 from node.records.pulls.stale import check_seen
 from node.service.access.authorizer import Access
@@ -184,16 +185,12 @@ class Requests:
         pull = edited.pull
         head = pull.head_oid if pull.proposal else _required_tip(register, str(pull.head), "head")
         base = _required_tip(register, pull.base, "base")
-        others = [
-            each
-            for each in await self.reader.open_summaries(register)
-            if each.number != pull.number
-        ]
-        for other in others:
+        opened = await self.reader.open_summaries(register)
+        for other in (each for each in opened if each.number != pull.number):
             if other.base == pull.base and people.is_same(self.access.state, other.head, pull.head):
                 raise custom(f"A pull request already exists for {pull.head}: #{other.number}")
-        if len(others) >= OPEN_MAX:
-            raise EditRefused(f"a repository can have {OPEN_MAX:,} open pull requests: close some")
+        may_push = self.access.allows(attempt.caller.by, Right.WRITE, register.repository)
+        check_room(self.access.state, pull, opened, may_push=may_push)
 
         comparison = await attempt.commits.compare(register, base, head)
         if not comparison.forks:

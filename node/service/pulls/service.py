@@ -8,6 +8,7 @@ from node.common.ports.errors import NodeError
 from node.records.access.rules import Credential
 from node.records.pulls.commits import Commits
 from node.service.pulls.advice import Advice
+from node.service.pulls.allowances import Allowances
 from node.service.pulls.approvals.readings import Readings
 from node.service.pulls.attention.abandoned import AbandonedPulls
 from node.service.pulls.attention.facts import Attention
@@ -24,6 +25,7 @@ from node.service.pulls.proposals import Proposals
 from node.service.pulls.queue.auto_merges import AutoMerges
 from node.service.pulls.queue.runner import QueueRunner
 from node.service.pulls.reads import PullReader
+from node.service.pulls.removal import Removals
 from node.service.pulls.report import ReviewReport
 from node.service.pulls.requests import Requests
 from node.service.pulls.reviews import Reviews
@@ -42,6 +44,8 @@ def without_workers(*_: object) -> NoReturn:
 @dataclass(frozen=True, slots=True)
 class PullService:
     reader: PullReader
+    allowances: Allowances
+    removals: Removals
     events: PullEvents
     cross_references: CrossReferences
     advice: Advice

@@ -20,7 +20,7 @@ from node.cluster.replica.parts import Environment
 from node.common.backoff import Backoff
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.pacing import Pacing
-from node.common.ports.errors import Busy, RepositoryIncomplete
+from node.common.ports.errors import Busy, EditRefused, RepositoryIncomplete
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
@@ -262,9 +262,13 @@ class PullWriter:
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         return who
 
-    async def read(self, attempt: Attempt, number: int) -> StoredPull:
+    async def read(
+        self, attempt: Attempt, number: int, *, even_if_removed: bool = False
+    ) -> StoredPull:
         """Returns the record that the attempt is to change. Raises ``AlreadyWritten`` too."""
         stored = await self._reader.get(attempt.register, number)
+        if stored.pull.is_removed and not even_if_removed:
+            raise EditRefused(f"an admin has removed #{number}, so it cannot change")
         who = attempt.who
         if who.may is Right.PROPOSE and not self._is_proposer(attempt, stored.pull):
             reason = f"the {who.noun} {who.name} can change only its account's own proposals"

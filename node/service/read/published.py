@@ -6,6 +6,9 @@ read them. So publishing a repository needs no work, and reveals no commit that 
 while its members can still restore such a commit. Every request that names an object by its ID must
 be checked here. The assets of draft releases are also withheld from members who may not push.
 
+An unmerged proposal is not published. A guest who has made one can read its objects, and so it may
+use none that the guest could not read before.
+
 A node remembers the objects that it has found to be published, until the access records change. A
 clone therefore survives a force push between two of its requests.
 """
@@ -21,11 +24,14 @@ from node.common.concurrency_limiter import ConcurrencyLimiter, owner_in
 from node.common.lru_cache import LruCache
 from node.common.ports.errors import PackRefused, ReadUnavailable
 from node.common.ports.object_reader import ObjectReader
+from node.common.ports.objects import Quarantine
 from node.protocol.model.ids import Digest, Oid, Position, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import HIDDEN_PREFIX
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.records.access.rules import Credential, Right, right_of
+from node.records.pulls import allowance
 from node.records.pulls.records import Comment
 from node.service.access.authorizer import Access
 from node.service.read.contents import RepositoryContents
@@ -40,6 +46,8 @@ class Records(Protocol):
     """What a repository's metadata publishes. Methods raise ``NodeError``."""
 
     async def pull_heads(self, register: Register) -> Collection[Oid]: ...
+
+    async def proposed_heads(self, register: Register, account: str) -> Collection[Oid]: ...
 
     async def released_files(self, register: Register) -> Collection[Digest]: ...
 
@@ -97,7 +105,28 @@ class PublishedObjects:
         if not names or not self._access.is_guest(by, register.repository):
             return set()
         verdicts = await self._verdicts(register, names)
-        return {name for name, is_published in verdicts.items() if not is_published}
+        unpublished = {name for name, is_published in verdicts.items() if is_published is False}
+        own = await self._own_heads(register, by) if unpublished else frozenset()
+        if own and not unpublished <= own:
+            verdicts |= await self._search(register, unpublished, own, with_pulls=False)
+        return {name for name, is_readable in verdicts.items() if not is_readable} - own
+
+    async def check_proposed(
+        self, register: Register, by: Credential, commit: Oid, quarantine: Quarantine
+    ) -> None:
+        """Raises ``PackRefused`` if a guest's push needs an object that the guest cannot read."""
+        known = (await self._known_at(register)).tips | await self._own_heads(register, by)
+        borrowed = await quarantine.borrowed(commit, known)
+        if await self.withheld(register, by, borrowed):
+            raise PackRefused(Reason.OBJECTS_MISSING.sentence())
+
+    async def _own_heads(self, register: Register, by: Credential) -> frozenset[Oid]:
+        account = self._account(by, register.repository)
+        return frozenset(await self._records.proposed_heads(register, account) if account else ())
+
+    def _account(self, by: Credential, repository: RepoId) -> str:
+        holder = self._access.judge(by, Right.FETCH, repository).who.holder
+        return holder if self._access.state.user(holder) else ""
 
     async def readable(
         self, register: Register, by: Credential, comments: Sequence[Comment]
@@ -114,8 +143,9 @@ class PublishedObjects:
         """Returns those of the large files that must appear absent to this client.
 
         A client that may not push gets no file that only a draft release has. A guest also gets
-        none that only a removed commit points to. A file without a pointer may belong to another
-        repository, which stores it here through ``lfs.url``.
+        none that only a removed commit points to, or that somebody else has uploaded for a
+        proposal. Any other file without a pointer may belong to another repository, which stores it
+        here through ``lfs.url``.
 
         An outpost has home's files, but not its releases. So it withholds every file to which its
         refs do not point, and leaves the decision to home.
@@ -127,18 +157,31 @@ class PublishedObjects:
             verdicts = await self._file_verdicts(register, files)
             return {name for name, is_published in verdicts.items() if not is_published}
 
-        unreleased = await self._records.unreleased_files(register)
-        if not self._access.is_guest(by, repository):
-            files = [file for file in files if file.sha256 in unreleased]
+        private = set(await self._records.unreleased_files(register))
+        is_guest = self._access.is_guest(by, repository)
+        if not is_guest:
+            files = [file for file in files if file.sha256 in private]
         verdicts = await self._file_verdicts(register, files)
+        if is_guest and None in verdicts.values():
+            private.update(allowance.uploads_to(self._access.state, repository))
         withheld = {
             name
             for name, is_published in verdicts.items()
-            if is_published is False or (is_published is None and name in unreleased)
+            if is_published is False or (is_published is None and name in private)
         }
         if withheld:
             withheld.difference_update(await self._records.released_files(register))
+        if withheld and is_guest:
+            ledger = allowance.ledger_of(self._access.state, self._account(by, repository))
+            withheld.difference_update(ledger.get(repository, allowance.NOTHING).files)
         return withheld
+
+    async def published_files(
+        self, register: Register, files: Collection[LargeFile]
+    ) -> set[Digest]:
+        """Returns those of the files to which a published commit points."""
+        verdicts = await self._file_verdicts(register, files)
+        return {name for name, is_published in verdicts.items() if is_published}
 
     def _sees_drafts(self, by: Credential, repository: RepoId) -> bool:
         """A ticket for downloads allows only reading, so the credential behind it decides."""
@@ -181,7 +224,12 @@ class PublishedObjects:
         return verdicts
 
     async def _search(
-        self, register: Register, names: Collection[str], tips: frozenset[Oid]
+        self,
+        register: Register,
+        names: Collection[str],
+        tips: frozenset[Oid],
+        *,
+        with_pulls: bool = True,
     ) -> Mapping[str, bool]:
         await self._contents.folder(register)
         async with self._limiter.turn(register.repository):
@@ -189,7 +237,7 @@ class PublishedObjects:
                 found = await self._reader.reached(register, names, tips)
                 unreached = [name for name, is_reached in found.items() if not is_reached]
                 # The heads come last, because there may be many thousands.
-                heads = await self._records.pull_heads(register) if unreached else ()
+                heads = await self._records.pull_heads(register) if unreached and with_pulls else ()
                 if heads:
                     found = {**found, **await self._reader.reached(register, unreached, heads)}
             except PackRefused as error:

@@ -80,7 +80,7 @@ from node.records.access.state import AccessState
 from node.records.catalog import restoration, used_names, wiki_edits
 from node.records.catalog.repositories import cluster_tag
 from node.records.catalog.repository_edits import DAY_MS, Tags, touched
-from node.records.pulls import viewed_files
+from node.records.pulls import allowance, viewed_files
 from node.service.access.authorizer import Access, undecided
 from node.service.offboarding.trash import search_trash
 from node.service.read.reads import Consistency, Reads
@@ -518,6 +518,7 @@ class AccessEdits:
             for name, record in changed.items():
                 if isinstance(record, Removed):
                     tags |= dict.fromkeys(map(cluster_tag, viewed_files.keys_in_use(state, name)))
+                    tags |= dict.fromkeys(map(cluster_tag, allowance.keys_in_use(state, name)))
             if settlement and settlement.is_needed:
                 after = state.updated(tags)
                 await settlement.check(after, by, dry_run=dry_run)

@@ -111,6 +111,13 @@ class QuotaService:
             if refusal:
                 raise QuotaExceeded(refusal)
 
+    async def rooms(self, repository: str) -> dict[str, int]:
+        """Returns the bytes that are left in each of ``limits``. Raises ``NodeError``."""
+        limits = self.limits(repository)
+        for name in limits:
+            await self._recount(name, fresh=True, exact=True)
+        return {name: limit - self._tallies[name].used_bytes for name, limit in limits.items()}
+
     async def usage(self, name: str) -> QuotaUsage:
         """Returns the usage of a repository, given by its id, or of an owner.
         Raises ``NodeError``."""

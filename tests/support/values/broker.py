@@ -84,6 +84,7 @@ from node.protocol.model.ids import (
 from node.protocol.model.lfs import LargeFile, Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.queries import (
+    ChargeQuery,
     CopyPulls,
     FeedQuery,
     FeedReport,
@@ -100,6 +101,8 @@ from node.protocol.queries import (
     OpenPull,
     PullQuery,
     PullReport,
+    SettledCharges,
+    SettledIn,
     StandingVerdict,
     UseQuery,
     UseReport,
@@ -319,6 +322,8 @@ EVERY_KIND: tuple[Message, ...] = (
     Matches((MatchedFile(FileKey(REPO, b"b.py", "b" * 40), ((REPO, "a" * 40),), b"\x80"),)),
     FileQuery((LargeFile(PACK.sha256, 48_000_000),)),
     FileReport((PACK.sha256,), ()),
+    ChargeQuery("ada", 7),
+    SettledCharges((SettledIn(REPO, (3,), ((PACK.sha256, 48_000, 1_800_000_000_000),)),)),
     UseQuery((PACK.sha256,)),
     UseReport(((PACK.sha256, 20_818),), 20_800),
     Enrolment(True, 2),

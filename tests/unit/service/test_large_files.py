@@ -204,10 +204,10 @@ async def test_a_file_cannot_be_added_to_a_repository_by_its_hash_alone() -> Non
         await asyncio.gather(cluster.create(), cluster.create(name=OTHER))
         await upload(cluster, A, LOGO)
         files = cluster[B].service.files
-        assert await files.offer(await cluster.read(B), [file_of(LOGO)]) == {}
-        assert await files.offer(await cluster.read(B, OTHER), [file_of(LOGO)]) == {
-            file_of(LOGO): None
-        }
+        assert await files.offer(await cluster.read(B), [file_of(LOGO)], by=Credential()) == {}
+        assert await files.offer(
+            await cluster.read(B, OTHER), [file_of(LOGO)], by=Credential()
+        ) == {file_of(LOGO): None}
         with pytest.raises(FileRefused):
             await upload(cluster, B, LOGO, OTHER, stream(bytes(len(LOGO))))
         assert not (await cluster.read(B, OTHER)).files
@@ -221,7 +221,9 @@ async def test_an_exceeded_limit_is_reported_before_the_upload_begins() -> None:
             file_of(letter * size)
             for letter, size in ((b"a", 5001), (b"b", 5000), (b"c", 4001), (b"d", 4000))
         ]
-        refusals = await cluster[A].service.files.offer(await cluster.read(A), files)
+        refusals = await cluster[A].service.files.offer(
+            await cluster.read(A), files, by=Credential()
+        )
         assert [isinstance(each, FileTooLarge) for each in refusals.values()] == [
             True,
             False,
@@ -281,7 +283,7 @@ async def test_a_file_lost_on_all_nodes_can_be_uploaded_again() -> None:
             await download(cluster, A, LOGO)
         await cluster.settle()
         assert file_of(LOGO) in await cluster[A].service.files.offer(
-            await cluster.read(A), [file_of(LOGO)]
+            await cluster.read(A), [file_of(LOGO)], by=Credential()
         )
         await upload(cluster, A, LOGO)
         await cluster.settle(40)

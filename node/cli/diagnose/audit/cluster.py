@@ -14,11 +14,12 @@ from node.records.access.log import Selection
 from node.records.catalog import backup_schedules
 from node.records.catalog.nodes import NODES_KEY, decode_nodes
 from node.records.catalog.repositories import CLUSTER_PREFIX, ENABLED, LIST_PREFIXES, Lists
-from node.records.pulls import viewed_files
+from node.records.pulls import allowance, viewed_files
 from node.storage.journal import inspection
 
 _NO_SETTINGS = (
     archive.PREFIX,
+    CLUSTER_PREFIX + allowance.PREFIX,
     CLUSTER_PREFIX + sign_outs.PREFIX,
     CLUSTER_PREFIX + viewed_files.PREFIX,
 )

@@ -398,8 +398,11 @@ class Pack:
         return _exactly(self._index, at, (high - low) * self._oid_bytes)
 
     def has_delta_before_its_base(self) -> bool:
-        """Only a delta that names its base by ID can precede it. Needs 4 bytes of memory for each
-        object, and 40 more for each such delta."""
+        return next(self.late_bases(), None) is not None
+
+    def late_bases(self) -> Iterator[Oid]:
+        """Yields the base of each delta that precedes its base, as only one that names it by ID
+        can. Needs 4 bytes of memory for each object, and 40 more for each such delta."""
         name = struct.Struct(f"{self._oid_bytes}s")
         record = struct.Struct(f">{self._oid_bytes}sQ")
         by_first_byte = defaultdict[int, bytearray](bytearray)
@@ -411,8 +414,7 @@ class Pack:
             numbers = {each: number for number, (each,) in enumerate(names, self._before[first])}
             for base, at in record.iter_unpack(records):
                 if base not in numbers or self._offset(numbers[base]) >= at:
-                    return True
-        return False
+                    yield Oid(base.hex())
 
     def _ref_deltas(self) -> Iterator[tuple[int, bytes]]:
         """Yields the offset and the base of each delta that names its base by ID.

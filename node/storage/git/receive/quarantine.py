@@ -43,6 +43,7 @@ from node.storage.git.process import READ_BYTES, Git, GitProcess
 from node.storage.git.read import lfs_pointers as pointers
 from node.storage.git.receive import pointer_scan, pushed_commits, pushed_files
 from node.storage.git.receive.ancestry import containing, descends, leads_to
+from node.storage.git.receive.borrowed_objects import borrowed
 from node.storage.git.receive.completion import completed
 from node.storage.git.receive.hook import run_pre_receive
 from node.storage.git.receive.index_pack import (
@@ -419,6 +420,9 @@ class ReceivedObjects:
 
     async def has_file(self, commit: Oid, path: str) -> bool:
         return await self._query(partial(pushed_files.has_file, commit, path))
+
+    async def borrowed(self, tip: Oid, known: Collection[Oid]) -> set[Oid]:
+        return await self._query(partial(borrowed, tip, known))
 
     async def _query[T](self, work: Callable[[ScratchRepository], T]) -> T:
         """Runs ``work`` with the objects of the push and of the repository."""

@@ -6,8 +6,7 @@ import pytest
 
 from node.protocol.model.metadata_refs import OPEN_PULLS_PREFIX, PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
-from node.records.pulls import edits
-from node.service.pulls import requests
+from node.records.pulls import edits, open_limits
 from node.service.pulls.approvals import pushers
 from node.service.read.reads import Consistency
 from node.service.records.access_edits import TokenRequest
@@ -294,7 +293,7 @@ async def test_input_beyond_a_limit_is_refused_and_writes_nothing(tmp_path, monk
         await t.branch("second", "topic")
         await t.rita("POST", f"issues/{number}/comments", {"body": "First"}, 201)
         monkeypatch.setattr(edits, "COMMENTS_MAX", 1)
-        monkeypatch.setattr(requests, "OPEN_MAX", 1)
+        monkeypatch.setattr(open_limits, "OPEN_MAX", 1)
         before = (await register_of(t)).position
         new = {"title": "Second", "head": "second", "base": "main"}
         for path, body in (

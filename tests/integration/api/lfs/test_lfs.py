@@ -98,17 +98,17 @@ async def site(tmp_path: Path) -> AsyncIterator[LfsNode]:
 
 REQUESTS = [
     ("POST", "objects/batch", {"operation": "download", "objects": []}, 200, 200),
-    ("POST", "objects/batch", {"operation": "upload", "objects": []}, 403, 401),
+    ("POST", "objects/batch", {"operation": "upload", "objects": []}, 200, 401),
     ("GET", f"objects/{OID}", b"", 200, 200),
     ("HEAD", f"objects/{OID}", b"", 200, 200),
-    ("PUT", f"objects/{OID}", LOGO, 403, 401),
+    ("PUT", f"objects/{OID}", LOGO, 200, 401),
     ("GET", "locks", b"", 200, 401),
     ("POST", "locks", {"path": "a"}, 403, 401),
-    ("POST", "locks/verify", {}, 403, 401),
+    ("POST", "locks/verify", {}, 200, 401),
     ("POST", "locks/1/unlock", {}, 403, 401),
 ]
-"""Each entry ends with two expected statuses: for a reader, and for an anonymous client of a public
-repository."""
+"""Each entry ends with two expected statuses: for a reader, who may propose, and for an anonymous
+client of a public repository."""
 
 
 @pytest.mark.usefixtures("unpaced_queries")

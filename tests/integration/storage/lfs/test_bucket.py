@@ -92,9 +92,9 @@ async def test_corrupt_content_is_neither_stored_nor_served(
     with pytest.raises(BucketFailed, match="damaged"):
         await download(cluster, B, LOGO)
     server.fault = ""
-    assert await cluster[C].service.files.offer(await cluster.read(C), [file_of(LOGO)]), (
-        "it may be sent again"
-    )
+    assert await cluster[C].service.files.offer(
+        await cluster.read(C), [file_of(LOGO)], by=Credential()
+    ), "it may be sent again"
 
 
 async def test_uploads_are_verified_by_download_if_the_bucket_ignores_checksums(server, tmp_path):
@@ -155,9 +155,11 @@ async def test_offering_a_lost_file_for_upload_needs_no_permission_to_list_the_b
     server.fault = "unlisted"
     files = cluster[A].service.files
     await upload(cluster, A, b"logo")
-    assert not await files.offer(await cluster.read(A), [file_of(b"logo")])
+    assert not await files.offer(await cluster.read(A), [file_of(b"logo")], by=Credential())
     server.objects.clear()
-    assert await files.offer(await cluster.read(A), [file_of(b"logo")]) == {file_of(b"logo"): None}
+    assert await files.offer(await cluster.read(A), [file_of(b"logo")], by=Credential()) == {
+        file_of(b"logo"): None
+    }
     with pytest.raises(BucketFailed, match="403 AccessDenied to s3:ListBucket"):
         await cluster[A].service.bucket.prune("00", delete=False)
 
@@ -205,7 +207,9 @@ async def test_an_expired_session_token_is_reported(server, tmp_path):
         await upload(cluster, A, b"logo")
         server.token = "second-token"
         with pytest.raises(BucketFailed, match=r"ExpiredToken.*set new ones"):
-            await cluster[A].service.files.offer(await cluster.read(A), [file_of(b"logo")])
+            await cluster[A].service.files.offer(
+                await cluster.read(A), [file_of(b"logo")], by=Credential()
+            )
         assert "have expired" in cluster[A].service.status.state().lfs_store_problem
 
 

@@ -41,6 +41,7 @@ ROWS = (
     (WRITERS, "PUT", f"{PULL}/release"),
     (WRITERS, "DELETE", f"{PULL}/auto_merge"),
     (ADMINS, "PUT", "~/pulls/last_number"),
+    (ADMINS, "DELETE", PULL),
     (EVERYBODY, "GET", "/ /meta /rate_limit /repositories/{id}"),
     (ANYBODY, "POST", "/graphql"),
     (ANYBODY, "GET", "/user /user/repos /user/orgs /search/code"),
