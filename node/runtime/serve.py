@@ -13,6 +13,7 @@ clients are disconnected, as in a crash.
 import asyncio
 import ctypes
 import faulthandler
+import gc
 import os
 import sys
 from collections.abc import AsyncIterator, Iterator
@@ -121,6 +122,10 @@ GRACE_HEARTBEATS = 3
 """How many heartbeat intervals a node waits for proof of earlier membership before it founds a
 cluster or serves alone."""
 
+COLLECTED_OBJECTS = 20_000
+"""How many new objects start a garbage collection. With Python's default, a batch of repositories
+is scanned many times before it ends."""
+
 M_ARENA_MAX = -8
 """The ``mallopt`` parameter from malloc.h."""
 
@@ -130,6 +135,7 @@ def serve(config_path: Path, log_file: Path | None = None) -> None:
     one_heap()
     faulthandler.enable(2)  # if the interpreter crashes, log a traceback
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+    gc.set_threshold(COLLECTED_OBJECTS)
     try:
         check_environment()
         opened = migrate_settings(config_path)

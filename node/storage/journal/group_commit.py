@@ -77,6 +77,7 @@ class _Write:
     alone: bool
     later: bool
     urgent: bool = True
+    is_taken: bool = False
 
 
 Result = tuple[_Write, Any, Exception | None]
@@ -193,10 +194,16 @@ class GroupCommit:
                         f"journal overloaded: too many writes are queued ({most}); try again later"
                     )
                 self._waiting_bytes += write.size_bytes
-            if write.urgent:
-                self._hurry()
             self._writes.append(write)
+        if write.urgent:
+            # Otherwise the first write of an iteration would get a transaction of its own.
+            write.future.get_loop().call_soon(self._hurry_if_queued, write)
         return write.future
+
+    def _hurry_if_queued(self, write: _Write) -> None:
+        with self._lock:
+            if not write.is_taken:
+                self._hurry()
 
     def _hurry(self) -> None:
         """Wakes the writer thread. The caller holds the lock."""
@@ -282,6 +289,7 @@ class GroupCommit:
                 if writes and (writes[-1].alone or self._writes[0].alone):
                     break
                 write = self._writes.popleft()
+                write.is_taken = True
                 writes.append(write)
                 self._waiting_bytes -= write.size_bytes
             if self._writes:

@@ -23,6 +23,8 @@ from node.storage.journal.schema import connect_reader
 
 READERS = 2
 READS_MAX = 10_000
+GATHER_S = 0.01
+"""How long an answer may wait for those of later queries."""
 
 
 class ReadPool:
@@ -93,9 +95,12 @@ class _Queue:
     def add(self, query: Callable[[], Any]) -> asyncio.Future[Any]:
         answer = self.loop.create_future()
         self._waiting.append((query, answer))
-        if self._working < READERS:
-            self._start()
+        self.loop.call_soon(self._start_if_needed)
         return answer
+
+    def _start_if_needed(self) -> None:
+        if self._waiting and self._working < READERS:
+            self._start()
 
     def _start(self) -> None:
         try:
@@ -113,8 +118,7 @@ class _Queue:
     def _ended(self, _: asyncio.Future[None]) -> None:
         self._working -= 1
         self._deliver()
-        if self._waiting:
-            self._start()
+        self._start_if_needed()
 
     def _answer_all(self) -> None:
         while True:
@@ -122,10 +126,10 @@ class _Queue:
                 query, answer = self._waiting.popleft()
             except IndexError:
                 return
-            # Earlier answers must not wait for this query, which may be slow.
+            # Earlier answers must not wait long for this query, which may be slow.
             if self._answered and not self._is_delivery_due:
                 self._is_delivery_due = True
-                self.loop.call_soon_threadsafe(self._deliver)
+                self.loop.call_soon_threadsafe(self.loop.call_later, GATHER_S, self._deliver)
             if not answer.cancelled():
                 try:
                     self._answered.append((answer, query(), None))

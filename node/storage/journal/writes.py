@@ -55,7 +55,7 @@ Answer = tuple[WriteVerdict, AcceptorRecord]
 Remembered = FIFOCache[str, Accepted]
 """A cache of parsed accepted changes, keyed by their stored text.
 It saves parsing a change again in the next two writes."""
-ACCEPTED_MAX = 128
+ACCEPTED_MAX = 256
 ACCEPTED_LENGTH_MAX = 16 * 1024
 
 

@@ -144,6 +144,15 @@ async def test_writes_that_are_queued_together_share_one_transaction(
     assert journal.commits == 1
 
 
+async def test_the_writes_of_one_loop_iteration_share_one_transaction(
+    journal: SqliteJournal,
+) -> None:
+    first = journal.write(promise(ballot(1)), at_ms=1)
+    time.sleep(0.02)  # noqa: ASYNC251  (the writer could run meanwhile)
+    await asyncio.gather(first, journal.write(promise(ballot(2)), at_ms=1))
+    assert journal.commits == 1
+
+
 async def test_each_isolated_write_gets_its_own_transaction(journal: SqliteJournal) -> None:
     for round_ in range(1, 4):
         await journal.write(promise(ballot(round_)), at_ms=1)
