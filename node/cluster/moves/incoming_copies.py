@@ -108,12 +108,12 @@ class IncomingCopies:
             archives = await lacking_files(self._storage.store, replica.register, lost)
             if archives:
                 return self._activity.files.lost.isdisjoint(archives)
-        return bool(await self._storage.journal.skipped(replica.repository))
+        return bool(await replica.skipped())
 
     async def _check_thoroughly(self, replica: ReplicaHost, lost: Lost) -> str:
         """Also checks old history and the files on disk, because another node may delete its copy
         if the check passes (P13)."""
-        skipped = await self._storage.journal.skipped(replica.repository)
+        skipped = await replica.skipped()
         if skipped and skipped.start < lost.versions[0]:
             return "it lacks old history that the replaced copy has"
         if not await replica.write_out():

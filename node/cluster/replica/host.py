@@ -166,6 +166,7 @@ class ReplicaHost:
             departed=loaded.record.promised.set_number,
         )
         self._departure = loaded.departure
+        self._had_skipped = bool(loaded.skipped)
         self._machine = Replica(self.voter, self.coordinator, loaded.register, loaded.aside)
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
@@ -568,6 +569,18 @@ class ReplicaHost:
         """Whether ``version`` is applied within ``timeout_s``.
         Returns at once if the replica is set aside."""
         return await self._applier.wait(version, timeout_s)
+
+    async def flush(self) -> None:
+        """Returns once the journal has all commits of this replica (J1).
+        Raises ``StorageError``."""
+        if self._writer.pending or self._storage.journal.failed:
+            await self._storage.journal.flush()
+
+    async def skipped(self) -> range:
+        """Returns the versions that the history lacks (K10). Raises ``StorageError``."""
+        if self._had_skipped or self._writer.has_skipped:
+            return await self._storage.journal.skipped(self.repository)
+        return range(0)
 
     @property
     def disk_register(self) -> Register:

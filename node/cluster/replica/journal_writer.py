@@ -76,6 +76,8 @@ class JournalWriter:
         self._tasks = tasks
         self.pending = 0
         """The number of writes that the journal has not finished."""
+        self.has_skipped = False
+        """Whether it has been asked to write a snapshot."""
         self.accepted_at = env.clock.now()
         """When this node first accepted the change in doubt, or loaded it from the journal."""
 
@@ -136,6 +138,7 @@ class JournalWriter:
         if missing:  # a small pack may have been evicted while large ones were downloaded
             await store.discard(needs)
             raise DiskRefused(f"objects are missing: {missing[0].name}")
+        self.has_skipped = True
         op = SnapshotOp(self._host.repository, snapshot.entry.change, snapshot.register)
         writing = self._write_with(op, snapshot.entry.certificate, store.inline(needs.packs))
         await asyncio.wait([writing])

@@ -31,6 +31,10 @@ class Copy(Protocol):
 
     async def wait_applied(self, version: int, timeout_s: float) -> bool: ...
 
+    async def flush(self) -> None: ...
+
+    async def skipped(self) -> range: ...
+
 
 async def shortfall(storage: Storage, copy: Copy, version: int, lost: Lost) -> str:
     """Return what is missing, or "" if the history, objects and large files up to ``version`` are
@@ -42,8 +46,8 @@ async def shortfall(storage: Storage, copy: Copy, version: int, lost: Lost) -> s
     if not await copy.wait_applied(version, WAIT_S) or copy.aside:
         return str(copy.aside or f"it does not have version {version} yet")
     register = copy.register
-    await storage.journal.flush()  # the commit may still be queued (J1)
-    skipped = await storage.journal.skipped(register.repository)
+    await copy.flush()
+    skipped = await copy.skipped()
     if skipped.stop > lost.versions[1]:
         return f"it lacks {len(skipped):,} versions of the history"
     lacking = await lacking_files(storage.store, register, lost)

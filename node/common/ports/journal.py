@@ -169,6 +169,8 @@ class Loaded:
     departure: Moved | None = None
     """The repository's new location, if this node deleted its copy (P7).
     The register then has version 0 and the new voters."""
+    skipped: range = range(0)
+    """The versions that snapshots have skipped (K10)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -228,7 +228,8 @@ class DiskObjects:
                 small.pop(pack.sha256, None)  # a fork hard-links even its small packs
 
         sources = Sources(small, self._stage.folder)
-        await self._threads.finish(self._repositories.apply, changes, after, sources)
+        if any(change.kind is not ChangeKind.HANDOVER for change in changes):
+            await self._threads.finish(self._repositories.apply, changes, after, sources)
         self._stage.release(*changes)
         # This includes the packs that were reserved for a promise.
         self._stage.release_up_to(after.repository, after.position.version)
@@ -276,6 +277,8 @@ class DiskObjects:
         self._stage.release_up_to(register.repository, register.position.version)
 
     async def sync(self, name: str) -> str:
+        if self._repositories.writes.is_synced(name):
+            return ""
         await self._sync_threads.finish(self._repositories.writes.sync, name)
         if self._repositories.added_enough_packs(name, NEW_PACKS):
             # A failure to start git does not fail the sync. It only leaves the repository slower.

@@ -73,6 +73,16 @@ class WriteTracker:
         self._touched[name] = touched
         touched.entry(self._locations.path(name))
 
+    def is_synced(self, name: str) -> bool:
+        """Whether ``sync`` certainly has nothing to do or to wait for. It never blocks."""
+        syncing = self._syncs[stripe(name)]
+        if not syncing.acquire(blocking=False):
+            return False
+        try:
+            return name not in self._touched
+        finally:
+            syncing.release()
+
     def sync(self, name: str) -> None:
         """Syncs everything that has changed since the last call. Calls are serialized because
         repairs also sync, and a call that finds nothing left to sync must not return while another

@@ -80,7 +80,7 @@ def load(
     register = register_of(
         row, refs(db, row), read_packs(db, row), read_files(db, row), read_locks(db, row)
     )
-    return Loaded(record, register, row.set_aside, row.synced)
+    return Loaded(record, register, row.set_aside, row.synced, skipped=row.skipped)
 
 
 def unsynced(db: sqlite3.Connection) -> list[tuple[RepoId, int]]:

@@ -340,6 +340,7 @@ class MemoryJournal:
             row.aside,
             synced,
             row.departure,
+            row.skipped,
         )
 
     async def unsynced(self) -> Sequence[tuple[RepoId, int]]:

@@ -213,18 +213,17 @@ async def test_a_drain_does_not_end_while_a_voter_lacks_old_access_history(monke
         monkeypatch.setattr(handovers, "RECENT_VERSIONS", 0)
         voters = cluster.voters(ACCESS_REPOSITORY).nodes
         leaver = voters[-1]
-        journal = cluster[voters[1]].journal
-        skipped = journal.skipped
+        replica = await cluster[voters[1]].replica(ACCESS_REPOSITORY)
 
-        async def with_gap(key):
-            return range(1, 2) if key == ACCESS_REPOSITORY.key else await skipped(key)
+        async def with_gap():
+            return range(1, 2)
 
-        journal.skipped = with_gap
+        replica.skipped = with_gap
         await cluster.drain(leaver, voters[0])
         await cluster.wait_for(lambda: leaver not in cluster.voters(ACCESS_REPOSITORY).nodes)
         await cluster.settle(30)
         assert cluster.progress(leaver).copies == 1
-        journal.skipped = skipped
+        del replica.skipped
         await cluster.wait_for(lambda: not cluster.progress(leaver).copies)
 
 
