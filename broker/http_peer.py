@@ -34,6 +34,7 @@ It reuses no connection, and its failures cast no doubt on others."""
 CONNECTIONS = {
     "quick": 64,
     "bulk": 16,
+    "make-copy": 16,
     "delegate": 64,
     "stage-file": 144,
     "download": 16,
@@ -41,12 +42,14 @@ CONNECTIONS = {
     "large": 64,
     PROBES: 16,
 }
-"""The size of each pool. Those for files have room for all uploads that a node admits."""
+"""The size of each pool. Those for files have room for all uploads that a node admits.
+Requests for copies stay open for seconds, so they must not hold up the requests for history on
+which the copies of the other direction depend."""
 _DOWNLOADS = ("download", "download-file")
 _POOLS = {
     "stage": "bulk",
     "history": "bulk",
-    "make-copy": "bulk",
+    "make-copy": "make-copy",
     "delegate": "delegate",
     "stage-file": "stage-file",
     "store-files": "stage-file",

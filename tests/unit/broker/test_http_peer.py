@@ -102,6 +102,16 @@ async def test_concurrent_exchanges_use_separate_connections_up_to_the_limit(mon
     assert len(server.requests) == 9
 
 
+async def test_open_requests_for_copies_do_not_hold_up_history(monkeypatch) -> None:
+    monkeypatch.setitem(CONNECTIONS, "bulk", 1)
+    monkeypatch.setitem(CONNECTIONS, "make-copy", 1)
+    server = Server(OK, wait_s=0.05)
+    async with peer_of(server) as peer:
+        words = ("make-copy", "make-copy", "history")
+        await asyncio.gather(*(peer.post(word, b"{}", 1000) for word in words))
+    assert b"make-copy" in server.requests[-1]
+
+
 async def test_unsolicited_data_on_an_idle_connection_is_not_used_as_a_response() -> None:
     writers: list[asyncio.StreamWriter] = []
 
