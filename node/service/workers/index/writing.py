@@ -24,6 +24,10 @@ from node.service.workers.index.objects import NotIndexed, Objects
 from node.service.workers.index.trees import FileList
 
 STEP_S = 0.7
+STEP_CPU_SHARE = 0.2
+STRETCH_MAX = 10
+"""A step lasts up to this many times ``STEP_S``, until it has had ``STEP_CPU_SHARE`` of that in CPU
+time. On a busy machine, it would otherwise spend all of its time on starting git."""
 MERGE_PAGES = 500
 
 _SETTINGS = """
@@ -151,7 +155,8 @@ class _Step:
         self._released = set[int]()
         self._incomplete = dict[Target, int]()
         self._objects = dict[Target, Objects]()
-        self._ends_at = time.monotonic() + STEP_S
+        self._began_at = time.monotonic()
+        self._cpu_before_s = time.process_time()
 
     def run(self, targets: Sequence[Target], removed: Sequence[RepoId]) -> None:
         """Lists all files before it reads any blob, because a savepoint makes FTS5 write."""
@@ -169,7 +174,10 @@ class _Step:
 
     @property
     def _is_late(self) -> bool:
-        return time.monotonic() > self._ends_at
+        took_s = time.monotonic() - self._began_at
+        cpu_s = time.process_time() - self._cpu_before_s
+        has_worked = cpu_s >= STEP_CPU_SHARE * STEP_S
+        return took_s > (STEP_S if has_worked else STRETCH_MAX * STEP_S)
 
     def _share_processes(self, targets: Sequence[Target]) -> None:
         def object_format(target: Target) -> int:

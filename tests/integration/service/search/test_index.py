@@ -3,6 +3,7 @@
 import shutil
 import sqlite3
 from contextlib import closing
+from itertools import count
 from math import inf
 from unittest.mock import Mock, patch
 
@@ -12,14 +13,16 @@ from node.common.ports.errors import Busy, ReadUnavailable
 from node.common.search.matcher import Detail, Matcher
 from node.common.search.parser import parse
 from node.common.search.query import InvalidQuery
+from node.protocol.model.quorum import VoterSet
 from node.records.access.rules import AccessRefused, Credential, Login
 from node.service.checks.search import indexes_current
 from node.service.records import access_edits
 from node.service.search import backlog, scope
+from node.service.search.index import Target, Update
 from node.service.workers import revision_search
 from node.service.workers.budget import Budget
 from node.service.workers.git import Git
-from node.service.workers.index import skipped
+from node.service.workers.index import skipped, writing
 from node.service.workers.index.database import FILE, FOLDER, SCHEMA, Kind
 from node.service.workers.jobs import IndexPlace, Limits
 from tests.support.in_process.git_node import git
@@ -88,6 +91,21 @@ def test_the_counts_of_skipped_files_are_lower_bounds_beyond_a_limit(monkeypatch
         db.executemany("INSERT INTO skipped VALUES (1, ?, ?)", rows)
         (counts,) = skipped.skipped_counts(db, Matcher(parse("x path:png")), ["ada/app"])
     assert (counts.binary, counts.is_partial) == (1, True)
+
+
+@pytest.mark.parametrize(("cpu_share", "finished"), [(1.0, 1), (0.01, 8)])
+def test_a_step_lasts_longer_if_the_indexer_gets_little_cpu_time(tmp_path, cpu_share, finished):
+    wall = count(0.0, 1.1 * writing.STEP_S)
+    cpu = count(0.0, cpu_share * writing.STEP_S)
+    clocks = Mock(monotonic=wall.__next__, process_time=cpu.__next__)
+    voters = VoterSet.of([A])
+    targets = tuple(Target(f"ada/r{number}", "", 1, voters, "", "") for number in range(8))
+    with (
+        closing(writing.Writer(tmp_path / FOLDER)) as writer,
+        patch.object(writing, "time", clocks),
+    ):
+        progress = writer.update(Update(targets, (), None))
+    assert len(targets) - len(progress.unfinished) == finished
 
 
 async def test_the_parts_of_a_large_file_are_searched_as_one_text(tmp_path):
