@@ -23,6 +23,7 @@ from node.common.ports.journal import Loaded
 from node.protocol.consensus.acceptor import CommitOp, RejoinOp, SnapshotOp, WriteVerdict
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import InlinePack
+from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
@@ -30,12 +31,15 @@ from node.protocol.recovery.catch_up import HistoryRefused, Step
 from node.protocol.recovery.rejoin import Restore
 from node.records.access.records import ACCESS_REPOSITORY
 
+_ONLY_ADDING = frozenset({ChangeKind.CREATE, ChangeKind.UPDATE, ChangeKind.HANDOVER})
+
 log = structlog.get_logger()
 
 
 class Restoring:
     """Restores one repository.
-    ``lossy`` means that an operator has accepted the loss of unrecoverable objects."""
+    ``lossy`` means that an operator has accepted the loss of unrecoverable objects.
+    ``is_new`` means that the disk has no folder of the repository."""
 
     def __init__(
         self,
@@ -47,6 +51,7 @@ class Restoring:
         first_voters: VoterSet,
         *,
         lossy: bool = False,
+        is_new: bool = False,
     ) -> None:
         self._env = env
         self._storage = storage
@@ -55,6 +60,7 @@ class Restoring:
         self._wanted = wanted
         self._first_voters = first_voters
         self._lossy = lossy
+        self._is_new = is_new
         self._repository: RepoId = wanted.repository
         self._packs = Packs(env.config, storage, cluster, activity.transfers, wanted.repository)
         self._register: Register
@@ -148,6 +154,7 @@ class Restoring:
 
         while (version := self._register.position.version) < committed.version:
             holders = tuple(dict.fromkeys(self._peers))
+            learned: list[Change] = []
             history = staged_history(
                 self._env.signer,
                 self._cluster.peers,
@@ -165,6 +172,7 @@ class Restoring:
                             self._deleted_at_version, part.deleted_at_version
                         )
                         await self._learn(part.steps)
+                        learned += (step.change for step in part.steps)
             except SnapshotNeeded:
                 if version and not self._register.voters.number and self._has_replaced_voters:
                     # Loading a snapshot would overwrite the local refs, which may have diverged
@@ -179,10 +187,36 @@ class Restoring:
             if self._register.position.version == version:
                 raise CatchUpFailed(f"no history after version {version}")
             past_deletion = self._register.position.version >= self._deleted_at_version
-            if past_deletion and not await self._unsorted(synced):
+            if past_deletion and self._are_enough(learned):
+                synced = await self._write_new(learned)
+            elif past_deletion and not await self._unsorted(synced):
                 synced = await self._apply(synced)
         if synced < self._register.position.version:
             await self._apply(synced)
+
+    def _are_enough(self, changes: Sequence[Change]) -> bool:
+        """Whether the folder can be made from these changes and the packs in memory alone."""
+        packs = [pack for change in changes for pack in change.packs]
+        return (
+            self._is_new
+            and self._register.exists
+            and len(changes) == self._register.position.version
+            and all(change.kind in _ONLY_ADDING for change in changes)
+            and len(self._storage.store.inline(packs)) == len(packs)
+        )
+
+    async def _write_new(self, changes: Sequence[Change]) -> int:
+        """Like ``_apply``, but cheaper, because there are no old files to distrust."""
+        store = self._storage.store
+        version = self._register.position.version
+        packs = store.inline(pack for change in changes for pack in change.packs)
+        try:
+            await store.apply(changes, self._register, packs)
+        except WrongKind:
+            return await self._apply(0)
+        await store.sync(self._register.name)
+        await self._storage.journal.mark_synced(self._repository, version)
+        return version
 
     def _notify_maintenance(self) -> None:
         """Notifies maintenance, because obsolete packs may remain from an old disk or from replayed

@@ -34,6 +34,8 @@ from node.records.catalog.references import reference_in
 
 PAGE = 256
 """How many repositories a batch has. Busy peers must report their records within ``ANSWER_S``."""
+PAGES_AT_ONCE = 4
+"""The next batches are surveyed meanwhile, and a slow repository does not hold them up."""
 URGENT_MAX = 8
 """The maximum number of concurrent on-demand restores, in addition to ``RESTORES_MAX``."""
 SMALL_AT_ONCE = 64
@@ -103,7 +105,7 @@ class Restorer:
         return self._urgent.get(repository)
 
     async def _restore_now(self, repository: RepoId) -> None:
-        await self._restore_batch([repository])
+        await self._restore_batch([repository], _Slots())
         if repository in self.left:
             await asyncio.sleep(RETRY.first_s)  # otherwise each request would query all nodes again
 
@@ -111,10 +113,7 @@ class Restorer:
         pause_s = RETRY.first_s
         count = len(self.left)
         while True:
-            after = ""
-            while page := self._page(after):
-                await self._restore_batch(page)
-                after = page[-1]
+            await self._try_all()
             self._has_tried_all = True
             if len(self.left) < count and not self._storage.fence.refusal:
                 pause_s = RETRY.first_s
@@ -139,13 +138,23 @@ class Restorer:
         except NodeError as error:
             log.debug("restored repositories are left to the scrub", error=str(error))
 
+    async def _try_all(self) -> None:
+        slots = _Slots()
+        turns = asyncio.Semaphore(PAGES_AT_ONCE)
+        after = ""
+        async with asyncio.TaskGroup() as group:
+            while await turns.acquire() and (page := self._page(after)):
+                batch = group.create_task(self._restore_batch(page, slots))
+                batch.add_done_callback(lambda _: turns.release())
+                after = page[-1]
+
     def _page(self, after: str) -> Sequence[RepoId]:
         try:
             return self._epochs.unrestored_page(after, PAGE)
         except StorageError:
             return ()  # the journal has failed, which /health reports
 
-    async def _restore_batch(self, repositories: Sequence[RepoId]) -> None:
+    async def _restore_batch(self, repositories: Sequence[RepoId], slots: _Slots) -> None:
         try:
             first = await self._first_voters(repositories)
             listed = {each: voters for each, voters in first.items() if voters is not None}
@@ -177,12 +186,10 @@ class Restorer:
             self._failed(repositories[0], error)
             return
 
-        large_slots = asyncio.Semaphore(RESTORES_MAX)
-        small_slots = asyncio.Semaphore(SMALL_AT_ONCE)
         async with asyncio.TaskGroup() as group:
             for each, verdict in left.items():
-                slots = small_slots if each in small else large_slots
-                group.create_task(self._restore_once(each, listed[each], verdict, slots))
+                lane = slots.small if each in small else slots.large
+                group.create_task(self._restore_once(each, listed[each], verdict, lane))
 
     async def _small(
         self, verdicts: Mapping[RepoId, Restore | Wait], absent: set[RepoId]
@@ -294,7 +301,8 @@ class Restorer:
             return await self._unless_abandoned(repository, verdict.reason)
         votes = self._env.config.me in verdict.voters.nodes
         if votes or await self._has_copy(repository, first_voters):
-            for name in await self._storage.store.cleanup.namesakes(repository):
+            folders = await self._storage.store.cleanup.namesakes(repository)
+            for name in folders:
                 await self._storage.store.cleanup.tidy(name, at_start=False)
             problem = await Restoring(
                 self._env,
@@ -304,6 +312,7 @@ class Restorer:
                 verdict,
                 first_voters,
                 lossy=self.sources is not None,
+                is_new=not folders,
             ).restore()
             return problem and await self._unless_abandoned(repository, problem)
         # This node may be a former voter, so record that the repository has moved (P7).
@@ -333,3 +342,11 @@ class Restorer:
         self._obstacle = (repository, str(error) or type(error).__name__)
         if not isinstance(error, NodeError):
             log.error("rejoining failed", repository=repository, exc_info=error)
+
+
+class _Slots:
+    """Limits the restores that run at a time."""
+
+    def __init__(self) -> None:
+        self.large = asyncio.Semaphore(RESTORES_MAX)
+        self.small = asyncio.Semaphore(SMALL_AT_ONCE)
