@@ -41,6 +41,9 @@ PAGE_TIMEOUT_S = 30.0
 Waiting prevents a lagging node from fetching everything at once."""
 
 LATE_MAX = 1024
+UNRESTORED_MAX = 256
+"""How many summaries of unrestored repositories are kept. A restore that is under way may end below
+the summary's version. Anti-entropy finds that lag in the others."""
 
 KEEP_EVERY_S = 5.0
 """The minimum interval between writes of a bookmark.
@@ -63,7 +66,7 @@ class _Seen:
     """A sequence number that the peer announced but this node has not reached yet, and the time of
     the announcement."""
     missed: dict[RepoId, Summary] = field(default_factory=dict)
-    """The summaries of repositories that were unreadable on this node.
+    """The summaries of repositories that were unreadable or unrestored on this node.
     They are retried at every heartbeat."""
 
 
@@ -210,8 +213,12 @@ class LagDetector:
     async def _catch_up(self, peer: NodeId, seen: _Seen, summary: Summary) -> None:
         """Waits for the repository to catch up. Waiting limits a lagging node to one page of
         repositories at a time. After a timeout, the catch-up continues in the background. An
-        unreadable repository does not block other repositories."""
+        unreadable or unrestored repository does not block other repositories."""
         repository = summary.repository
+        if self._replicas.is_unrestored(repository):
+            if repository in seen.missed or len(seen.missed) < UNRESTORED_MAX:
+                seen.missed[repository] = summary
+            return
         version = summary.position.version
         since = seen.ahead[1] if seen.ahead else self._clock.now()
         try:

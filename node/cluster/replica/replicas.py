@@ -104,6 +104,10 @@ class Replicas:
         accepted = (replica.accepted_at for replica in self._loaded.values() if replica.in_doubt)
         return now - min(accepted, default=now)
 
+    def is_unrestored(self, repository: RepoId) -> bool:
+        """Whether ``get`` would have to wait for this repository's restore (P6)."""
+        return self._storage.fence.unrestored(repository)
+
     def check(self) -> None:
         """Raise ``NotAMember`` if this node is not serving repositories."""
         self._storage.fence.check()
