@@ -6,11 +6,14 @@ disagree here cannot lose data.
 
 from collections import Counter
 from collections.abc import Iterable
+from functools import lru_cache
 from hashlib import sha256
 from math import log
 from typing import NamedTuple
 
 from node.protocol.model.ids import NodeId
+
+REMEMBERED_MAX = 8192
 
 
 class Candidate(NamedTuple):
@@ -24,6 +27,11 @@ class Candidate(NamedTuple):
 def place(key: str, candidates: Iterable[Candidate], count: int) -> tuple[NodeId, ...]:
     """Returns up to ``count`` nodes, best first.
     Each step picks the top-scoring node from the least-used zones."""
+    return _place(key, tuple(candidates), count)
+
+
+@lru_cache(REMEMBERED_MAX)
+def _place(key: str, candidates: tuple[Candidate, ...], count: int) -> tuple[NodeId, ...]:
     ranked = sorted(candidates, key=lambda each: (-_score(key, each), each.node))
     zones: Counter[str] = Counter()
     chosen: list[NodeId] = []

@@ -47,6 +47,7 @@ The ``replicas`` setting overrides this minimum."""
 IN_USE_S = 1.0
 """How soon a replaced copy is examined again while a client uses it."""
 FAILURES_MAX = 16_384
+SETTLED_MAX = 16_384
 UNCREATED_MAX = 4096
 """If more listed repositories await their creation and a move, every round searches the list."""
 
@@ -126,12 +127,16 @@ class Census:
         self._uncreated: set[RepoId] | None = None
         """The repositories that ``_count_uncreated`` has found, or ``None`` if there are many."""
         self._to_compare: list[UnverifiedRow] | None = None
+        self._settled = FIFOCache[RepoId, int](SETTLED_MAX)
+        """The versions at which repositories had all their voters, alive and in the right place.
+        A neighbor's change need not have them inspected again."""
 
     async def count_all(self, view: View, *, compare: bool) -> bool:
         """Makes a pass. With ``compare``, read replicas are also compared with their voters.
         Returns false if the pass was abandoned, because the list of nodes has changed again."""
         ranges = Ranges()
         self._uncreated = None
+        self._settled.clear()
         self._to_compare = [] if compare else None
         self.is_compared = True
         try:
@@ -157,6 +162,8 @@ class Census:
         ranges = self.ranges
         taken = tuple(changed)
         changed.clear()
+        for repository in taken:
+            self._settled.pop(repository, None)
         ranges.put(None, await self._count_uncreated(view, taken))
         # A repository that was created meanwhile has joined the set, and must not go uncounted.
         starts = {*map(ranges.start_of, (*taken, *changed)), *ranges.due(self._env.clock.now())}
@@ -279,6 +286,9 @@ class Census:
         for held in rows:
             if held.voters is None:
                 tally.counts["copies"] += 1
+            elif self._settled.get(held.repository) == held.position.version:
+                tally.counts["copies"] += 1
+                tally.counts["voting"] += 1
             elif not (
                 self._storage.fence.unrestored(held.repository)
                 or self._cluster.catalog.is_abandoned(held.repository)
@@ -321,10 +331,13 @@ class Census:
 
         live = self._cluster.locator.ranked(family, view.live.intersection(voters.nodes))
         if held.exists:
-            counts["voting"] += repository != ACCESS_REPOSITORY.key
+            is_counted = repository != ACCESS_REPOSITORY.key
+            too_few = len(live) < view.least(repository, len(wanted))
+            counts["voting"] += is_counted
             counts["without_quorum"] += len(live) < self._cluster.nodes.quorum(repository, voters)
-            too_few = live[0] == me and len(live) < view.least(repository, len(wanted))
-            counts["under_replicated"] += too_few
+            counts["under_replicated"] += too_few and live[0] == me
+            if is_counted and not too_few and set(live) == set(wanted) == set(voters.nodes):
+                self._settled[repository] = held.position.version
         if live[0] == me:
             tally.incoming.update(node for node in wanted if node not in voters.nodes)
 
@@ -337,9 +350,11 @@ class Census:
             counts["outgoing"] += rank == 0 and only_shrinks and leaving.isdisjoint(view.live)
             optional = step.urgency is Urgency.BALANCE and len(live) == len(voters.nodes)
             due_at = self.listed_at + rank * (OPTIONAL_STEP_IN_S if optional else STEP_IN_S)
-            self._plan(
-                job._replace(urgency=step.urgency, rank=rank, optional=optional), due_at, tally
+            first = live[0] if rank else None
+            job = job._replace(
+                urgency=step.urgency, rank=rank, optional=optional, stands_in_for=first
             )
+            self._plan(job, due_at, tally)
         elif len(live) < voters.majority and set(wanted) != set(voters.nodes):
             # This node may have missed handovers.
             self._plan(job._replace(urgency=Urgency.BALANCE), 0.0, tally)

@@ -30,6 +30,8 @@ class Job(NamedTuple):
     """Whether the move only improves the balance, and no copy is missing."""
     is_small: bool = False
     """Whether the job may be part of a batch."""
+    stands_in_for: NodeId | None = None
+    """The voter whose job this is in the first place, if that is another node."""
 
 
 class NextVoters(NamedTuple):

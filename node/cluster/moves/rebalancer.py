@@ -2,9 +2,9 @@
 remaining work.
 
 ``census.py`` finds the work, in rounds that follow changes of the nodes, the list or the voters.
-The first live voter moves a repository, and the other voters take over after a timeout. Two nodes
-may safely try the same move, because a handover names the voter set that it replaces. No state is
-stored: after a restart, a pass finds the remaining work.
+The first live voter moves a repository. The other voters take over after a timeout, unless that
+node is still moving others. Two nodes may safely try the same move, because a handover names the
+voter set that it replaces. No state is stored: after a restart, a pass finds the remaining work.
 
 Large repositories move one by one. Small ones start in batches and take the same steps at the same
 time, so that they share requests, envelopes and fsyncs. Each still succeeds or fails by itself.
@@ -18,7 +18,7 @@ from itertools import islice
 
 import structlog
 
-from node.cluster.moves.census import REST_SHARE, RETRY, Census, Failure, View
+from node.cluster.moves.census import REST_SHARE, RETRY, STEP_IN_S, Census, Failure, View
 from node.cluster.moves.handovers import Backfilling, Handovers
 from node.cluster.moves.plan import Job, Urgency
 from node.cluster.moves.read_replicas import ReadReplicas
@@ -29,7 +29,7 @@ from node.common.logs import Throttle
 from node.common.ports.errors import NodeError
 from node.common.tasks import Tasks
 from node.protocol.effects import Apply
-from node.protocol.model.ids import RefName, RepoId
+from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.reports import Progress
 from node.records.access.records import ACCESS_REPOSITORY
 from node.records.catalog.repositories import key_of
@@ -37,7 +37,7 @@ from node.records.catalog.repositories import key_of
 AT_ONCE = 2
 """How many large repositories move at a time."""
 BATCH = 32
-BATCH_BESIDE_CLIENTS = 8
+BATCH_BESIDE_CLIENTS = 16
 """Replaces ``BATCH`` while clients write, because their requests wait for each step of a batch."""
 BATCH_WAIT_S = 2.0
 """After this long, the next batch starts beside the unfinished jobs of the last."""
@@ -50,9 +50,8 @@ COMPARE_S = 3600.0
 WORKING_REST_SHARE = 4
 """Replaces ``REST_SHARE`` while there are jobs."""
 BALANCE_REST_SHARE = 10
-"""While clients write, an optional move is followed by a pause this many times as long."""
-BATCH_REST_SHARE = 3
-"""Replaces ``BALANCE_REST_SHARE`` for a batch, which spends much of its time waiting for peers."""
+"""While clients write, the optional move of a large repository is followed by a pause this many
+times as long."""
 BALANCE_REST_S_MAX = 5.0
 
 log = structlog.get_logger()
@@ -88,7 +87,11 @@ class Rebalancer:
         self._compare_at = 0.0
         """When read replicas are next compared with their voters."""
         self._queue: dict[RepoId, Job] = {}
+        self._large: set[RepoId] = set()
+        """The large repositories that were queued last."""
         self._queued = asyncio.Event()
+        self._moving_until: dict[NodeId, float] = {}
+        """Until when each node that has asked for a handover is left to do its own jobs."""
         self._working: dict[RepoId, Job] = {}
         self._warnings = Throttle("repository not moved")
         self._balance_at = 0.0
@@ -113,6 +116,7 @@ class Rebalancer:
     def on_nodes_changed(self) -> None:
         self._census.listed_at = self._env.clock.now()
         self._census.failures.clear()
+        self._moving_until.clear()
         self._compare_at = 0.0
         self._rested_at = 0.0
         self.enter()
@@ -130,6 +134,9 @@ class Rebalancer:
         """Follows the copies that have left or were restored. ``commits.py`` reports the rest."""
         if effect is None:
             self._transfers.reconsider(repository)
+        elif effect.change.handover:
+            for request in effect.change.requests:
+                self._moving_until[request.node] = self._env.clock.now() + STEP_IN_S
 
     # ------------------------------------------------------------ finding work
 
@@ -204,12 +211,20 @@ class Rebalancer:
         self._replicas.check()
         census = self._census
         outdated = self._transfers.reconsidered
-        jobs = (job for job in census.ranges.jobs() if job.repository not in outdated)
-        self._queue = {job.repository: job for job in jobs}
+        now = self._env.clock.now()
+        # A node that took over from a moving one would contend for the very same repositories.
+        moving = {node: until for node, until in self._moving_until.items() if until > now}
+        self._queue = {
+            job.repository: job
+            for job in census.ranges.jobs()
+            if job.repository not in outdated and job.stands_in_for not in moving
+        }
+        self._large = {job.repository for job in self._queue.values() if not job.is_small}
         self._queued.set()
         share = WORKING_REST_SHARE if census.ranges.has_jobs else REST_SHARE
         await asyncio.sleep(max(PASS_S, share * census.busy_s))
-        return min(census.ranges.again_at, self._next_pass_at())
+        step_ins = moving.values() if census.ranges.has_jobs else ()
+        return min(census.ranges.again_at, self._next_pass_at(), *step_ins)
 
     # ------------------------------------------------------------ working
 
@@ -225,7 +240,7 @@ class Rebalancer:
         transfers = self._transfers
         while True:
             pause_s = self._balance_at - clock.now()
-            paused = pause_s > 0 and transfers.clients_wait()
+            paused = not small and pause_s > 0 and transfers.clients_wait()
             free = self._free_jobs(small=small, paused=paused)
             jobs = list(islice(free, self._batch_size() if small else 1))
             if not jobs:
@@ -251,10 +266,9 @@ class Rebalancer:
         self, jobs: Collection[Job], failed: Collection[Job], took_s: float
     ) -> None:
         """Leaves time for the clients' writes."""
-        if any(job.optional and job not in failed for job in jobs):
+        if any(job.optional and not job.is_small and job not in failed for job in jobs):
             now = self._env.clock.now()
-            share = BATCH_REST_SHARE if all(job.is_small for job in jobs) else BALANCE_REST_SHARE
-            until = max(self._balance_at, now) + share * took_s
+            until = max(self._balance_at, now) + BALANCE_REST_SHARE * took_s
             self._balance_at = min(until, now + BALANCE_REST_S_MAX)
         if all(job.urgency is not Urgency.REPAIR for job in jobs):
             await asyncio.sleep(min(took_s, PASS_S))
@@ -267,6 +281,8 @@ class Rebalancer:
     def _free_jobs(self, *, small: bool, paused: bool) -> Iterator[Job]:
         """Yields the queued jobs of one size that can start. A repository and its large forks move
         one at a time, and small forks wait for those."""
+        if not small and self._queue.keys().isdisjoint(self._large):
+            return
         ahead = set(map(_lock_of, self._working.values()))
         for job in self._queue.values():
             if paused and job.optional:

@@ -2,17 +2,18 @@
 what has changed."""
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from contextlib import contextmanager
+from itertools import pairwise
 from unittest.mock import patch
 
 import pytest
 
 from node.cluster.membership import restorer
-from node.cluster.moves import census, ranges
+from node.cluster.moves import census, ranges, rebalancer
 from node.cluster.peers.peers import Peers
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.messages import AcceptorRecords, CheckCopy, History, MakeCopy
+from node.protocol.messages import AcceptorRecords, CheckCopy, Commit, History, MakeCopy, Prepare
 from node.protocol.model.names import RepositoryName
 from node.protocol.reports import Progress
 from tests.support.fakes.fakes import LATENCY_S
@@ -94,6 +95,79 @@ async def test_a_repository_that_cannot_be_copied_holds_up_no_other(monkeypatch)
         cluster.heal()
         await cluster.rebalanced()
         assert on(cluster, leaver) == []
+
+
+@pytest.mark.slow
+@simulated
+async def test_a_batch_is_followed_by_a_pause_while_clients_write(monkeypatch):
+    monkeypatch.setattr(rebalancer, "BATCH_BESIDE_CLIENTS", 1)
+    async with Placed(3) as cluster:
+        await fill(cluster)
+        for box in cluster.boxes.values():
+            box.runtime.activity.transfers.clients_wait = lambda: True
+        copy_s = 0.5
+        asked_at = []
+
+        def slow_copies(sender, _, message):
+            if type(message) is not MakeCopy or not message.repository.startswith("acme/"):
+                return LATENCY_S
+            if sender == A:
+                asked_at.append(asyncio.get_running_loop().time())
+            return copy_s
+
+        cluster.network.rule = slow_copies
+        await cluster.add_node()
+        await cluster.wait_for(lambda: len(asked_at) > 3)
+        assert min(later - earlier for earlier, later in pairwise(asked_at)) >= 2 * copy_s
+
+
+@pytest.mark.slow
+@simulated
+async def test_no_voter_takes_over_from_one_that_is_still_moving(monkeypatch):
+    monkeypatch.setattr(rebalancer, "BATCH", 1)
+    monkeypatch.setattr(rebalancer, "SMALL_AT_ONCE", 1)
+    monkeypatch.setattr(rebalancer, "STEP_IN_S", 4.0)
+    monkeypatch.setattr(census, "STEP_IN_S", 4.0)
+    async with Placed(4) as cluster:
+        await fill(cluster)
+        askers = defaultdict(set)
+
+        def slow_copies(sender, _, message):
+            if type(message) is not MakeCopy or not message.repository.startswith("acme/"):
+                return LATENCY_S
+            askers[message.repository].add(sender)
+            return 1.0 if sender == A else LATENCY_S
+
+        cluster.network.rule = slow_copies
+        await cluster.drain(cluster.nodes[3])
+        await cluster.rebalanced()
+        assert sum(A in each for each in askers.values()) > census.STEP_IN_S + 1
+        assert {len(each) for each in askers.values()} == {1}
+
+
+@pytest.mark.slow
+@simulated
+async def test_a_repository_that_cannot_be_restored_holds_up_no_other(monkeypatch):
+    monkeypatch.setattr("node.service.cluster.peer_requests.SUMMARY_PAGE", 4)
+    async with Placed(3, anti_entropy_interval_s=3600.0) as cluster:
+        stuck, *_, last = names = NAMES[:10]
+        for name in names:
+            await cluster.create(A, name)
+        await cluster.settle(5)
+
+        def is_lost(_, to, message):
+            if type(message) is History:
+                return message.repository == stuck.key
+            return to == B and type(message) in (Prepare, Commit) and message.repository == last.key
+
+        lost = cluster.lose(is_lost)
+        await lose_disk(cluster[B])
+        await cluster.wait_for(lambda: list(cluster[B].journal.epochs.unrestored) == [stuck.key])
+        assert (await cluster.push(A, 1, name=last)).kind is OutcomeKind.COMMITTED
+        await cluster.settle(10)
+        assert lost
+        assert list(cluster[B].journal.epochs.unrestored) == [stuck.key]
+        assert cluster[B].store.repositories[str(last)].refs
 
 
 @pytest.mark.slow
@@ -186,7 +260,7 @@ async def test_a_change_is_counted_by_reading_only_its_neighbors(monkeypatch):
         with patch.object(census.Census, "_inspect", autospec=True, side_effect=inspect) as read:
             await cluster.create(A, RepositoryName("acme", "r20a"))
             await cluster.settle(5)
-            assert 0 < read.call_count <= 3 * 2 * census.PAGE
+            assert 0 < read.call_count <= 3 * 2
             read.reset_mock()
             await push_to_all(cluster)
             await cluster.settle(5)

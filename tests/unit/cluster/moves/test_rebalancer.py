@@ -163,10 +163,11 @@ async def test_a_drain_also_moves_a_repository_that_is_listed_but_was_never_crea
 
 @pytest.mark.slow
 @simulated
-async def test_client_traffic_delays_rebalancing_but_not_draining(monkeypatch):
+async def test_client_traffic_delays_optional_large_moves_but_not_draining(
+    monkeypatch,
+):
     monkeypatch.setattr("node.cluster.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
-    monkeypatch.setattr("node.cluster.moves.rebalancer.BATCH_REST_SHARE", 10**6)
-    monkeypatch.setattr("node.cluster.moves.rebalancer.BATCH_BESIDE_CLIENTS", AT_ONCE)
+    monkeypatch.setattr("node.cluster.replica.transfer.moves.SMALL_VERSIONS_MAX", 0)
     monkeypatch.setattr("node.cluster.moves.rebalancer.BALANCE_REST_S_MAX", 1000)
     async with Placed(3) as cluster:
         names = await filled(cluster, 12, b"")
@@ -194,8 +195,7 @@ async def test_client_traffic_delays_rebalancing_but_not_draining(monkeypatch):
 @simulated
 async def test_client_traffic_cannot_postpone_replica_moves_forever(monkeypatch, down):
     monkeypatch.setattr("node.cluster.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
-    monkeypatch.setattr("node.cluster.moves.rebalancer.BATCH_REST_SHARE", 10**6)
-    monkeypatch.setattr("node.cluster.moves.rebalancer.BATCH_BESIDE_CLIENTS", AT_ONCE)
+    monkeypatch.setattr("node.cluster.replica.transfer.moves.SMALL_VERSIONS_MAX", 0)
     monkeypatch.setattr("node.cluster.moves.rebalancer.BALANCE_REST_S_MAX", 1000 if down else 8)
     async with Placed(3) as cluster:
         names = await filled(cluster, 12, b"")
