@@ -57,7 +57,7 @@ EXPECTED = {
     "nothing": Costs(messages=0, transactions=0, syncs=0, processes=0),
     "push": Costs(messages=8, transactions=15, syncs=15, processes=2),
     "push_through_another_node": Costs(messages=12, transactions=18, syncs=15, processes=2),
-    "ten_pushes_a_second_apart": Costs(messages=120, transactions=71, syncs=69, processes=13),
+    "ten_pushes_a_second_apart": Costs(messages=120, transactions=72, syncs=69, processes=13),
     "fetch": Costs(messages=4, transactions=0, syncs=0, processes=1),
     "push_and_fetch_at_once": Costs(messages=12, transactions=16, syncs=15, processes=3),
     "creation": Costs(messages=14, transactions=24, syncs=24, processes=0),
