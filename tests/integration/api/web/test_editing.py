@@ -9,8 +9,9 @@ from urllib.parse import quote
 import pytest
 
 from api.web import page_request
-from tests.support.github import WEB
+from tests.support.github import WEB, Api
 from tests.support.in_process.runtime import A, B, C
+from tests.support.in_process.site import site
 from tests.support.page_forms import FormPage, visit
 from tests.support.pulls import team, text
 from tests.support.saved_files import FORMS, random_edits, random_lines
@@ -193,6 +194,19 @@ async def test_an_empty_repository_gets_its_first_file(t, link):
         page.files = {"README.md": b"# Hello you"}
     await page.press("Commit")
     assert "Hello you" in (await visit(t, "bob", "/acme/empty")).words
+
+
+async def test_a_cluster_without_accounts_edits_a_sha256_repository(tmp_path):
+    async with site(tmp_path, access="open") as here:
+        await Api(here)("POST", "/repos", {"repo_id": WEB, "object_format": "sha256"}, 201)
+        visitor = here.stranger()
+        await send(await FormPage.open(visitor, f"/{WEB}/new/main:"), path="text", body=text())
+        pages = [await FormPage.open(visitor, EDIT) for _ in range(2)]
+        await send(pages[0], body=text(l5="five"))
+        page = await send(pages[1], body=text(l20="twenty"), to="new-pull")
+        assert page.address == f"/{WEB}/pull/1"
+        raw = await visitor.get(f"/{WEB}/raw/anonymous-patch:text")
+        assert raw.body == text(l5="five", l20="twenty").encode()
 
 
 async def test_unsafe_paths_are_refused_and_the_text_stays(t):
