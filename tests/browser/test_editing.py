@@ -16,6 +16,10 @@ REPOSITORY = "wanda/handbook"
 README = "# Handbook\r\n\r\nRead teh rules.\r\n"
 ODD = "\n\x01\x1b[0m\x7f\x85\xa0\u202e\u2028\ufffe\t</textarea>&amp;\r\rteh\r\nlast"
 COMMIT = "Commit the change"
+SELECT_WORD = """(field, word) => {
+    const at = field.value.indexOf(word);
+    field.setSelectionRange(at, at + word.length);
+}"""
 COUNT_CLICKS = """addEventListener("click", ({isTrusted}) => {
     if (isTrusted) sessionStorage.clicks = Number(sessionStorage.clicks ?? 0) + 1;
 }, true)"""
@@ -41,8 +45,7 @@ def content(person, path):
 
 def retype(page, old, new):
     """Selects a word in the text field, and types another."""
-    select = "(field, word) => field.setSelectionRange(...[0, word.length].map((n) => n + field.value.indexOf(word)))"  # noqa: E501
-    page.locator("#text").evaluate(select, old)
+    page.locator("#text").evaluate(SELECT_WORD, old)
     page.keyboard.type(new)
 
 

@@ -107,7 +107,9 @@ VISITS = {
     "hostile settings": Visit(f"/{HOSTILE}/settings", "<script>alert(3)"),
     "hostile front": Visit(f"/{HOSTILE}", SCRIPT),
     "hostile file": Visit(f"/{HOSTILE}/files/{quote(HOSTILE_BRANCH)}:{LONG}.d/{LONG}.py", SCRIPT),
-    "hostile editor": Visit(f"/{HOSTILE}/edit/{quote(HOSTILE_BRANCH)}:{LONG}", "<script>alert(3)"),
+    "hostile editor": Visit(
+        f"/{HOSTILE}/edit/{quote(HOSTILE_BRANCH)}:{LONG}.d/{LONG}.py", "<script>alert(3)"
+    ),
     "hostile compare": Visit(f"/{HOSTILE}/compare/{quote(HOSTILE_BRANCH)}", "1 commit ahead"),
     "hostile commit": Visit(f"/{HOSTILE}/commit/main", SCRIPT),
     "hostile pull requests": Visit(f"/{HOSTILE}/pulls", SCRIPT),

@@ -51,7 +51,7 @@ async def offered(place: Place) -> Destinations:
         return Destinations(others, obstacle=f"the branch {place.branch} was deleted")
 
     is_base = place.pull is None or bool(obstacle)
-    if is_base and not place.is_empty and built_commits.can_open_pull(register, req.by):
+    if is_base and not place.is_empty and viewer.may_open_pull:
         pulls = [] if place.pull else await _own_pulls(place, viewer)
         others = [NEW_PULL, *(f"pull-{each.number}" for each in pulls), *others]
     return Destinations(others if obstacle else [*own, *others], pulls, obstacle)

@@ -120,8 +120,9 @@ async def _opened(place: Place, typed: SubmittedForm) -> Opened:
 
 async def _preview(place: Place, commit: str, change: Save) -> Preview:
     req = place.req
-    links = {"repository": str(req.name), "root": req.root}
-    return (await place.run("preview", commit, change=change, **links)).preview
+    name = str(req.name)
+    result = await place.run("preview", commit, change=change, repository=name, root=req.root)
+    return result.preview
 
 
 def _seen(place: Place, typed: SubmittedForm) -> str:

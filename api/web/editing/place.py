@@ -92,8 +92,8 @@ def is_editable(req: PageRequest, rev: Rev) -> bool:
     """Whether the pages of this revision link to the editor."""
     if not (req.signed_in and (ref_of(req.refs, rev.word) or "").startswith("refs/heads/")):
         return False
-    built_commits = req.service.pulls.built_commits
-    return Viewer(req).may_write or built_commits.can_open_pull(req.register, req.by)
+    viewer = Viewer(req)
+    return viewer.may_write or viewer.may_open_pull
 
 
 def link_in(req: PageRequest, pull: Pull) -> Callable[[str], str] | None:

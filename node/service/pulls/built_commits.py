@@ -238,7 +238,7 @@ class BuiltCommits:
         if key is None:
             return None
         earlier = await self.writes.pushed_with(attempt.caller.name, key, register.position.version)
-        return earlier and Written(_delivered_by(earlier), register, earlier)
+        return Written(_delivered_by(earlier), register, earlier) if earlier else None
 
     async def _push(
         self, attempt: Attempt, branch: str, parent: str, build: Build

@@ -9,8 +9,10 @@ from tempfile import TemporaryDirectory
 from node.service.workers.git import Git, Unreadable
 from node.service.workers.objects.text_files import Edit
 
-FIRST_MARKER = "<<<<<<< your text"
-LAST_MARKER = ">>>>>>> newer text"
+_TYPED_LABEL = "your text"
+_NEWER_LABEL = "newer text"
+FIRST_MARKER = f"<<<<<<< {_TYPED_LABEL}"
+LAST_MARKER = f">>>>>>> {_NEWER_LABEL}"
 
 type Lines = Sequence[str]
 
@@ -39,11 +41,10 @@ def edits_between(git: Git, old: Lines, new: Lines) -> Iterator[Edit]:
 
 def merged(git: Git, seen: Lines, typed: Lines, newer: Lines) -> tuple[list[str], bool]:
     """Returns the lines with both changes, and whether they are free of conflicts."""
-    labels = (FIRST_MARKER.partition(" ")[2], "", LAST_MARKER.partition(" ")[2])
-    options = [word for label in labels for word in ("-L", label)]
+    labels = ("-L", _TYPED_LABEL, "-L", "", "-L", _NEWER_LABEL)
     with _files(typed, seen, newer) as paths:
         try:
-            git.output("merge-file", "--quiet", *options, *paths)
+            git.output("merge-file", "--quiet", *labels, *paths)
         except Unreadable:
             if git.exit_code not in _CONFLICTS:
                 raise
