@@ -112,7 +112,7 @@ async def _needs_pointer(upload: Upload) -> bool:
 async def _store(req: PageRequest, register: Register, large: Mapping[str, Upload]) -> None:
     service = req.service.files
     by_file = {each.file: each for each in large.values()}
-    wanted = await service.offer(register, by_file) if by_file else {}
+    wanted = await service.offer(register, by_file, by=req.by) if by_file else {}
     if refusal := next(filter(None, wanted.values()), None):
         raise EditRefused(str(refusal)) from refusal
     for file in wanted:

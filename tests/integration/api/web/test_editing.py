@@ -339,6 +339,7 @@ async def test_a_writer_whom_a_rule_stops_gets_a_pull_request_that_further_edits
 
 
 async def test_a_reader_gets_a_proposal_that_further_edits_join(t):
+    await commit(t, {".gitattributes": LFS})
     page = await (await visit(t, "rita", f"/{WEB}/files/main:text")).press("Edit")
     assert page.choices == ["new-pull"]
     for _ in range(2):
@@ -358,6 +359,7 @@ async def test_a_reader_gets_a_proposal_that_further_edits_join(t):
 
     await t.merge(1)
     assert await content(t) == text(l5="5", l20="twenty").encode()
+    assert (await content(t, "logo.psd")).startswith(b"version https://git-lfs")
     assert (await page.visitor.get(f"/{WEB}/raw/main:logo.psd")).body == PICTURE
 
 
