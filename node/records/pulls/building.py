@@ -55,8 +55,8 @@ def why_not_releaser(access: AccessState, who: Who, pull: Pull) -> str:
     """Returns why this writer may not release a proposal's commit, or an empty string."""
     if people.is_proposer(access, people.login_of(who), pull):
         return "a proposal's author cannot release it for building: ask another writer"
-    if not people.is_account(access, who):
-        return f"only an account can release a commit for building, and {who.name} belongs to none"
+    if who.holder != CLUSTER and not people.is_account(access, who):
+        return f"{who.name} belongs to no account, so it cannot release a commit for building"
     if limit := people.limit_of_refs(who, pull.base):
         return f"the {who.noun} {who.name} {limit}, so it cannot release a change of {pull.base}"
     return ""

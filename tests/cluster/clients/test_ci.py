@@ -282,8 +282,7 @@ def test_buildbot_builds_a_proposal_only_after_its_release_and_then_its_candidat
         team.work.git("switch", "main")
 
     def release():
-        command = team.block("proposal release").replace(" 7 COMMIT", f" 1 {team.work.tip()}")
-        team.run(f"GITQUORUM_TOKEN={team.token} {command}")
+        team.run(team.block("proposal release").replace(" 7 COMMIT", f" 1 {team.work.tip()}"))
         assert team.result() == "success"
 
     propose("first")

@@ -5,10 +5,10 @@ from githubkit.webhooks import parse
 
 from tests.support.github import WEB, Api
 from tests.support.hooks import Hooks, short_pauses  # noqa: F401
-from tests.support.in_process.clone import Clone
 from tests.support.in_process.terminal import terminal
 from tests.support.merge_queue import STRICT, Queue
 from tests.support.page_forms import visit
+from tests.support.proposers import Proposer
 from tests.support.pulls import team
 from tests.support.values.access import tokens
 from tests.unit.service.delivery.hook_cluster import TARGET
@@ -19,33 +19,15 @@ PASSED = {"context": "ci", "state": "success"}
 PAGE = f"/{WEB}/pull/1"
 
 
-class Proposer:
-    def __init__(self, t, folder, base):
-        self.t = t
-        self.git = Clone(folder)
-        self.base = base
-
-    async def push(self, by=None):
-        """Pushes to the topic ``fix``, and returns the new head."""
-        (self.git.folder / "fix").write_text(self.git.git("rev-parse", "HEAD"))
-        self.git.git("add", "fix")
-        self.git.git("commit", "--message", "Fix a typo")
-        return await self.send(by)
-
-    async def send(self, by=None):
-        head = self.git.git("rev-parse", "HEAD")
-        known = {"main": self.base}
-        assert not await self.git.push(by or self.t.rita, {"main/fix": head}, known, "refs/for/")
-        return head
-
-
 @pytest.fixture
 async def t(tmp_path):
     async with team(tmp_path, hook_targets=(TARGET,)) as made:
-        made.proposer = Proposer(made, tmp_path / "clone", await made.tip())
-        await made.proposer.git.fetch(made.ada, made.proposer.base)
-        made.proposer.git.git("checkout", "--detach", made.proposer.base)
+        made.proposer = Proposer(made)
         yield made
+
+
+async def push(t, by=None):
+    return await t.proposer.propose(by=by, content=t.proposer.head)
 
 
 async def release(by, commit, status=200):
@@ -63,17 +45,17 @@ async def test_only_hooks_for_people_hear_of_a_commit_before_its_release(t):
     hooks = Hooks(t.site)
     for name, format_ in {"ci": "github", "own": None, "chat": "slack"}.items():
         await hooks.add(name, format_)
-    unreleased = [await t.proposer.push()]
+    unreleased = [await push(t)]
     await t.rita("POST", "issues/1/comments", {"body": "/retest"}, 201)
     for change in ({"state": "closed"}, {"state": "open", "title": "Build me"}):
         await t.rita("PATCH", "pulls/1", change)
-    first = await t.proposer.push()
+    first = await push(t)
     await release(t.carol, first)
     await release(t.dave, first)
-    second = await t.proposer.push()
+    second = await push(t)
     await t.review(1)
     await release(t.carol, second)
-    unreleased.append(await t.proposer.push())
+    unreleased.append(await push(t))
     await t.rita("PATCH", "pulls/1", {"state": "closed"})
     await hooks.settle()
 
@@ -92,7 +74,7 @@ async def test_only_hooks_for_people_hear_of_a_commit_before_its_release(t):
 
 
 async def test_a_proposal_comes_from_a_fork_by_every_field_that_ci_compares(t):
-    await t.proposer.push()
+    await push(t)
     shown = await t.carol.get("pulls/1")
     head = shown["head"]
     assert head["repo"]["fork"]
@@ -136,11 +118,11 @@ async def test_the_credentials_of_ci_get_only_a_released_head(t):
         (listed,) = await t.carol.get("pulls")
         assert listed["proposal"]["awaits_release"] != is_released
 
-    first = await t.proposer.push()
+    first = await push(t)
     await check(first, is_released=False)
     await release(t.carol, first)
     await check(first, is_released=True)
-    second = await t.proposer.push()
+    second = await push(t)
     await check(second, is_released=False)
     await t.rita("PATCH", "pulls/1", {"state": "closed"})
     assert second not in await pull_refs(t.dave, "refs/pull/1/head")
@@ -148,8 +130,8 @@ async def test_the_credentials_of_ci_get_only_a_released_head(t):
 
 async def test_only_another_writers_account_releases_and_only_the_head_that_it_names(t, capsys):
     await t.site.edit({WEB: {"tokens": tokens("web", "write")}})
-    first = await t.proposer.push(t.bob)
-    head = await t.proposer.push(t.bob)
+    first = await push(t, t.bob)
+    head = await push(t, t.bob)
     for by in (t.bob, t.rita, Api(t.site, token="web-write")):
         await release(by, head, 403)
     await release(t.carol, first, 409)
@@ -170,13 +152,12 @@ async def test_the_authors_statuses_are_refused_and_earlier_ones_do_not_count(t)
     await t.branch("topic")
     head = await t.write("topic", "fix", "1\n")
     await t.bob("POST", f"statuses/{head}", PASSED, 201)
-    await t.proposer.git.fetch(t.bob, head)
-    t.proposer.git.git("checkout", "--detach", head)
-    await t.proposer.send(t.bob)
+    await t.proposer.clone.fetch(t.bob, head)
+    assert await t.proposer.push(by=t.bob, commit=head) == ""
     await t.review(1)
 
     await t.bob("POST", f"statuses/{head}", PASSED, 403)
-    await t.bob("POST", f"statuses/{t.proposer.base}", PASSED, 201)
+    await t.bob("POST", f"statuses/{t.proposer.main}", PASSED, 201)
     assert "ci is missing" in (await t.carol("PUT", "pulls/1/merge", {}, 405)).json["message"]
     await t.dave("POST", f"statuses/{head}", PASSED, 201)
     await t.carol("PUT", "pulls/1/merge", {})
@@ -185,7 +166,7 @@ async def test_the_authors_statuses_are_refused_and_earlier_ones_do_not_count(t)
 async def test_an_automatic_merge_releases_nothing_and_gets_its_candidate_after_a_release(t):
     await t.protect(**STRICT)
     queue = Queue(t)
-    head = await t.proposer.push(t.bob)
+    head = await push(t, t.bob)
     await t.review(1)
     await queue.report(head)
     await queue.ask(1, who="carol")
@@ -208,14 +189,15 @@ async def test_an_automatic_merge_releases_nothing_and_gets_its_candidate_after_
     await t.bob("POST", f"statuses/{candidate.commit}", PASSED, 403)
     await queue.report(candidate.commit)
     await queue.once(1, lambda pull: pull.evidence)
-    rows = (await t.ada.get(f"/repos/{WEB}/reviews"))["rows"]
+    times = await t.ada.get(f"/repos/{WEB}/reviews")
+    rows = (await t.ada.get(f"/repos/{WEB}/reviews?branch=main&cursor={times['next']}"))["rows"]
     assert [each["released_by"] for each in rows if each["request"]] == [None, "carol"]
 
 
 async def test_a_page_does_not_release_a_commit_that_it_has_not_shown(t):
-    await t.proposer.push()
+    await push(t)
     page = await visit(t, "carol", PAGE)
-    await t.proposer.push()
+    await push(t)
     page = await page.press("Release for building")
     assert page.status == 409
     assert (await t.carol.get("pulls/1"))["proposal"]["released_sha"] is None
