@@ -2,12 +2,13 @@
 grow with their number. While clients push, it then kills, wipes, adds and drains a node, and backs
 the cluster up to SeaweedFS. It fails if the cluster or a restored one lacks an acknowledged push.
 
-    make bench-fleet ARGS="--repositories 2000 --before ../old-checkout"
-    make bench-fleet ARGS="--repositories 2000 20000 --steps costs"
-    make bench-fleet ARGS="--repositories 100000 --folder /var/tmp/fleet"
+    make bench-fleet ARGS="2000 --before ../old-checkout"
+    make bench-fleet ARGS="2000 20000 --steps costs"
+    make bench-fleet ARGS="100000 --folder /var/tmp/fleet"
 
 With two sizes or with --before, two clusters take turns at each step. With --folder, the same
-command continues at the first step that has not been finished. Steps that are named are repeated.
+command continues where it was interrupted. Above 50,000 repositories, the default is the group of
+steps "large", which repeats no long piece of work. 100,000 need about 50 GB and 8 million inodes.
 
 CPU time is that of all nodes, their children and the command, so it includes the scrub of any node
 that a row counts as scrubbing. The exit code is 1 if a node's process exceeds 500 MB, or if
@@ -15,7 +16,9 @@ everyday work costs over 1.3 times as much at the larger size.
 """
 
 import argparse
+import os
 import shutil
+import signal
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
@@ -33,6 +36,7 @@ COSTS = {
     "disk": costs.disk,
     "idle": costs.idle,
     "commands": costs.commands,
+    "listings": costs.listings,
     "restart": costs.restart,
     "catch-up": costs.catch_up,
     "backup": backups.backup,
@@ -44,14 +48,18 @@ FAULTS = {
     "add": faults.add,
     "drain": faults.drain,
     "bucket-backup": backups.bucket_backup,
-    "bucket-restore": backups.bucket_restore,
     "check": faults.check,
+    "bucket-restore": backups.bucket_restore,
+    "verify": faults.verify,
 }
 STEPS = {"fill": contents.fill} | COSTS | FAULTS
-GROUPS = {"costs": COSTS, "faults": FAULTS}
+LARGE = STEPS.keys() - {"gitea", "listings", "backup", "restore"}
+LARGE_ABOVE = 50_000
+GROUPS = {"costs": COSTS.keys(), "faults": FAULTS.keys(), "large": LARGE}
 AFTER = {"restore": "backup", "drain": "add", "bucket-restore": "bucket-backup"}
 """The steps that need another one, besides ``fill``."""
 PROGRAMS = {"gitea": "gitea", "bucket-backup": "weed", "bucket-restore": "weed"}
+INSTALLED = [Path(sys.prefix, name, "bin") for name in ("gitea", "seaweedfs")]
 
 FLAT = (
     "creation",
@@ -68,6 +76,10 @@ NODE_MB_MAX = 500
 
 
 def main() -> int:
+    os.environ["PATH"] += "".join(f"{os.pathsep}{folder}" for folder in INSTALLED)
+    for number in (signal.SIGHUP, signal.SIGTERM):  # so that the servers are stopped
+        if signal.getsignal(number) is not signal.SIG_IGN:
+            signal.signal(number, signal.default_int_handler)
     options = _options()
     folder = (options.folder or Path(mkdtemp(prefix="gitquorum-fleet-"))).absolute()
     effort = Effort(options.sample, options.rounds, options.idle_s)
@@ -81,7 +93,8 @@ def main() -> int:
             stack.callback(fleet.cluster.stop)
         for name, step in STEPS.items():
             for fleet in fleets:
-                if name in options.steps or (name in options.needed and name not in fleet.steps):
+                is_repeated = options.again and name in options.steps
+                if is_repeated or (name in options.needed and name not in fleet.steps):
                     fleet.run(name, step)
     if not options.folder:
         shutil.rmtree(folder)
@@ -119,10 +132,11 @@ def _options() -> argparse.Namespace:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
-    add("--repositories", type=int, nargs="+", default=[2000], metavar="N", help="one or two sizes")
+    add("repositories", type=int, nargs="*", default=[2000], metavar="N", help="one or two sizes")
     add("--before", type=Path, metavar="CHECKOUT", help="compare with this checkout")
     add("--folder", type=Path, help="keeps the clusters and the figures for later runs")
     add("--steps", nargs="+", choices=[*GROUPS, *STEPS], default=[], help="default: all")
+    add("--again", action="store_true", help="repeats the named steps, even if they are finished")
     add("--sample", type=int, default=1000, help="how many creations and first commits to time")
     add("--rounds", type=int, default=3, help="how often to repeat a short operation")
     add("--idle-s", type=float, default=60, help="how long to idle, and to leave a node dead")
@@ -139,7 +153,8 @@ def _options() -> argparse.Namespace:
 
     options.steps = {step for name in options.steps for step in GROUPS.get(name, [name])}
     earlier = {AFTER[step] for step in options.steps & AFTER.keys()}
-    options.needed = {"fill", *earlier, *(options.steps or STEPS)}
+    default = LARGE if max(options.repositories) > LARGE_ABOVE else STEPS
+    options.needed = {"fill", *earlier, *(options.steps or default)}
     for step in options.needed & PROGRAMS.keys():
         if not shutil.which(PROGRAMS[step]):
             parser.error(f"the step {step} needs {PROGRAMS[step]}; make bench-fleet installs it")

@@ -32,18 +32,22 @@ def backup(fleet: Fleet) -> None:
 
 def restore(fleet: Fleet) -> None:
     folder = fleet.folder / "backup"
-    _restore(fleet, "restore", _promised(folder), folder / "files")
+    _restore(fleet, "restore", folder, folder / "files")
 
 
 def bucket_backup(fleet: Fleet) -> None:
     """Makes two encrypted backups while clients push."""
-    folder = _emptied(fleet.folder / "bucket")
-    fleet.cluster.command("backup", "new-secret", folder / "secret")
+    folder = fleet.folder / "bucket"
+    first = "first backup to a bucket"
+    has_first = fleet.keep(first)
+    if not has_first:
+        fleet.cluster.command("backup", "new-secret", _emptied(folder) / "secret")
     with _serving(folder) as (words, variables):
-        seaweedfs.client_of(variables["AWS_ENDPOINT_URL_S3"]).create_bucket(Bucket=BUCKET)
-        with amid_pushes(fleet, "first backup to a bucket") as figures:
-            fleet.cluster.command("backup", *words, **variables)
-            figures["count"] = len(fleet.ledger.read())
+        if not has_first:
+            seaweedfs.client_of(variables["AWS_ENDPOINT_URL_S3"]).create_bucket(Bucket=BUCKET)
+            with amid_pushes(fleet, first) as figures:
+                fleet.cluster.command("backup", *words, **variables)
+                figures["count"] = len(fleet.ledger.read())
         fleet.ledger.copy_to(_promised(folder))
         with amid_pushes(fleet, "later backup to a bucket"):
             fleet.cluster.command("backup", *words, **variables)
@@ -52,21 +56,24 @@ def bucket_backup(fleet: Fleet) -> None:
 def bucket_restore(fleet: Fleet) -> None:
     folder = fleet.folder / "bucket"
     with _serving(folder) as (words, variables):
-        _restore(fleet, "restore from a bucket", _promised(folder), *words, **variables)
+        _restore(fleet, "restore from a bucket", folder, *words, **variables)
 
 
-def _restore(
-    fleet: Fleet, row: str, promised: Ledger, *words: str | Path, **variables: str
-) -> None:
-    """Restores to a new cluster, checks it, and removes it."""
-    cluster = Cluster(fleet.folder / "restored", fleet.checkout)
-    cluster.discard()
+def _restore(fleet: Fleet, row: str, folder: Path, *words: str | Path, **variables: str) -> None:
+    """Restores to a new cluster, checks it, and removes it. After an interruption, it continues
+    with the same cluster."""
+    cluster = Cluster(folder / "restored", fleet.checkout)
+    checked = f"{row}, check"
+    if not fleet.is_resumed:
+        cluster.discard()
     try:
-        with cluster.operated():
-            with fleet.measuring(row, cluster) as figures:
-                cluster.command("restore", *words, "--yes", **variables)
-                figures["count"] = len(promised.read())
-            contents.check(cluster.api(), promised, fleet.folder)
+        if not fleet.keep(row):
+            with cluster.operated(), fleet.measuring(row, cluster) as figures:
+                report = cluster.command("restore", *words, "--yes", "--json", **variables).json()
+                figures["count"] = len(report["restored"])
+        if not fleet.keep(checked):
+            with cluster.operated(), fleet.measuring(checked, cluster) as figures:
+                figures["count"] = contents.check(cluster.api(), _promised(folder), fleet.folder)
     finally:
         cluster.stop()
     cluster.discard()
@@ -87,6 +94,7 @@ def _serving(folder: Path) -> Iterator[tuple[list[str], dict[str, str]]]:
 
 
 def _emptied(folder: Path) -> Path:
+    Cluster(folder / "restored", None).stop()
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir()
     return folder

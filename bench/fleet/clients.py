@@ -39,7 +39,7 @@ class Api:
         self.urls = urls
         self.token = token
         self._http = urllib3.PoolManager(
-            maxsize=CROWD,
+            maxsize=2 * CROWD,
             timeout=TIMEOUT_S,
             retries=_IF_REFUSED,
             headers={"Authorization": f"token {token}"},
@@ -77,10 +77,12 @@ class Api:
         return self.token
 
 
-def crowd[Item, Result](work: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
+def crowd[Item, Result](
+    work: Callable[[Item], Result], items: Iterable[Item], threads: int = CROWD
+) -> list[Result]:
     """Works on all items side by side. The first error ends the work."""
-    with ThreadPoolExecutor(CROWD) as pool:
-        return list(pool.map(work, items, buffersize=32 * CROWD))
+    with ThreadPoolExecutor(threads) as pool:
+        return list(pool.map(work, items, buffersize=32 * threads))
 
 
 @contextmanager

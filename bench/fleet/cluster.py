@@ -6,13 +6,14 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from threading import Event, Thread
 
 import psutil
 
 from bench.fleet.clients import Api
 from bench.real.meter import tree_s
 from node.cli.client.rest import acting_with
-from node.cli.deploy.local import git_credentials, processes
+from node.cli.deploy.local import git_credentials, grow, processes
 from node.cli.deploy.local.home import ClusterNode, Home
 from tests.support.cluster.harness import Ran, free_port_range, git_environment, run
 from tests.support.cluster.lab import Lab, peak_mib
@@ -23,6 +24,9 @@ PATIENCE_S = 12 * 3600.0
 REST_WINDOW_S = 2.0
 REST_CORES_MAX = 0.1
 REST_S_MAX = 600.0
+SCRUBBING_REST_S = 10.0
+"""The scrub of a large cluster may take hours."""
+WATCH_S = 0.5
 MB_PER_MIB = 1.048576
 _RESET_PEAK = "5"
 
@@ -57,17 +61,38 @@ class Cluster:
     def command(self, *words: str | Path, **variables: str) -> Ran:
         """Runs ``gitquorum``, which must succeed."""
         command = [*self._program, *map(str, words)]
-        return run(command, self._environment | variables, self.home.folder.parent, PATIENCE_S)
+        ended = Event()
+        Thread(target=self._watch, args=(command, ended), daemon=True).start()
+        try:
+            return run(command, self._environment | variables, self.home.folder.parent, PATIENCE_S)
+        finally:
+            ended.set()
+
+    def _watch(self, command: list[str], ended: Event) -> None:
+        """Notes the peak memory of the command's own process."""
+        ended.wait(WATCH_S)
+        with suppress(psutil.Error, OSError, IndexError, StopIteration):  # It may end at any time.
+            own = next(each for each in psutil.Process().children() if _runs(each, command))
+            while _runs(own, command):
+                self._note_peak("command", own)
+                ended.wait(WATCH_S)
 
     @contextmanager
     def operated(self) -> Iterator[None]:
         """Founds the cluster, or starts its nodes that are down.
         Requests in the block are made as its admin."""
+        founding = self.home.folder.with_suffix(".founding")
+        if founding.exists():
+            self.discard()
         if not self.home.exists:
+            founding.touch()
             port = str(free_port_range(NODES_MAX))
             self.command("up", "--broker", "direct", "--admin", ADMIN, "--base-port", port)
+            founding.unlink()
         for node in self.lab.nodes:
             self._start(node)
+        if len(self.lab.nodes) == NODES_MAX and grow.is_new(self.lab.nodes[-1]):
+            self.command("up", "--broker", "direct")  # This continues an interrupted addition.
         with acting_with(self.api()):
             self.lab.wait_well(PATIENCE_S)
             yield
@@ -104,8 +129,10 @@ class Cluster:
 
     def rest(self) -> None:
         """Waits until the nodes have ended their background work, or for ``REST_S_MAX``."""
-        give_up_at = time.monotonic() + REST_S_MAX
-        while time.monotonic() < give_up_at:
+        began_at = time.monotonic()
+        while (waited_s := time.monotonic() - began_at) < REST_S_MAX:
+            if waited_s > SCRUBBING_REST_S and self.scrubbing():
+                return
             before_s = self.cpu_s()
             time.sleep(REST_WINDOW_S)
             if self.cpu_s() - before_s < REST_CORES_MAX * REST_WINDOW_S:
@@ -119,16 +146,19 @@ class Cluster:
         )
 
     def reset_peaks(self) -> None:
-        self._peaks_mb.clear()
+        self._peaks_mb = {"command": 0}
         for process in self._processes().values():
             Path(f"/proc/{process.pid}/clear_refs").write_text(_RESET_PEAK)
 
     def peaks_mb(self) -> dict[str, float]:
-        """Returns the peak memory of each node's own process, even if it was killed meanwhile."""
+        """Returns the peak memory of the commands, and of each node even if it was killed."""
         for node, process in self._processes().items():
-            peak_mb = peak_mib(process.pid) * MB_PER_MIB
-            self._peaks_mb[node] = max(peak_mb, self._peaks_mb.get(node, 0))
+            self._note_peak(node, process)
         return dict(self._peaks_mb)
+
+    def _note_peak(self, name: str, process: psutil.Process) -> None:
+        peak_mb = peak_mib(process.pid) * MB_PER_MIB
+        self._peaks_mb[name] = max(peak_mb, self._peaks_mb.get(name, 0))
 
     def children_mb(self) -> float:
         """Returns the highest memory that the children of one node, such as workers, have now."""
@@ -136,6 +166,12 @@ class Cluster:
 
     def _processes(self) -> dict[str, psutil.Process]:
         return {node.id: each for node in self.lab.nodes if (each := processes.running(node))}
+
+
+def _runs(process: psutil.Process, command: list[str]) -> bool:
+    with suppress(psutil.Error):
+        return process.cmdline() == command
+    return False
 
 
 def _children_bytes(process: psutil.Process) -> int:

@@ -1,10 +1,14 @@
 """Fills a cluster, and checks that it still has everything.
 
-Most repositories have one small commit, which is pushed without a git process. The others have one
-of the histories of ``TAIL``.
+Most repositories have one small commit. To save time, those are pushed in batches, as a restore
+does it. The others have one of the histories of ``TAIL``.
 """
 
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
+from itertools import batched
 from pathlib import Path
 from random import Random, choice, sample
 from tempfile import TemporaryDirectory
@@ -14,13 +18,19 @@ from bench.fleet.cluster import PATIENCE_S
 from bench.fleet.fleet import Fleet
 from bench.fleet.ledger import Ledger
 from bench.large import synthetic
-from node.cli.diagnose.drill.push import Fate
+from node.cli.client.errors import CommandError
+from node.cli.client.restoration import restore_batch
+from node.cli.diagnose.drill.push import ZERO, Fate, commit
+from node.protocol.model.ids import Oid
+from node.service.repositories.snapshot_reports import RESTORED_MAX, ToRestore
 from tests.support.cluster.harness import git, refs_of
 from tests.support.cluster.idle_repositories import name_of
 
 MAIN = "refs/heads/main"
 TOLD_EVERY = 5000
 CLONES = 20
+AT_ONCE = 2
+"""How many batches, or large repositories, are sent at a time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,15 +56,23 @@ def fill(fleet: Fleet) -> None:
     done = fleet.ledger.read()
     left = [number for number in range(fleet.size) if name_of(number) not in done]
 
-    def add_small(number: int) -> None:
-        name = _create(api, number)
-        fleet.ledger.add(name, {MAIN: _push_first(api, name)})
-        if number % TOLD_EVERY == 0:
-            fleet.tell(f"at repository {number:,}")
+    # Creations share a write of the list only if they reach the same node.
+    one_node = Api(api.urls[:1], api.token)
+
+    def add_small(numbers: tuple[int, ...]) -> None:
+        names = crowd(partial(_create, one_node), numbers)
+        pushed = _push_batch(one_node, names)
+        others = [name for name in names if name not in pushed]
+        pushed.update(zip(others, crowd(partial(_push_first, api), others), strict=True))
+        for name, oid in pushed.items():
+            fleet.ledger.add(name, {MAIN: oid})
+        if any(number % TOLD_EVERY == 0 for number in numbers):
+            fleet.tell(f"at repository {numbers[0]:,}")
 
     with fleet.measuring("fill, small") as figures:
         small = [number for number in left if _history_of(number) is None]
-        figures["count"] = len(crowd(add_small, small))
+        crowd(add_small, batched(small, RESTORED_MAX, strict=False), AT_ONCE)
+        figures["count"] = len(small)
     with fleet.measuring("fill, large") as figures:
         for history in TAIL:
             if numbers := [number for number in left if _history_of(number) is history]:
@@ -94,6 +112,15 @@ def _create(api: Api, number: int) -> str:
     return name
 
 
+def _push_batch(api: Api, names: Sequence[str]) -> dict[str, str]:
+    """Returns the first commits that were accepted. An older checkout takes none."""
+    commits = {name: commit(ZERO, f"{name}\n" * 40) for name in names}
+    batch = [ToRestore(name, None, {MAIN: Oid(oid)}, pack) for name, (oid, pack) in commits.items()]
+    with suppress(CommandError):
+        return {name: commits[name][0] for name in restore_batch(api.urls[0], batch, None).done}
+    return {}
+
+
 def _push_first(api: Api, name: str) -> str:
     """Returns the first commit, which an earlier attempt or run may have pushed."""
     for _ in range(ATTEMPTS_MAX):
@@ -110,10 +137,13 @@ def _add_large(fleet: Fleet, api: Api, history: History, numbers: list[int]) -> 
         source = Path(folder)
         _write(source, history)
         refs = refs_of(_git(source, "show-ref"))
-        for number in numbers:
+
+        def add(number: int) -> None:
             name = _create(api, number)
             _git(source, "push", _url_of(api, name), *refs)
             fleet.ledger.add(name, refs)
+
+        crowd(add, numbers, AT_ONCE)
 
 
 def _write(folder: Path, history: History) -> None:

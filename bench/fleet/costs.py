@@ -76,6 +76,10 @@ def commands(fleet: Fleet) -> None:
         for command in ("status", "doctor"):
             with fleet.measuring(command):
                 fleet.cluster.command(command)
+
+
+def listings(fleet: Fleet) -> None:
+    """Times the commands that handle every repository."""
     count = len(fleet.ledger.read())
     for command in ("repo list", "dataloss", "verify"):
         with fleet.measuring(command) as figures:

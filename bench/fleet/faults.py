@@ -55,7 +55,7 @@ def wipe(fleet: Fleet) -> None:
 
 
 def add(fleet: Fleet) -> None:
-    before = _copies(fleet).get(ADDED, 0)
+    before = _copies(fleet, at_once=fleet.is_resumed).get(ADDED, 0)
     with amid_pushes(fleet, "add") as figures:
         fleet.cluster.command("up", "--broker", "direct", "--nodes", str(ADDED))
         fleet.cluster.command("node", "list", "--watch")
@@ -65,7 +65,7 @@ def add(fleet: Fleet) -> None:
 
 
 def drain(fleet: Fleet) -> None:
-    copies = _copies(fleet)[DRAINED]
+    copies = _copies(fleet, at_once=fleet.is_resumed)[DRAINED]
     with amid_pushes(fleet, "drain") as figures:
         fleet.cluster.command("node", "drain", str(DRAINED), "--watch")
         figures["count"] = copies
@@ -73,19 +73,27 @@ def drain(fleet: Fleet) -> None:
 
 
 def check(fleet: Fleet) -> None:
-    """Checks all acknowledged pushes, the number of copies, and the bytes of each copy."""
+    """Checks all acknowledged pushes, and the number of copies."""
     with fleet.measuring("check") as figures:
         count = contents.check(fleet.cluster.api(), fleet.ledger, fleet.folder)
         copies = _copies(fleet)
         assert sum(copies.values()) >= COPIES * count, copies
-        fleet.cluster.command("verify")
         fleet.cluster.command("doctor")
         figures["count"] = count
 
 
-def _copies(fleet: Fleet) -> dict[int, int]:
-    """Returns how many repositories each node votes on, once nothing is left to move."""
-    listed = fleet.cluster.command("node", "list", "--watch", "--json").json()
+def verify(fleet: Fleet) -> None:
+    """Checks the bytes of each copy."""
+    with fleet.measuring("verify after the faults") as figures:
+        fleet.cluster.command("verify")
+        figures["count"] = len(fleet.ledger.read())
+
+
+def _copies(fleet: Fleet, *, at_once: bool = False) -> dict[int, int]:
+    """Returns how many repositories each node votes on, normally once nothing is left to move."""
+    waits = () if at_once else ("--watch",)
+    listed = fleet.cluster.command("node", "list", "--json", *waits).json()
     return {
-        int(node["node_id"].removeprefix("node-")): node["repositories"] for node in listed["nodes"]
+        int(node["node_id"].removeprefix("node-")): node["repositories"] or 0
+        for node in listed["nodes"]
     }

@@ -12,6 +12,7 @@ from statistics import median
 
 from bench.fleet.cluster import Cluster
 from bench.fleet.ledger import Ledger
+from node.storage.files import write_private_text
 
 Figures = dict[str, float]
 Rows = dict[str, list[Figures]]
@@ -38,24 +39,40 @@ class Fleet:
         self.folder.mkdir(parents=True, exist_ok=True)
         self.cluster = Cluster(self.folder / "cluster", checkout)
         self.ledger = Ledger(self.folder / "pushes")
-        self._record = self.folder / "figures.json"
-        self.steps: dict[str, Rows] = (
-            json.loads(self._record.read_text()) if self._record.exists() else {}
-        )
+        self._finished = self.folder / "figures.json"
+        self._unfinished = self.folder / "unfinished.json"
+        self.steps = _read(self._finished)
         """The rows of each step that has been finished."""
+        self.is_resumed = False
+        """Whether an earlier run was interrupted in the present step."""
+        self._step = ""
         self._rows: Rows = {}
+        self._earlier_rows: Rows = {}
 
     def run(self, name: str, step: Callable[[Fleet], None]) -> None:
-        """Runs the step on a cluster at rest, and saves its rows."""
-        self.tell(f"{name} begins")
+        """Runs the step on a cluster at rest, and saves its rows. A resumed step does not wait,
+        because the nodes may be doing the very work that it measures."""
+        interrupted = _read(self._unfinished)
+        self.is_resumed = name in interrupted
+        self.tell(f"{name} {'continues' if self.is_resumed else 'begins'}")
+        self._step = name
         self._rows = {}
+        self._earlier_rows = interrupted.get(name, {})
         with self.cluster.operated():
-            self.cluster.rest()
+            if not self.is_resumed:
+                self.cluster.rest()
+                _write(self._unfinished, {name: {}})
             step(self)
         self.steps[name] = self._rows
-        unfinished = self._record.with_suffix(".new")
-        unfinished.write_text(json.dumps(self.steps, indent=1))
-        unfinished.replace(self._record)
+        _write(self._finished, self.steps)
+        self._unfinished.unlink()
+
+    def keep(self, row: str) -> bool:
+        """Returns whether the interrupted run has measured this row, which then counts."""
+        self._rows |= {
+            name: rounds for name, rounds in self._earlier_rows.items() if name.startswith(row)
+        }
+        return row in self._rows
 
     @contextmanager
     def measuring(self, row: str, cluster: Cluster | None = None) -> Iterator[Figures]:
@@ -78,7 +95,10 @@ class Fleet:
         if count := figures.get("count"):
             figures["per_s"] = count / figures["time_s"]
             figures["cpu_ms_each"] = 1000 * figures["cpu_s"] / count
+        if self.is_resumed:
+            figures["resumed"] = 1
         self._rows.setdefault(row, []).append(figures)
+        _write(self._unfinished, {self._step: self._rows})
         self.tell(f"{row}: " + ", ".join(f"{key} {value:.4g}" for key, value in figures.items()))
 
     def summary(self) -> dict[str, Figures]:
@@ -94,6 +114,14 @@ class Fleet:
 
     def tell(self, text: str) -> None:
         sys.stderr.write(f"{time.strftime('%T')} [{self.title}] {text}\n")
+
+
+def _read(path: Path) -> dict[str, Rows]:
+    return json.loads(path.read_text()) if path.exists() else {}
+
+
+def _write(path: Path, steps: dict[str, Rows]) -> None:
+    write_private_text(path, json.dumps(steps, indent=1))
 
 
 def _commands_s() -> float:
