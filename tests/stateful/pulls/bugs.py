@@ -311,6 +311,12 @@ _BUGS = (
         replaced(pusher, "refusal_of", lambda *_, **__: ""),
     ),
     _bug(
+        "release-survives-push",
+        "offer_a_proposal",
+        "A release for building does not carry over to a later push.",
+        replaced(reads, "is_held", lambda pull: bool(pull.proposal and not pull.proposal.released)),
+    ),
+    _bug(
         "form-writes-twice",
         "",
         "A form that is sent twice writes once.",

@@ -10,12 +10,13 @@ import random
 from tests.stateful.pulls.model import MAIN
 from tests.stateful.pulls.oracle import require
 from tests.stateful.pulls.steps.actions import METHODS, edited, get_approvals, give_verdict
+from tests.stateful.pulls.steps.teamwork import approve_as_owner
 from tests.support.github import WEB
 
 STEP = "offer_a_proposal"
 SHARE = 0.04
 FAVORED_SHARE = 0.7
-ACTIONS = 12
+ACTIONS = 7
 PASSED = {"context": "ci", "state": "success"}
 SITUATIONS = (
     "proposal: landed",
@@ -46,7 +47,9 @@ class Proposals:
         await self._open()
         weights = {self._push: 2, self._release: 3, self._report: 3, self._approve: 2}
         weights |= {self._merge: 2, self._ask_for_a_merge: 2 if s.queue else 0}
-        for action in self.random.choices(list(weights), list(weights.values()), k=ACTIONS):
+        actions = self.random.choices(list(weights), list(weights.values()), k=ACTIONS)
+        landing = self._ask_for_a_merge if s.queue and self.random.random() < 0.5 else self._merge
+        for action in (*actions, self._report, self._approve, landing, self._release):
             s.request = self.request
             await action()
             if self.request.state == "merged":
@@ -126,6 +129,7 @@ class Proposals:
     async def _approve(self):
         await give_verdict(self.s, self._somebody(), approves=True)
         await get_approvals(self.s)
+        await approve_as_owner(self.s)
 
     async def _merge(self):
         person = self._somebody()

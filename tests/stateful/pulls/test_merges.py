@@ -22,6 +22,13 @@ async def test_an_applied_suggestion_cannot_get_round_the_rules_about_approvals(
         assert counts[situation], counts
 
 
+@pytest.mark.long
+async def test_a_proposal_needs_a_second_person_and_is_built_only_after_its_release(tmp_path):
+    counts = await run(tmp_path, seed=3, count=20, favored="offer_a_proposal")
+    for situation in ("proposal: landed", "proposal: released", "proposal: waits for a release"):
+        assert counts[situation], counts
+
+
 def test_every_planted_bug_still_fits_the_code():
     for bug in BUGS.values():
         with bug.planted():

@@ -20,7 +20,9 @@ from node.records.catalog import repository_edits, wiki_edits
 from node.service.metadata import required, retention
 from node.service.offboarding.offboarding import Offboarding
 from node.service.records import access_edits
+from node.service.write.client_pushes import ClientPushes
 from node.service.write.protection import Protector
+from node.service.write.pusher import ClientPusher
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
 
 
@@ -39,6 +41,13 @@ def _is_still_listed(access, repository, reporters, creator, rights):
 
 
 _FIXES = (
+    _fix(
+        "proposer-writes",
+        "push_as_a_proposer",
+        "The right to propose changes no ref that a clone sees.",
+        rewritten(ClientPushes, "_push", ("Right.WRITE", "Right.PROPOSE")),
+        rewritten(ClientPusher, "admit", ("Right.WRITE", "Right.PROPOSE")),
+    ),
     _fix(
         "hand-over-role",
         "hand_over_a_rule",
