@@ -48,7 +48,7 @@ class Viewer:
         self._state = state
         self._repository = repository
         self._has_voice = not is_final and (req.is_open or req.who.may >= Right.PROPOSE)
-        self._may_propose = req.service.access.allows(req.by, Right.PROPOSE, Proposing(repository))
+        self.may_propose = req.service.access.allows(req.by, Right.PROPOSE, Proposing(repository))
 
     def may_edit(self, pull: Pull) -> bool:
         """Whether the viewer may change its title, its state and its reviewers."""
@@ -60,7 +60,7 @@ class Viewer:
         if not pull.proposal:
             return self.may_change(pull.head)
         refusal = people.why_not_pushable(self._state, self._who, self._repository, pull)
-        return self._may_propose and not refusal
+        return self.may_propose and not refusal
 
     def may_change(self, *branches: Head) -> bool:
         """Whether the viewer may write, with a credential that is not limited to other refs."""

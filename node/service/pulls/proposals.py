@@ -224,7 +224,7 @@ class Proposals:
         elif await received.fork_of(pull.head_oid, offer.commit) != pull.head_oid:
             raise EditRefused(
                 f"#{pull.number} has commits that this push lacks: take them in with "
-                f"'git pull origin {pull.head_ref}', or replace them with '-o force-push'"
+                f"'git pull --rebase origin {pull.head_ref}', or drop them with '-o force-push'"
             )
         edited.change(head_oid=offer.commit)
         return await self._write(attempt, stored, edited, received)

@@ -82,6 +82,8 @@ async def test_a_reader_proposes_through_a_node_without_a_copy(tmp_path):
                 mixed = await run("push", "origin", refspec, "HEAD:refs/heads/new", ok=False)
                 assert f"git push origin {head[:12]}:refs/for/main/new" in mixed.err
             assert (await run("ls-remote", http)).out == refs
+            await run("clone", "--mirror", http, "mirror", cwd=tmp_path)
+            assert (await run("cat-file", "-e", head, cwd=tmp_path / "mirror", ok=False)).code
 
 
 @pytest.mark.long
@@ -106,3 +108,9 @@ async def test_a_proposal_goes_home_from_a_region_with_an_outpost(tmp_path):
             "Opened pull request #2" in (await bob.git("-c", option, "push", "origin", refspec)).err
         )
         assert await w.equal() == {"refs/heads/main": w.first}
+
+        merged = await w.call(far, "PUT", f"/api/v3/repos/{WEB}/pulls/1/merge", b"{}")
+        await w.wait_for(lambda: w.refs("eu") == {"refs/heads/main": merged.json["sha"]})
+        ada = await w.clone("ada", far)
+        await ada.git("fsck", "--strict")
+        assert (ada.path / "typo").exists()

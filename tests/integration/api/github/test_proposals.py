@@ -16,7 +16,7 @@ from tests.support.code_owners import asked, furnish
 from tests.support.github import WEB, Api, validate
 from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.terminal import terminal
-from tests.support.merge_queue import Queue
+from tests.support.merge_queue import STRICT, Queue
 from tests.support.proposers import Proposer
 from tests.support.pulls import team, text
 
@@ -154,7 +154,7 @@ async def test_the_author_closes_reopens_and_updates_it(t, p):
     await t.bob("PUT", "pulls/1/update-branch", {}, 403)
     await t.rita("PUT", "pulls/1/update-branch", {}, 202)
     assert (await t.bob.get("pulls/1"))["commits"] == 2
-    assert "git pull origin refs/pull/1/head" in await p.push()
+    assert "git pull --rebase origin refs/pull/1/head" in await p.push()
     await t.merge(1)
 
 
@@ -192,6 +192,20 @@ async def test_a_push_ends_an_automatic_merge_and_the_next_one_lands(t, p):
     await queue.ask(1)
     await t.review(1)
     assert (await queue.landed(1)).commit == await t.tip()
+
+
+async def test_a_released_proposal_lands_through_the_queue(t, p):
+    queue = Queue(t)
+    head = await p.propose()
+    await t.land(await t.propose("topic"))
+    await t.protect(**STRICT)
+    await t.review(1)
+    await t.bob("PUT", "pulls/1/release", {"sha": head})
+    await queue.report(head)
+    await queue.ask(1, "merge")
+    candidate = await queue.candidate(1)
+    await queue.report(candidate.commit)
+    assert (await queue.landed(1)).commit == candidate.commit == await t.tip()
 
 
 async def test_an_approval_does_not_cover_what_a_former_base_has_hidden(t, p):

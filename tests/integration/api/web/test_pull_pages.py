@@ -67,7 +67,7 @@ async def test_a_request_is_opened_once_with_the_base_that_was_compared(t, monke
     for name, address, says in (
         ("bob", "main", "There is nothing to merge"),
         ("bob", "absent", "There is no branch absent"),
-        ("rita", "lower", "Only an account that may write"),
+        ("rita", "lower", "git push origin HEAD:refs/for/"),
     ):
         page = await visit(t, name, f"/{WEB}/pull/new/{address}")
         assert says in page.words
