@@ -49,7 +49,7 @@ def retype(page, old, new):
     page.keyboard.type(new)
 
 
-def test_a_reader_fixes_a_typo_in_three_clicks(browser, scene, people):
+def test_a_reader_fixes_a_typo_in_three_clicks_and_a_writer_reverts_it(browser, scene, people):
     wanda, rudi = people
     with tab(browser, scene.url, rudi.cookie()) as page:
         page.add_init_script(COUNT_CLICKS)
@@ -67,6 +67,14 @@ def test_a_reader_fixes_a_typo_in_three_clicks(browser, scene, people):
         page.goto(address)
         press(page, "Merge pull request")
         assert content(wanda, "README.md") == README.replace("teh", "the")
+
+        page.get_by_role("link", name="Revert", exact=True).click()
+        page.get_by_label("Description").fill("The typo is a test of attention.")
+        press(page, "Create pull request")
+        press(page, "Merge pull request")
+        assert content(wanda, "README.md") == README
+        page.goto(address)
+        expect(page.locator("#merge")).to_contain_text("Reverted on main by pull request")
 
 
 @pytest.mark.long
