@@ -137,7 +137,7 @@ async def _store(req: PageRequest, uploads: Sequence[Upload]) -> None:
     """Stores the files that the repository lacks. They are private until the release lists them."""
     service = req.service
     by_file = {each.file: each for each in uploads}
-    wanted = await service.files.offer(req.register, by_file)
+    wanted = await service.files.offer(req.register, by_file, by=req.by)
     for refusal in filter(None, wanted.values()):
         raise refusal
     new = [file.sha256 for file in wanted if file.sha256 not in req.register.files]
