@@ -234,12 +234,15 @@ def _fewer_proposers(*records: Mapping[str, Any]) -> str:
 def _with_limits(saved: Json, later: Json) -> Json:
     """Returns a credential with the limits of both, or nothing if they exclude each other."""
     may = min(saved.get("may", "write"), later.get("may", "write"), key=_SCOPES.index)
+    has_refs = saved.get("refs") or later.get("refs")
+    if may == "propose" and has_refs:
+        may = "read"  # a credential that is limited to refs cannot propose
     result: Json = saved | {"may": may, "refs": []}
     for field in ("ends", "expires_at"):
         times = [each[field] for each in (saved, later) if each.get(field)]
         result[field] = min(times, key=datetime.fromisoformat, default=None)
 
-    if may == "write" and (saved.get("refs") or later.get("refs")):
+    if may == "write" and has_refs:
         result["refs"] = _common_refs(saved, later)
         if not result["refs"]:
             return {}

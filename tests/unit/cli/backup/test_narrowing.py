@@ -21,6 +21,8 @@ def result_of(name, saved, later):
     [
         ({"may": "all"}, {"may": "read"}, {"may": "read"}),
         ({"may": "read"}, {"may": "all"}, {"may": "read"}),
+        ({}, {"may": "propose"}, {"may": "propose"}),
+        ({"refs": ["refs/heads/a"]}, {"may": "propose"}, {"may": "read"}),
         ({"may": "all"}, {"refs": ["refs/heads/a"]}, {"refs": ["refs/heads/a"]}),
         ({"refs": ["refs/heads/a"]}, {"may": "read"}, {"may": "read"}),
         ({"refs": ["refs/heads/a"]}, {"refs": ["refs/heads/b"]}, None),
@@ -40,6 +42,8 @@ def test_a_token_is_known_by_its_hash_and_has_the_limits_of_both(saved, later, k
         ({"public": True}, {"internal": True}, {"internal": True}),
         ({"internal": True}, {"public": True}, {"internal": True}),
         ({"internal": True}, {}, {}),
+        ({"proposals": "accounts"}, {}, {}),
+        ({}, {"proposals": "off"}, {"proposals": "off"}),
         ({"about": "old", "quota_bytes": 0}, {"public": True}, {"about": "old", "quota_bytes": 0}),
         ({"keys": {"a": {"key": "one"}}}, {"keys": {"a": {"key": "two"}}}, {}),
         (
