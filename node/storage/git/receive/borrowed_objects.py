@@ -30,7 +30,9 @@ def borrowed(tip: Oid, known: Collection[Oid], scratch: ScratchRepository) -> se
                 appended = chain.from_iterable(each.late_bases() for each in packs)
                 found = set(islice(chain(unsent, appended), BORROWED_MAX + 1))
                 if len(found) > BORROWED_MAX:
-                    raise PackRefused("the commit needs too many objects that no branch has")
+                    raise PackRefused(
+                        f"the commit needs over {BORROWED_MAX:,} objects that no branch has"
+                    )
                 return found
 
             return scratch.read(_LIST, select, revisions)
