@@ -24,7 +24,7 @@ from node.protocol.model.proposal_refs import PULL_REF_PREFIX
 if TYPE_CHECKING:
     from hashlib import _Hash
 
-PULL_REF_PREFIXES_MAX = 65_536
+REF_PREFIXES_MAX = 65_536
 """As in git, a request with this many prefixes or more matches all refs."""
 
 _V0_WORDS = (
@@ -281,7 +281,7 @@ def _ls_refs(arguments: list[bytes]) -> LsRefs:
             flags.add(argument)
         else:
             raise BadFetchRequest(f"unexpected line: {argument[:100]!r}")
-    wanted = _shortest(prefixes) if len(prefixes) < PULL_REF_PREFIXES_MAX else ()
+    wanted = _shortest(prefixes) if len(prefixes) < REF_PREFIXES_MAX else ()
     return LsRefs(
         peel=b"peel" in flags,
         symrefs=b"symrefs" in flags,
