@@ -1,8 +1,8 @@
 """A workload of readers who propose changes with stock git. A writer releases some of their
 commits, and merges or closes each proposal.
 
-At the end, every node must serve the commits of every proposal, and only the writer may have moved
-a ref that a clone sees.
+At the end, every node must serve the commits of every proposal, and only merges may have moved a
+ref that a clone sees.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from tests.longruns.nemesis.clients import Recorder
 from tests.longruns.nemesis.faulty_cluster import FaultyCluster
 from tests.longruns.nemesis.git_client import GitClient, told_by_git
 from tests.longruns.nemesis.history import Outcome
-from tests.longruns.nemesis.pull_client import PullClient
+from tests.longruns.nemesis.pull_client import BASE, PullClient
 from tests.support.values.access import user
 
 READERS = ("paula", "pete")
@@ -92,13 +92,16 @@ class Proposals:
             found.bad += [f"{topic.label}: {flaw}" for flaw in flaws(topic, own)]
         if any(each != stored for each in others):
             found.bad.append("the nodes show different proposals")
-        found.bad += [
-            f"the reader {request.actor} has moved {update.ref}"
+        moved = Counter(
+            update.ref
             for change in seen.chains[self.repository]
             for request in change.requests
             for update in request.updates
-            if request.actor.startswith(READERS) and not update.ref.startswith("refs/home/")
-        ]
+            if update.old != update.new and not update.ref.startswith("refs/home/")
+        )
+        merges = found.counts["merged proposals"]
+        if moved != {BASE: 1 + merges}:
+            found.bad.append(f"after the first commit and {merges} merges, the moves are {moved}")
         found.bad += too_few(found.counts, minutes, DUE_PER_MINUTE)
         return found
 
