@@ -151,7 +151,10 @@ def withholding(*new: Digest) -> Edit[None]:
     files are then private before the release lists them, and also if it never does."""
 
     def apply(tip: MetadataCommit | None, attempt: Attempt) -> Applied[None]:
-        checksums = _remembered(attempt.register, removed_assets_in(tip), new)
+        # A repetition of the request may have published them meanwhile.
+        listed = {asset.sha256 for each in releases_in(tip) for asset in each.assets}
+        unlisted = [each for each in new if each not in listed]
+        checksums = _remembered(attempt.register, removed_assets_in(tip), unlisted)
         return Applied(with_removed_assets(attempt.builder, tip, checksums), None, exempt=True)
 
     return Edit(RELEASES_REF, apply)

@@ -6,9 +6,10 @@ from hashlib import sha256
 import pytest
 
 from node.protocol.model.names import RepositoryName
-from node.service.metadata.releases import unreleased_files
+from node.service.metadata.releases import unreleased_files, withholding
 from node.service.read.reads import Consistency
 from tests.support.github import WEB
+from tests.support.in_process.runtime import OPERATOR
 from tests.support.page_forms import visit
 from tests.support.pulls import team
 
@@ -55,6 +56,9 @@ async def test_one_write_makes_the_release_its_assets_and_its_tag(t):
     for name, content in FILES.items():
         address = f"{RELEASES}/download/v1/{name.replace(' ', '.')}"
         assert (await pages[0].visitor.get(address)).body == content
+    # This is the first write of a repetition that has been overtaken.
+    late = withholding(sha256(FILES["SUMS"]).hexdigest())
+    await t.site.service.metadata.write(RepositoryName.parse(WEB), late, by=OPERATOR)
     assert not await withheld(t)
 
     form.type("body", "Other notes")
