@@ -22,6 +22,7 @@ from node.records.catalog.repository_edits import Tags
 from node.records.pulls import allowance
 from node.records.pulls.allowance import NOTHING, Charges, Ledger, Upload
 from node.service.access.authorizer import Access
+from node.service.pulls.abandoned_packs import AbandonedPacks
 from node.service.pulls.settlement import SEARCH_S, Settlement
 from node.service.records.writer import RecordWriter
 from node.service.write.quotas import QuotaService
@@ -40,6 +41,7 @@ class Allowances:
         settlement: Settlement,
     ) -> None:
         self.settlement = settlement
+        self.abandoned = AbandonedPacks(env.clock)
         self._env = env
         self._cluster = cluster
         self._access = access

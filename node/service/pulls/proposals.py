@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from node.common.ports.errors import EditRefused
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.proposal_refs import PROPOSAL_PREFIXES
@@ -245,17 +246,22 @@ class Proposals:
         author = people.present(self.access.state, pull.author)
         size_bytes = pull.proposal.size_bytes + received.size_bytes
         edited.change(head=replace(pull.proposal, author=author, size_bytes=size_bytes))
-        await self._check_limits(attempt, edited.pull, size_bytes, is_new=before is None)
+        await self._check_limits(attempt, edited.pull, received, is_new=before is None)
 
+        packs = received.quarantine.packs
         staged = await received.staged(attempt.register)
-        return await self.writer.submit(
+        written = await self.writer.submit(
             attempt, value=edited, before=before, edited=edited, counter=counter, staged=staged
         )
+        if written and written.outcome and written.outcome.kind is OutcomeKind.COMMITTED:
+            self.allowances.abandoned.on_used(attempt.who.holder, packs)
+        return written
 
     async def _check_limits(
-        self, attempt: Attempt, pull: Pull, size_bytes: int, *, is_new: bool
+        self, attempt: Attempt, pull: Pull, received: Received, *, is_new: bool
     ) -> None:
         """Runs before anything is copied to another node."""
+        assert pull.proposal is not None
         register = attempt.register
         may_push = self._may_push(attempt.caller)
         if is_new:
@@ -263,7 +269,9 @@ class Proposals:
             check_room(self.access.state, pull, opened, may_push=may_push)
         if not may_push:
             account = attempt.who.holder
+            size_bytes = pull.proposal.size_bytes
             await self.allowances.charge_proposal(register, account, pull.number, size_bytes)
+            self.allowances.abandoned.add(account, received.quarantine.packs)
 
 
 async def _required_base(register: Register, base: str, commit: Oid, received: Received) -> Oid:
