@@ -18,6 +18,8 @@ TOPIC_LENGTH_MAX = 200
 
 _PULL_REF = re.compile(rf"{PULL_REF_PREFIX}([1-9][0-9]{{0,9}})/head")
 _CONTROLS = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+_MISREAD = re.compile(r"-|(?:refs|heads|tags|remotes|origin|upstream)/|HEAD\Z", re.IGNORECASE)
+"""Matches the beginning of a topic that git would take for an option, or for another ref."""
 _ENCODED = "{base64}"
 _BOOLEANS = {"": True, "1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 
@@ -84,6 +86,9 @@ def destination_of(ref: str, topic: str, refs: Container[str]) -> Destination:
 
 
 def check_topic(destination: ToTopic) -> None:
+    """``gh pr checkout`` fetches a proposal into the local ref that its topic names."""
+    if found := _MISREAD.match(destination.topic):
+        raise EditRefused(f"choose another topic: git would misread the {found[0]!r} in this one")
     if len(destination.topic) > TOPIC_LENGTH_MAX:
         raise EditRefused(f"a topic can have {TOPIC_LENGTH_MAX} characters")
     _check_format(destination.ref)

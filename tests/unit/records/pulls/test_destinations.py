@@ -54,6 +54,15 @@ def test_a_topic_must_fit_into_a_ref(topic):
 
 
 @pytest.mark.parametrize(
+    "topic", ["tags/v1", "remotes/origin/main", "refs/replace/1", "Origin/main", "-f", "HEAD"]
+)
+def test_a_topic_can_name_only_a_new_branch_of_a_reviewers_clone(topic):
+    with pytest.raises(EditRefused, match="misread"):
+        check_topic(ToTopic("main", topic))
+    check_topic(ToTopic("main", f"fix/{topic}"))
+
+
+@pytest.mark.parametrize(
     ("given", "options"),
     [
         ([b"ci.skip", b"title="], Options()),
