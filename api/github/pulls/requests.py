@@ -159,6 +159,7 @@ async def show(req: ApiRequest) -> Response:
 async def contents(operation: str, req: ApiRequest) -> Response:
     """Lists a request's commits or files. GraphQL passes ``names_only``, as it shows no diff."""
     pull = (await stored_pull(req)).pull
+    check_not_hidden(req, pull)
     paging = req.paging()
     result = await _compared(req, pull, operation, page=paging.page, per_page=paging.size)
     # A later page does not show what a push has changed on the earlier ones.
@@ -260,8 +261,9 @@ async def _reviewers_in(req: ApiRequest) -> tuple[str, ...]:
 
 
 async def issue(req: ApiRequest) -> Response:
-    pull = await _dated(req, (await stored_pull(req)).pull)
-    return req.answer(shapes.of(req).issue(pull))
+    pull = (await stored_pull(req)).pull
+    check_not_hidden(req, pull)
+    return req.answer(shapes.of(req).issue(await _dated(req, pull)))
 
 
 async def labels(req: ApiRequest) -> Response:

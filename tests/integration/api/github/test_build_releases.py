@@ -111,7 +111,8 @@ async def test_the_credentials_of_ci_get_only_a_released_head(t):
         for job in jobs:
             assert bool(await job.get("pulls")) == is_released
             assert bool((await job.get("pulls/search?q=is:open"))["items"]) == is_released
-            await job("GET", "pulls/1", status=200 if is_released else 403)
+            for path in ("pulls/1", "pulls/1/commits", "pulls/1/files", "issues/1"):
+                await job("GET", path, status=200 if is_released else 403)
             assert (head in await pull_refs(job, "refs/pull/1/head")) == is_released
         assert (head in await pull_refs(t.carol, "refs/pull/")) == is_released
         assert head in await pull_refs(t.carol, "refs/pull/1/head")
