@@ -75,6 +75,9 @@ def instead_of_push(
     if not may_propose or access.allows(by, Right.WRITE, name.key):
         return None
     outcome = _refused(commands, str(error))
+    proposed = [each for each in commands if each.ref.startswith(FOR_PREFIX) and not each.deletes]
+    if proposed:
+        return Proposed(outcome, _advice_for_one(proposed[0]))
     register = service.reads.peek(name)
     branches = [each for each in commands if each.ref.startswith(_HEADS) and not each.deletes]
     if not (branches and register and register.head in register.refs):
@@ -91,6 +94,12 @@ def _advice(register: Register, refused: Command) -> str:
         path = f"{register.head.removeprefix(_HEADS)}/{branch}"
     refspec = shlex.quote(f"{refused.new[:12]}:{FOR_PREFIX}{path}")
     return f"To propose these commits in a pull request, run:\n  git push origin {refspec}"
+
+
+def _advice_for_one(refused: Command) -> str:
+    """With ``push.followTags``, git adds refs that the user has not named."""
+    refspec = shlex.quote(f"{refused.new[:12]}:{refused.ref}")
+    return f"A proposal needs a push of its own:\n  git push --no-follow-tags origin {refspec}"
 
 
 def _refused(commands: Sequence[Command], reason: str) -> Outcome:

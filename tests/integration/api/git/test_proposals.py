@@ -80,7 +80,10 @@ async def test_a_reader_proposes_through_a_node_without_a_copy(tmp_path):
                 await run("fetch", "origin", f"pull/{number}/head")
                 assert (await run("rev-parse", "FETCH_HEAD")).out.strip() == head
                 mixed = await run("push", "origin", refspec, "HEAD:refs/heads/new", ok=False)
-                assert f"git push origin {head[:12]}:refs/for/main/new" in mixed.err
+                alone = refspec.replace("HEAD", head[:12])
+                assert f"git push --no-follow-tags origin {alone}" in mixed.err
+                new = await run("push", "origin", "HEAD:refs/heads/new", ok=False)
+                assert f"git push origin {head[:12]}:refs/for/main/new" in new.err
             assert (await run("ls-remote", http)).out == refs
             await run("clone", "--mirror", http, "mirror", cwd=tmp_path)
             assert (await run("cat-file", "-e", head, cwd=tmp_path / "mirror", ok=False)).code
