@@ -182,6 +182,8 @@ class Merges:
         edited.change(
             state="merged", closed_ms=attempt.now_ms, size=landing.size, evidence=evidence
         )
+        if pull.proposal:  # the merge publishes its head
+            edited.change(visibility=self.access.state.repository(register.repository).visibility)
         other = None if pull.proposal else pull.head_ref
         move = Move(pull.base_ref, pull.base_oid, landing, other, True, recheck)
         written = await self.push(attempt, stored, edited, move)

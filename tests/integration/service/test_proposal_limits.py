@@ -12,7 +12,7 @@ from node.common.ports.errors import PackTooLarge
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
 from node.records.pulls import allowance, open_limits
-from node.service.pulls import settlement
+from node.service.pulls import abandoned_packs, settlement
 from tests.integration.api.web.pull_helpers import browser
 from tests.support.asgi import ask
 from tests.support.github import WEB, Api
@@ -51,12 +51,12 @@ async def offer(api, topic, tip, pack, repository=WEB):
     return "" if f"ok {ref}\n" in said else said
 
 
-async def propose(api, topic, content, repository=WEB):
+async def propose(api, topic, content, repository=WEB, body=""):
     """Proposes that the repository has only one file."""
     main = await api.get(f"/api/v3/repos/{repository}/git/ref/heads/main")
     file = blob(content)
     root = tree((b"100644", b"added", file))
-    tip = commit(root, Known(main["object"]["sha"]), message=topic.encode())
+    tip = commit(root, Known(main["object"]["sha"]), message=f"{topic}\n\n{body}".strip().encode())
     return await offer(api, topic, tip, pack_of(file, root, tip), repository)
 
 
@@ -143,6 +143,27 @@ async def test_a_pack_is_not_read_beyond_the_limit(tmp_path, monkeypatch):
             async for _ in t.site.service.pulls.allowances.capped("rita", endless()):
                 pass
         assert sum(read) == 400 * KIB
+
+
+async def test_pushes_that_fail_after_their_packs_were_staged_have_a_limit(tmp_path, monkeypatch):
+    monkeypatch.setattr(allowance, "COMMIT_BYTES_MAX", 300 * KIB)
+    mentions = " ".join(f"@name-{number}" for number in range(1001))
+    async with team(tmp_path) as t:
+
+        async def fail(api=t.rita):
+            return await propose(api, "topic", os.urandom(150 * KIB), body=mentions)
+
+        with monkeypatch.context() as earlier:
+            earlier.setattr(abandoned_packs, "KEPT_S", 0.0)
+            assert "after an @" in await fail()
+        assert not await propose(t.rita, "small", b"1")
+        await t.land(1)
+        for _ in range(3):
+            assert "after an @" in await fail()
+        assert "failed pushes to proposals can have 600 KiB" in await fail()
+        assert "after an @" in await fail(t.bob)
+        for content in (b"2", b"3"):
+            assert not await propose(t.rita, "small", content)
 
 
 async def test_a_reader_cannot_use_up_a_quota(tmp_path):
@@ -247,6 +268,23 @@ async def test_a_guest_gets_nothing_of_a_proposal_before_it_lands(tmp_path):
         for api in guests:
             assert await downloads(api, picture)
             assert await fetches(api, last.oid)
+
+
+async def test_a_squash_publishes_a_proposal_to_those_who_can_read_the_repository_then(tmp_path):
+    async with team(tmp_path) as t:
+
+        async def squashed(number):
+            assert not await propose(t.rita, "topic", b"%d" % number)
+            await t.review(number)
+            await t.carol("PUT", f"pulls/{number}/merge", {"merge_method": "squash"})
+            return (await t.rita.get(f"pulls/{number}"))["head"]["sha"]
+
+        earlier = await squashed(1)
+        await t.site.edit({WEB: {"public": True}})
+        later = await squashed(2)
+        await t.rita("POST", "issues/1/comments", {"body": "Thanks"}, 201)
+        assert await fetches(Api(t.site), later)
+        assert not await fetches(Api(t.site), earlier)
 
 
 async def pull_refs(api):
