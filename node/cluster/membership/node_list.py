@@ -204,12 +204,14 @@ class NodeListKeeper:
         """Whether the nodes report that every repository has the voters that this list wants."""
         told = {node: pong.progress for node, pong in self._cluster.peers.pongs.items()}
         told[self._env.config.me] = self._transfers.progress
-        reports = map(told.get, nodes.having("active", "draining"))
-        if not all(
-            each and each.version == nodes.version and not each.incoming for each in reports
-        ):
-            return False
-        return not self._nodes.may_hold_all(nodes.having("gone"))
+        for report in map(told.get, nodes.having("active", "draining")):
+            if report is None or report.version != nodes.version:
+                return False
+            # A node does not count the moves of the repositories that it has yet to restore.
+            if report.incoming or report.under_replicated:
+                return False
+        gone = (nodes.within(region, "gone") for region in nodes.former_replicas)
+        return not any(map(self._nodes.may_hold_all, gone))
 
     async def _publish_keys(self) -> None:
         """Copies this node's rotated keys from ``members`` to the node list, because some peers'

@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 
+from node.cluster.membership.restore import Restoring
 from node.cluster.peers.fan_out import ask_each, ask_peers, covers_every_repository
 from node.common.ports.errors import PeerUnreachable, ReadUnavailable, StorageError
 from node.protocol.messages import AnyDownload, Query, Transaction
@@ -117,6 +118,46 @@ async def test_raising_the_replicas_covers_nothing_until_the_copies_exist():
         await cluster.wait_for(lambda: not peers.nodes.current.former_replicas)
         assert len(cluster.voters().nodes) == 3
         assert covers_every_repository(peers, {only_voter})
+
+
+@simulated
+async def test_a_node_that_is_still_restoring_does_not_vouch_for_the_new_copies(monkeypatch):
+    restore = Restoring.restore
+
+    async def only_the_list(restoring):
+        return "not yet" if restoring._repository == NAME.key else await restore(restoring)
+
+    async with Placed(5) as cluster:
+        wiped, other = cluster[cluster.first], cluster[cluster.second]
+        monkeypatch.setattr(Restoring, "restore", only_the_list)
+        await wiped.crash()
+        wiped.wipe()
+        await wiped.start()
+        await cluster.wait_for(lambda: cluster.progress(cluster.first).under_replicated)
+        await other.service.nodes.set_placement("operator", PlacementUpdate(replicas=5))
+        await cluster.settle(20)
+        peers = other.runtime.cluster.peers
+        assert len(cluster.voters().nodes) == 3
+        assert not covers_every_repository(peers, {cluster.first, cluster.leaver})
+
+        monkeypatch.undo()
+        await cluster.wait_for(lambda: not peers.nodes.current.former_replicas)
+        assert len(cluster.voters().nodes) == 5
+
+
+@pytest.mark.slow
+@simulated
+async def test_a_gone_node_of_another_region_does_not_hold_up_the_new_copies():
+    async with Regions(replace_after_s=60) as cluster:
+        nodes = cluster[A].runtime.nodes
+        await cluster[cluster.neighbor].crash()
+        await cluster.wait_for(lambda: nodes.state(cluster.neighbor) == "gone")
+        for replicas in (1, 3):
+            await cluster[A].service.nodes.set_placement(
+                "operator", PlacementUpdate(replicas=replicas)
+            )
+        assert nodes.may_hold_majority({B})
+        await cluster.wait_for(lambda: not nodes.may_hold_majority({B}))
 
 
 @simulated
