@@ -12,6 +12,7 @@ from node.common.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason, reason_of
 from node.protocol.model.register import Register
+from node.records.access.rules import Credential, Right
 from node.service.facade import Service
 from node.service.read.reads import Consistency
 
@@ -59,7 +60,7 @@ async def for_capabilities(
 
 
 async def to_push(
-    service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness
+    service: Service, exchange: GitExchange, name: RepositoryName, by: Credential, fresh: Freshness
 ) -> Register:
     """Returns the refs to advertise for a push, and lets the node prepare for that push. Raises
     ``Busy`` if too many wait.
@@ -69,11 +70,13 @@ async def to_push(
 
     The claim starts before the read, so that the two share a round trip. If the previous push was
     still in doubt here, the claim can start only after the read, which has waited for its
-    outcome."""
+    outcome. A client that may only propose starts none, because claims disturb other writers."""
     if _CONSISTENCY not in exchange.headers:
         fresh = replace(fresh, consistency=Consistency.LINEARIZABLE)
     service.writes.check(name)
-    await service.writes.expect_push(name)
+    is_writer = service.access.allows(by, Right.WRITE, name.key)
+    if is_writer:
+        await service.writes.expect_push(name)
 
     try:
         register = await read(service, exchange, name, fresh)
@@ -83,7 +86,8 @@ async def to_push(
         exchange.position = error.position
         reason = await service.writes.unreachable_quorum(name, error)
         raise _no_quorum(exchange, reason) from error
-    await service.writes.expect_push(name)
+    if is_writer:
+        await service.writes.expect_push(name)
 
     if exchange.resends:  # Only now is it certain that no copy of the push can commit.
         confirmed = fresh.consistency is Consistency.LINEARIZABLE

@@ -187,7 +187,7 @@ class SmartHttp:
         fresh = reads.freshness(exchange)
         head = pkt(f"# service={service}\n".encode()) + FLUSH_PKT
         if service == "git-receive-pack":
-            register = await reads.to_push(self._service, exchange, name, fresh)
+            register = await reads.to_push(self._service, exchange, name, by, fresh)
             self._service.writes.repeats.advertised(register, by)
             user_agent = exchange.headers.get(b"user-agent", b"")
             shown = ShownRefs(self._service.access.state, register)

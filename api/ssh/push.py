@@ -32,7 +32,7 @@ async def push(call: Call) -> str:
     config = call.ssh_context.config
     channel = call.channel
     async with call.request("refs") as exchange:
-        register = await reads.to_push(service, exchange, call.name, call.fresh)
+        register = await reads.to_push(service, exchange, call.name, call.by, call.fresh)
         withheld = ShownRefs(service.access.state, register).withheld()
         await channel.write(advertise.receive_pack(register, withheld))
     hint = OLD_GIT_HINT if register.takes_any_format else ""

@@ -2,6 +2,7 @@
 validated against the models that githubkit generates from GitHub's OpenAPI description."""
 
 import re
+from posixpath import basename
 from urllib.parse import urlsplit
 
 import pytest
@@ -40,6 +41,8 @@ def unused(monkeypatch):
     routes = {each for each in routes if not each.path.endswith("/last_number")}  # for imports
     for_graphql = ("/search", "/checks", "/auto_merge", "/queue", "/templates")
     routes -= {each for each in routes if each.path.endswith(for_graphql)}
+    of_proposals = {("PUT", "release"), ("DELETE", "{number}")}  # GitHub has no such routes
+    routes -= {each for each in routes if (each.method, basename(each.path)) in of_proposals}
     send = requests.Session.send
 
     def checked(session, prepared, **options):

@@ -37,7 +37,7 @@ async def test_only_a_client_that_may_push_makes_a_node_claim_early(tmp_path):
         replica.expect_push = lambda: (announced.append(True), feed())
 
         assert await ask_for_refs("upload", ada.token) == 200
-        assert await ask_for_refs("receive", bob.token) == 403
+        assert await ask_for_refs("receive", bob.token) == 200  # he may propose
         assert await ask_for_refs("receive", "") == 401
         assert not announced
 
