@@ -11,7 +11,7 @@ from api.git.exchange import take_txn
 from api.github.request import ApiRequest
 from api.problems import Problem, ProblemType, problem
 from api.rest.outcomes import note, raise_aborted
-from api.shared.pushes import HookOutput, as_problems, chunks, first_rejection
+from api.shared.pushes import as_problems, chunks, explained, first_rejection
 from node.common.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
@@ -20,6 +20,7 @@ from node.protocol.model.reasons import Reason
 from node.service.records.notes import notes_of
 from node.service.workers.objects.calls import CallResult
 from node.service.write.command import Command, PushRequest
+from node.service.write.hook_output import HookOutput
 
 TRIES = 12
 PAUSE_S = 0.01
@@ -134,5 +135,5 @@ async def _push(
     if outcome.kind is OutcomeKind.REJECTED:
         ref, _ = first_rejection(outcome)
         if outcome.code_of(ref) not in _STALE:
-            raise problem("push-refused", output.explain(outcome))
+            raise problem("push-refused", explained(outcome, output))
     return outcome

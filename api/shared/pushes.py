@@ -6,24 +6,14 @@ from contextlib import contextmanager
 from api.problems import problem
 from node.common.ports.errors import PackRefused, PreReceiveFailed
 from node.protocol.consensus.outcome import Outcome
+from node.service.write.hook_output import HookOutput
 
-HOOK_OUTPUT_MAX = 300
 CHUNK_BYTES = 256 * 1024
 
 
-class HookOutput:
-    """Collects the beginning of what ``pre_receive`` prints."""
-
-    def __init__(self) -> None:
-        self._text = ""
-
-    def add(self, text: str) -> None:
-        self._text = (self._text + text)[:HOOK_OUTPUT_MAX]
-
-    def explain(self, rejected: Outcome) -> str:
-        ref, reason = first_rejection(rejected)
-        output = " ".join(self._text.split())
-        return f"{ref}: {reason}. {output}".strip()
+def explained(rejected: Outcome, output: HookOutput) -> str:
+    ref, reason = first_rejection(rejected)
+    return f"{ref}: {reason}. {output.line}".strip()
 
 
 def first_rejection(outcome: Outcome) -> tuple[str, str]:

@@ -12,7 +12,7 @@ from starlette.types import ASGIApp
 from api.git.exchange import take_txn
 from api.problems import problem
 from api.shared.downloads import download, is_lost
-from api.shared.pushes import HookOutput, as_problems, chunks
+from api.shared.pushes import as_problems, chunks, explained
 from api.shared.request import ClientRequest
 from node.common.text.asset_name import NAME_LENGTH_MAX, asset_name
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -23,6 +23,7 @@ from node.records.access.protection import protect
 from node.records.access.rules import Right
 from node.service.metadata.releases import Asset, Release, read_releases
 from node.service.write.command import Command, PushRequest
+from node.service.write.hook_output import HookOutput
 from node.service.write.lfs_pointers import OPTION as MISSING_FILES_OPTION
 
 NOTES_LENGTH_MAX = 125_000
@@ -114,5 +115,5 @@ async def push_release(
     with as_problems():
         outcome = await req.service.pushes.push_release(request, req.by)
     if outcome.kind is OutcomeKind.REJECTED:
-        return replace(outcome, reason=output.explain(outcome).rstrip("."))
+        return replace(outcome, reason=explained(outcome, output).rstrip("."))
     return outcome

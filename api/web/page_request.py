@@ -20,6 +20,7 @@ from node.records.access.credentials import sessions
 from node.records.access.protection.fields import FIELDS
 from node.records.access.rules import CLUSTER, Right
 from node.service.health.machine import Sampler
+from node.service.read.reads import Consistency
 from node.service.workers.html.formatting import environment
 from node.service.workers.links import Links
 
@@ -225,6 +226,10 @@ class PageRequest(ClientRequest):
             page,
             len(rows) > page * PAGE_ROWS,
         )
+
+    async def read_again(self) -> None:
+        """Replaces ``found`` with what a majority has now."""
+        self.found = await self.service.reads.read(self.name, Consistency.LINEARIZABLE)
 
     async def form(self) -> Mapping[str, str]:
         """Returns the fields of a POST. A body can be read only once, so the result is kept.

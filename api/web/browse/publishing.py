@@ -5,7 +5,6 @@ sees it unfinished, and a failure leaves no draft behind.
 """
 
 from collections.abc import Sequence
-from contextlib import aclosing
 from functools import partial
 
 from msgspec.structs import replace
@@ -21,21 +20,20 @@ from api.shared.releases import (
     visible_releases,
 )
 from api.shared.revisions import branches, default_branch
-from api.web import forms
+from api.web import forms, large_uploads
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import FormKind, Page, PageRequest
 from api.web.pulls import forms as pull_forms
 from api.web.pulls.forms import PullForm
 from api.web.refs.creation import new_ref, start_of
 from api.web.uploads import Upload
-from node.common.ports.errors import EditRefused, FileRefused
+from node.common.ports.errors import EditRefused
 from node.common.text.asset_name import NAME_LENGTH_MAX
 from node.protocol.features import Feature
 from node.records.pulls.people import login_of
 from node.service.metadata.edits import NewTag
 from node.service.metadata.latest import UNRANKED, rank_of
 from node.service.metadata.releases import Asset, Release, changing, with_ids, withholding
-from node.service.read.reads import Consistency
 
 FORM = FormKind(bytes_max=2 * 1024**2, has_key=True, has_files=True)
 
@@ -66,10 +64,8 @@ async def _publish_once(req: PageRequest, form: PullForm) -> Response:
     release = _described(req, form.fields, uploads)
     try:
         await _publish(req, release, uploads)
-    except FileRefused as error:
-        raise EditRefused(str(error)) from error
     except EditRefused:
-        await _read_again(req)
+        await req.read_again()
         if not any(_is_same(each, release) for each in await visible_releases(req)):
             raise
     form.writes += 1
@@ -117,11 +113,11 @@ async def _publish(req: PageRequest, release: Release, uploads: Sequence[Upload]
 
     metadata = req.service.metadata
     edit_of = partial(changing, release, published, req.service.access.state.level)
-    await _read_again(req)  # the files may have taken long to arrive
+    await req.read_again()  # the files may have taken long to arrive
     check_right(req, release)
     await metadata.check(req.register, edit_of(), 0)
     tag = None
-    if not await has_tag(req, release, partial(_read_again, req)):
+    if not await has_tag(req, release, req.read_again):
         oid = await start_of(req, release.target)
         tag = NewTag(tag_ref(release), oid, partial(push_release, req, req.name))
 
@@ -136,23 +132,14 @@ async def _publish(req: PageRequest, release: Release, uploads: Sequence[Upload]
 async def _store(req: PageRequest, uploads: Sequence[Upload]) -> None:
     """Stores the files that the repository lacks. They are private until the release lists them."""
     service = req.service
-    by_file = {each.file: each for each in uploads}
-    wanted = await service.files.offer(req.register, by_file, by=req.by)
-    for refusal in filter(None, wanted.values()):
-        raise refusal
-    new = [file.sha256 for file in wanted if file.sha256 not in req.register.files]
+    wanted = await large_uploads.wanted(req, req.register, uploads)
+    new = [each.file.sha256 for each in wanted if each.file.sha256 not in req.register.files]
     if new and Feature.REMOVED_ASSETS.allowed_at(service.access.state.level):
         outcome, _ = await service.metadata.write(req.name, withholding(*new), by=req.by)
         forms.check(req, outcome)
-    for file in wanted:
-        async with aclosing(by_file[file].pieces()) as pieces:
-            forms.check(req, await service.files.upload(req.register, file, pieces, by=req.by))
     if wanted:
-        await _read_again(req)
-
-
-async def _read_again(req: PageRequest) -> None:
-    req.found = await req.service.reads.read(req.name, Consistency.LINEARIZABLE)
+        await large_uploads.store(req, req.register, wanted)
+        await req.read_again()
 
 
 def _is_same(found: Release, sent: Release) -> bool:

@@ -2,15 +2,15 @@
 
 from collections import Counter
 from collections.abc import Mapping
-from contextlib import aclosing
 from posixpath import join
 
 from starlette.responses import Response
 
+from api.web import large_uploads
 from api.web.editing import pages
 from api.web.editing.place import Place
 from api.web.editing.saving import path_in, save
-from api.web.forms import UNSENT, NotDone, SubmittedForm, check, digest
+from api.web.forms import UNSENT, NotDone, SubmittedForm, digest
 from api.web.page_request import Page, PageRequest
 from api.web.pulls.forms import PullForm
 from api.web.uploads import FILES_MAX, Upload
@@ -81,7 +81,8 @@ async def _prepared(
             f"files outside Git LFS may have {decimal_size(FILES_BYTES_MAX)} in all: upload fewer, "
             "push them with git, or add them to .gitattributes with filter=lfs"
         )
-    await _store(place.req, register, large)
+    wanted = await large_uploads.wanted(place.req, register, large.values())
+    await large_uploads.store(place.req, register, wanted)
     files = [NewFile(path, await each.content()) for path, each in ordinary.items()]
     files += (NewFile(path, pointer_to(each.file)) for path, each in large.items())
     return Add(tuple(files))
@@ -107,14 +108,3 @@ async def _needs_pointer(upload: Upload) -> bool:
     if upload.size_bytes in SIZES:
         return not file_named_by(await upload.content())
     return upload.size_bytes > 0
-
-
-async def _store(req: PageRequest, register: Register, large: Mapping[str, Upload]) -> None:
-    service = req.service.files
-    by_file = {each.file: each for each in large.values()}
-    wanted = await service.offer(register, by_file, by=req.by) if by_file else {}
-    if refusal := next(filter(None, wanted.values()), None):
-        raise EditRefused(str(refusal)) from refusal
-    for file in wanted:
-        async with aclosing(by_file[file].pieces()) as pieces:
-            check(req, await service.upload(register, file, pieces, by=req.by), "Send it again.")

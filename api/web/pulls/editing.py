@@ -17,7 +17,6 @@ from node.records.pulls.records import Pull, number_of_id
 from node.records.pulls.stale import fingerprint
 from node.service.pulls.requests import Changes, editable_fields
 from node.service.pulls.reviews import Kind
-from node.service.read.reads import Consistency
 
 _ANCHORS = {"conversation": "issuecomment-", "line": "discussion_r", "review": "pullrequestreview-"}
 
@@ -69,7 +68,7 @@ def _after_refusal(show: pull_forms.Show) -> pull_forms.Show:
     """The edit that has caused the refusal may be newer than what this request has read."""
 
     async def show_present(req: PageRequest, typed: SubmittedForm) -> Page:
-        req.found = await req.service.reads.read(req.name, Consistency.LINEARIZABLE)
+        await req.read_again()
         return await show(req, typed)
 
     return show_present

@@ -34,7 +34,6 @@ from node.records.pulls.errors import AlreadyWritten, HeadMoved, NotMergeable, P
 from node.records.pulls.people import login_of
 from node.records.pulls.records import Pull, Receipt
 from node.service.pulls.writes import Caller, Written
-from node.service.read.reads import Consistency
 
 KEY_LENGTH = 16
 WRITTEN_COOKIE = "gitquorum-written"
@@ -84,7 +83,7 @@ class PullForm:
 
     async def _require_in_effect(self, holds: Callable[[Pull], bool], receipt: Receipt) -> None:
         req = self.req
-        req.found = await req.service.reads.read(req.name, Consistency.LINEARIZABLE)
+        await req.read_again()
         stored = await req.service.pulls.reader.get(req.register, receipt.number)
         if holds(stored.pull):
             return

@@ -23,7 +23,6 @@ from node.common.ports.errors import EditRefused
 from node.records.pulls.commits import Diff
 from node.records.pulls.records import Pull, Review, Verdict
 from node.service.pulls.reviews import LINE_COMMENTS_MAX, NewReview
-from node.service.read.reads import Consistency
 
 
 async def change(req: PageRequest) -> Page | Response:
@@ -130,7 +129,7 @@ async def _after_write(
 
 
 async def _show_again(req: PageRequest, left: SubmittedForm) -> Page:
-    req.found = await req.service.reads.read(req.name, Consistency.LINEARIZABLE)
+    await req.read_again()
     return await files.show(req, left, has_written=True)
 
 

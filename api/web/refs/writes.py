@@ -7,7 +7,6 @@ from api.web.pulls.forms import PullForm
 from node.common.ports.errors import EditRefused
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.change import RefUpdate
-from node.service.read.reads import Consistency
 from node.service.write.ref_updates import update_refs
 from node.service.write.unused_key import UnusedKey, with_current_search
 
@@ -19,7 +18,7 @@ async def push_once(form: PullForm, decide: Callable[[], Awaitable[RefUpdate]]) 
     key = f"ref {req.register.deleted_at_version} {caller.key}"
 
     async def written_before() -> Outcome | None:
-        req.found = await req.service.reads.read(req.name, Consistency.LINEARIZABLE)
+        await req.read_again()
         return await req.service.writes.pushed_with(req.name, key, req.register.position.version)
 
     async def search_and_write() -> Outcome:

@@ -21,8 +21,12 @@ class HookOutput:
     def add(self, text: str) -> None:
         self._text = (self._text + text)[:HOOK_OUTPUT_MAX]
 
+    @property
+    def line(self) -> str:
+        return " ".join(self._text.split())
+
     def after(self, refusal: str) -> str:
-        return f"{refusal}. {' '.join(self._text.split())}".rstrip(". ")
+        return f"{refusal}. {self.line}".rstrip(". ")
 
     @contextmanager
     def explaining(self) -> Iterator[None]:

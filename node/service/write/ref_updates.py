@@ -14,10 +14,9 @@ from node.protocol.model.reasons import Reason
 from node.records.access.rules import Credential
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.command import Command, PushRequest
+from node.service.write.hook_output import HookOutput
 from node.service.write.push import as_stream
 from node.service.write.unused_key import UnusedKey
-
-HOOK_OUTPUT_MAX = 500
 
 GONE = (
     "its objects are not in the repository, or garbage collection has removed them; "
@@ -41,16 +40,11 @@ async def update_refs(
 ) -> Outcome:
     """Updates all refs or none. The outcome is REJECTED only if the search for the key is outdated.
     Raises ``EditRefused``, and the same errors as ``Pushes.run``."""
-    output = ""
-
-    def keep(text: str) -> None:
-        nonlocal output
-        output = (output + text)[:HOOK_OUTPUT_MAX]
-
+    output = HookOutput()
     commands = [Command(each.ref, each.old, each.new) for each in updates]
     is_several = len(updates) > 1
     request = PushRequest(
-        name, commands, as_stream(EMPTY_PACK), atomic=is_several, say=keep, txn=txn
+        name, commands, as_stream(EMPTY_PACK), atomic=is_several, say=output.add, txn=txn
     )
     if key:
         request = replace(request, key=key.key, searched_to=key.searched_to)
@@ -62,7 +56,6 @@ async def update_refs(
     if outcome.kind is OutcomeKind.REJECTED and outcome.code is not Reason.SEARCH_OUTDATED:
         ref, reason_for_git = next(iter(outcome.rejections), (updates[0].ref, outcome.reason))
         reason = _WORDING.get(outcome.code_of(ref)) or reason_for_git
-        hook_output = " ".join(output.split())
         named = ref if is_several and outcome.rejections else ""
-        raise EditRefused(": ".join(filter(None, (named, reason, hook_output))))
+        raise EditRefused(": ".join(filter(None, (named, reason, output.line))))
     return outcome
