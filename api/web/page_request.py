@@ -261,7 +261,9 @@ class PageRequest(ClientRequest):
     async def _read_pairs(self, kind: FormKind) -> list[tuple[str, str]]:
         media_type = self.request.headers.get("content-type", "")
         if kind.has_files and media_type.startswith("multipart/form-data"):
-            return await self.uploads.read(self.request, kind.bytes_max, kind.fields_max)
+            return await self.uploads.read(
+                self.request, self.config, kind.bytes_max, kind.fields_max
+            )
         body = await read_body(
             self.request, bytes_max=kind.bytes_max, timeout_s=self.config.body_timeout_s
         )

@@ -9,18 +9,22 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 
-from starlette.requests import Request
+from starlette.requests import ClientDisconnect, Request
 lazy import multipart  # type: ignore[import-untyped]
 
+from api.git.body import BodyTimeout, BodyTooLarge, ClientGone, RequestBody
 from api.problems import Problem, problem
 from api.rest.bodies import too_large
 from node.common.ports.errors import Busy, DiskRefused
 from node.common.text.sizes import decimal_size
+from node.config import Config
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 from node.service.write.spools import FormSpool, Spools
 
 FILES_MAX = 100
+PARTS_MAX = 10_000
+"""A form with more fields and files than this is not read to its end."""
 DROPPED_BYTES_MAX = 1024**3
 """A form that exceeds its limit by more than this is not read to its end."""
 
@@ -72,17 +76,16 @@ class Uploads:
         await self._resources.aclose()
 
     async def read(
-        self, request: Request, text_bytes_max: int, fields_max: int
+        self, request: Request, config: Config, text_bytes_max: int, fields_max: int
     ) -> list[tuple[str, str]]:
         """Returns the fields that are no files. Raises ``ValueError`` and ``Problem``."""
         _, options = multipart.parse_options_header(request.headers["content-type"])
         texts: list[tuple[str, bytearray]] = []
         text: bytearray | None = None
         text_bytes = 0
-        total_bytes = 0
-        with multipart.PushMultipartParser(options.get("boundary", "")) as parser:
-            async for chunk in request.stream():
-                total_bytes += len(chunk)
+        boundary = options.get("boundary", "")
+        with multipart.PushMultipartParser(boundary, max_segment_count=PARTS_MAX) as parser:
+            async for chunk in self._chunks(request, config):
                 for event in parser.parse(chunk):
                     if isinstance(event, multipart.MultipartSegment):
                         text = bytearray() if event.filename is None else None
@@ -97,9 +100,22 @@ class Uploads:
                         await self._append(event)
                 if text_bytes > text_bytes_max or len(texts) > fields_max:
                     raise too_large(text_bytes_max)
-                if total_bytes > self.bytes_max + DROPPED_BYTES_MAX:
-                    raise self._too_large()
         return [(name, value.decode()) for name, value in texts]
+
+    async def _chunks(self, request: Request, config: Config) -> AsyncGenerator[bytes]:
+        """A client must keep a minimum rate, because few forms at a time can have files."""
+        headers = dict(request.headers.raw)
+        headers.pop(b"content-encoding", None)  # no browser compresses a form
+        body = RequestBody(request.receive, headers, config)
+        try:
+            async for chunk in body.pieces(self.bytes_max + DROPPED_BYTES_MAX, "the form"):
+                yield chunk
+        except BodyTooLarge:
+            raise self._too_large() from None
+        except BodyTimeout as error:
+            raise problem("request-timeout", f"Not done: {error}.") from error
+        except ClientGone:
+            raise ClientDisconnect from None
 
     async def _begin(self, name: str, content_type: str) -> None:
         if self._refusal or self._spools is None:
