@@ -8,6 +8,7 @@ from api.web.editing.place import Place
 from api.web.forms import Fields, NotDone
 from api.web.page_request import invalid_form
 from api.web.pulls.viewed import Viewer
+from api.web.refs.creation import new_ref
 from node.records.pulls import people
 from node.records.pulls.records import Pull, Summary
 from node.service.pulls.built_commits import Target, ToBranch, ToNewPull, ToPull
@@ -38,7 +39,8 @@ async def offered(place: Place) -> Destinations:
     if viewer.is_archived:
         return Destinations((), obstacle="the repository is archived")
 
-    others = [NEW_BRANCH] if viewer.may_write and not place.is_empty else []
+    may_branch = viewer.may_write and not (place.is_empty or _is_proposal(place))
+    others = [NEW_BRANCH] if may_branch else []
     pulls: Sequence[Pull] = ()
     if place.pull:
         obstacle = built_commits.obstacle_in(register, req.who, place.pull)
@@ -65,13 +67,21 @@ def chosen(place: Place, fields: Fields, seen: str, title: str, body: str) -> Ta
     if value == NEW_PULL:
         return ToNewPull(place.branch, _topic(place), title, body)
     if value == NEW_BRANCH:
+        if _is_proposal(place):
+            raise NotDone("Not done: a proposal gets onto a branch only by its merge.")
         name = fields.get("branch", "").strip()
         if not name:
             raise NotDone("Not done: the new branch needs a name.", at="branch")
+        new_ref("branch", name, at="branch")
         return ToBranch(name, start=place.tip or seen)
     if found := _PULL.fullmatch(value):
         return ToPull(int(found[1]))
     raise invalid_form()
+
+
+def _is_proposal(place: Place) -> bool:
+    """CI would build a branch that begins at such a commit, and guests would get it."""
+    return bool(place.pull and place.pull.proposal)
 
 
 async def _own_pulls(place: Place, viewer: Viewer) -> list[Pull]:

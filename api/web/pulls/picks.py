@@ -18,6 +18,7 @@ from api.web.pulls import forms as pull_forms
 from api.web.pulls.choices import branch_names
 from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewer, number_of
+from api.web.refs.offers import on_no_ref
 from node.common.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
@@ -128,6 +129,8 @@ async def _source(req: PageRequest) -> _Source:
     found = await run_page(req, "archive", Rev(word, word))
     if not found.oid:
         raise problem("content-absent", f"There is no commit {word}.")
+    if not await req.service.published.is_on_ref(req.register, Oid(found.oid)):
+        raise problem("content-absent", f"Commit {on_no_ref(found.oid)}")
     return _Source(Original(Oid(found.oid)))
 
 

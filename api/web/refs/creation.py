@@ -10,11 +10,12 @@ from api.web.forms import UNSENT, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import forms as pull_forms
 from api.web.pulls.forms import PullForm
-from api.web.refs.offers import PREFIXES
+from api.web.refs.offers import PREFIXES, on_no_ref
 from api.web.refs.writes import push_once
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.names import NameRefused, check_writable_ref
+from node.service.workers.revisions import FULL_ID
 
 
 async def ask(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
@@ -49,16 +50,16 @@ async def _create(req: PageRequest, form: PullForm) -> Response:
     return forms.redirect(req.links.at(PREFIXES[kind] + name).to("files"))
 
 
-def new_ref(kind: str, name: str) -> RefName:
+def new_ref(kind: str, name: str, at: str = "name") -> RefName:
     """Also refuses the names that ``git branch`` and ``git tag`` refuse, although a push may have
-    them. Raises ``NotDone``."""
-    if name == "HEAD" or name.startswith(("-", "refs/")):
-        message = f"Not done: a {kind}'s name cannot be HEAD, or begin with - or refs/."
-        raise NotDone(message, at="name")
+    them, and those that a commit's ID would hide. Raises ``NotDone`` for the field ``at``."""
+    if name == "HEAD" or name.startswith(("-", "refs/")) or FULL_ID.fullmatch(name):
+        rule = "cannot be HEAD or a commit's ID, or begin with - or refs/"
+        raise NotDone(f"Not done: a {kind}'s name {rule}.", at=at)
     try:
         return check_writable_ref(PREFIXES[kind] + name)
     except NameRefused as error:
-        raise NotDone(f"Not done: {error}.", at="name") from error
+        raise NotDone(f"Not done: {error}.", at=at) from error
 
 
 async def start_of(req: PageRequest, typed: str) -> Oid:
@@ -67,4 +68,6 @@ async def start_of(req: PageRequest, typed: str) -> Oid:
     oid = rev.oid and (await run_page(req, "archive", rev)).oid
     if not oid:
         raise NotDone(f"Not done: there is no branch, tag or commit {typed[:200]}.", at="from")
+    if not await req.service.published.is_on_ref(req.register, Oid(oid)):
+        raise NotDone(f"Not done: {on_no_ref(oid)}", at="from")
     return Oid(oid)

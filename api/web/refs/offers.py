@@ -67,6 +67,15 @@ def why_kept(req: PageRequest, refs: Collection[RefName]) -> Mapping[RefName, st
     }
 
 
+def on_no_ref(commit: str) -> str:
+    """Explains why no form publishes such a commit. It may be an untrusted proposal's, and anybody
+    can send a writer a link that fills in the form."""
+    return (
+        f"{commit[:7]} is on no branch or tag. If it belongs to a proposal, merge that. "
+        "If its branch was deleted, restore that under Pushes."
+    )
+
+
 def _may_push(req: PageRequest) -> bool:
     return Viewer(req).may_write and req.register.repository != ACCESS_REPOSITORY.key
 

@@ -111,6 +111,13 @@ class PublishedObjects:
             verdicts |= await self._search(register, unpublished, own, with_pulls=False)
         return {name for name, is_readable in verdicts.items() if not is_readable} - own
 
+    async def is_on_ref(self, register: Register, commit: Oid) -> bool:
+        """Whether a visible ref reaches the commit."""
+        tips = (await self._known_at(register)).tips
+        if commit in tips:
+            return True
+        return (await self._search(register, [commit], tips, with_pulls=False)).get(commit, False)
+
     async def check_proposed(
         self, register: Register, by: Credential, commit: Oid, quarantine: Quarantine
     ) -> None:

@@ -8,6 +8,7 @@ from node.service.records.access_edits import TokenRequest
 from tests.support.github import WEB
 from tests.support.in_process.site import OPERATOR
 from tests.support.page_forms import visit
+from tests.support.proposers import Proposer
 from tests.support.pulls import team
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
@@ -84,6 +85,23 @@ async def test_a_refused_form_keeps_what_was_typed(t, name, start, says):
     refused = await form.press("Create branch")
     assert says in refused.words
     assert (refused.fields["name"], refused.fields["from"]) == (name, start)
+    assert list(await refs(t)) == ["refs/heads/main"]
+
+
+async def test_a_link_makes_no_writer_publish_the_commit_of_a_proposal(t):
+    commit = await Proposer(t).propose()
+    links = (
+        (f"{REFS}/new/branch?from={commit}", "Create branch"),
+        (f"{REFS}/new/tag?from={commit[:7]}", "Create tag"),
+        (f"/{WEB}/releases/new?target={commit}", "Publish release"),
+    )
+    for link, button in links:
+        form = await visit(t, "bob", link)
+        form.type("name", "v1")
+        form.files = None if form.files is None else {"": b""}
+        assert "is on no branch or tag" in (await form.press(button)).words
+    copy = await visit(t, "bob", f"/{WEB}/pull/of/{commit}/copy?base=main")
+    assert "is on no branch or tag" in copy.words
     assert list(await refs(t)) == ["refs/heads/main"]
 
 
