@@ -34,7 +34,8 @@ def people(scene, tmp_path_factory):
     edit(scene.cluster, {REPOSITORY: {"grants": {"rudi": "read"}}})
     history = History()
     files = {"README.md": README, "odd": ODD, "notes": "one\ntwo\nthree\nfour\nfive\n"}
-    history.commit("Begin", files | {".gitattributes": "*.psd filter=lfs -text\n"})
+    files |= {"old": README, ".gitattributes": "*.psd filter=lfs -text\n"}
+    history.commit("Begin", files)
     wanda.push(history.write(tmp_path_factory.mktemp("wanda") / "handbook"), REPOSITORY)
     return wanda, rudi
 
@@ -126,6 +127,24 @@ def test_a_text_outlasts_back_a_reload_a_second_tab_and_a_conflict(browser, scen
         press(page, COMMIT)
         assert content(wanda, "notes") == "one\nours\nthree\nfour\nFIVE\n"
         assert "draft" not in page.evaluate("Object.keys(localStorage).join()")
+
+
+@pytest.mark.long
+def test_a_text_outlasts_a_reload_after_its_file_was_renamed(browser, scene, people):
+    wanda, _ = people
+    address = f"/{REPOSITORY}/edit/main:old"
+    with tab(browser, scene.url, wanda.cookie()) as page:
+        page.goto(address)
+        retype(page, "teh", "the")
+        with tab(browser, scene.url, wanda.cookie()) as elsewhere:
+            elsewhere.goto(address)
+            elsewhere.get_by_label("Path").fill("new")
+            press(elsewhere, COMMIT)
+            elsewhere.goto(address)
+            expect(elsewhere.get_by_label("Text")).to_be_hidden()
+        page.reload()
+        press(page, COMMIT)
+    assert content(wanda, "new") == README.replace("teh", "the")
 
 
 @pytest.mark.long

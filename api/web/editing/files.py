@@ -1,22 +1,24 @@
 """The pages that edit or rename a file, create one, and delete one."""
 
 from contextlib import suppress
+from dataclasses import replace
 from posixpath import basename, dirname
 
 from starlette.responses import RedirectResponse, Response
 
 from api.web.editing import pages
 from api.web.editing.place import Place
-from api.web.editing.saving import path_in, save, seen_in
+from api.web.editing.saving import RESTORES, path_in, save, seen_in
 from api.web.forms import UNSENT, SubmittedForm
-from api.web.page_request import NotFound, Page, PageRequest
+from api.web.page_request import Page, PageRequest
 from api.web.pulls.forms import PullForm
 from node.common.ports.errors import EditRefused
 from node.service.workers.editing.jobs import Delete, Opened, Preview, Save
 
 
 async def ask_to_edit(req: PageRequest) -> Page | Response:
-    return await _with_file(await Place.of(req), _editor)
+    place = await Place.of(req)
+    return await _with_file(await place.pinned_at(req.query("at")), _editor)
 
 
 async def edit(req: PageRequest) -> Page | Response:
@@ -42,17 +44,16 @@ async def delete(req: PageRequest) -> Page | Response:
 async def _with_file(place: Place, show: pages.Show) -> Page | Response:
     """A folder or a submodule is shown instead."""
     try:
-        result = await place.run("open", place.tip)
+        result = await place.run("open", place.shown)
     except EditRefused:
         return RedirectResponse(place.back, 302)
-    if result.opened is None:
-        raise NotFound
-    return await show(place, UNSENT)
+    return await show(replace(place, is_absent=result.opened is None), UNSENT)
 
 
 async def _save(place: Place, form: PullForm) -> Page | Response:
-    path = path_in(form.fields)
-    change = Save(path, None if form.get("do") == "rename" else form.get("body"))
+    path = path_in(place, form.fields)
+    text = None if form.get("do") == "rename" else form.get("body")
+    change = Save(path, text, restores=bool(form.get(RESTORES)))
     is_new = form.get("do") == "create"
     source = place.at("") if is_new else place
     if form.get("preview"):
@@ -74,8 +75,9 @@ async def _delete(place: Place, form: PullForm) -> Response:
 
 
 async def _editor(place: Place, typed: SubmittedForm, preview: Preview | None = None) -> Page:
-    opened = await _opened(place, typed)
-    action = typed.fields.get("do") or ("rename" if opened.text is None else "edit")
+    opened = await _opened(place, _seen(place, typed))
+    is_outdated = place.shown != place.tip and opened != await _opened(place, place.tip)
+    action = typed.fields.get("do") or ("rename" if opened.obstacle else "edit")
     return await pages.page(
         place,
         "edit_file.html",
@@ -83,8 +85,9 @@ async def _editor(place: Place, typed: SubmittedForm, preview: Preview | None = 
         typed,
         action=action,
         opened=opened,
+        is_outdated=is_outdated,
         path=typed.fields.get("path", place.path),
-        text=typed.fields.get("body", "") if typed.fields else opened.text,
+        text=typed.fields.get("body", "") if typed.fields else opened.text or "",
         preview=preview,
     )
 
@@ -97,6 +100,7 @@ async def _creator(place: Place, typed: SubmittedForm, preview: Preview | None =
         typed,
         action="create",
         opened=Opened(),
+        is_outdated=False,
         path=typed.fields.get("path", place.path and f"{place.path}/"),
         text=typed.fields.get("body", ""),
         preview=preview,
@@ -111,10 +115,10 @@ async def _deletion(place: Place, typed: SubmittedForm) -> Page:
     return await pages.page(place, "edit_deletion.html", title, typed, preview=preview)
 
 
-async def _opened(place: Place, typed: SubmittedForm) -> Opened:
+async def _opened(place: Place, commit: str) -> Opened:
     """A form is shown again even if its file is gone."""
     with suppress(EditRefused):
-        return (await place.run("open", _seen(place, typed))).opened or Opened()
+        return (await place.run("open", commit)).opened or Opened()
     return Opened()
 
 
@@ -126,4 +130,4 @@ async def _preview(place: Place, commit: str, change: Save) -> Preview:
 
 
 def _seen(place: Place, typed: SubmittedForm) -> str:
-    return seen_in(typed.fields) if typed.fields else place.tip
+    return seen_in(typed.fields) if typed.fields else place.shown

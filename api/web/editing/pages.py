@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from api.web.editing import destinations
 from api.web.editing.place import Place
-from api.web.editing.saving import SEEN, Conflicted
+from api.web.editing.saving import RESTORES, SEEN, Conflicted
 from api.web.forms import NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from api.web.pulls import forms as pull_forms
@@ -30,7 +30,8 @@ async def submit(req: PageRequest, changes: Mapping[str, Change], show: Show) ->
             return await change(place, form)
         except Conflicted as error:
             conflict = error.conflict
-            fields = {**form.fields, SEEN: error.newer, "supersedes": form.get("draft")}
+            fields = {**form.fields, "supersedes": form.get("draft")}
+            fields |= {RESTORES: "yes"} if conflict.is_deleted else {SEEN: error.newer}
             if conflict.text is not None:
                 fields["body"] = conflict.text
             if conflict.path and form.get("path") == place.path:
@@ -48,16 +49,18 @@ async def page(
     req = place.req
     offered = await destinations.offered(place)
     wanted = typed.fields.get("to")
+    absence = "" if typed.fields else place.absence
     render = partial(
         req.page,
         template,
         visible(title),
-        status=typed.status,
+        status=404 if absence else typed.status,
+        absence=absence,
         tab="pulls" if place.pull else "files",
         place=place,
         typed=typed,
         fields=typed.fields,
-        seen=typed.fields.get(SEEN, "") if typed.fields else place.tip,
+        seen=typed.fields.get(SEEN, "") if typed.fields else place.shown,
         offered=offered,
         chosen=wanted if wanted in offered.values else next(iter(offered.values), ""),
         locked_by=_other_holder(place),

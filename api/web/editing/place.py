@@ -4,19 +4,21 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
+from urllib.parse import urlencode
 
 from api.shared.jobs import jobs_of
 from api.shared.revisions import Rev, default_branch, guess, ref_of
-from api.web.page_request import NotFound, PageRequest
+from api.web.page_request import PageRequest
 from api.web.pulls.viewed import Viewer
 from node.common.ports.errors import EditRefused
+from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.records.access.protection.protect import has_branches
 from node.records.pulls.records import NUMBER_MAX, Pull, branch_ref
 from node.service.pulls.reads import head_tip, tip_of
 from node.service.workers.editing.jobs import EditJob, EditResult
 from node.service.workers.links import Links
-from node.service.workers.revisions import link_name
+from node.service.workers.revisions import FULL_ID, link_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,11 +30,15 @@ class Place:
     tip: str
     """It is empty in an empty repository, and after the branch has been deleted."""
     pull: Pull | None = None
+    is_absent: bool = False
+    """Whether a page has looked for a file at the path in vain."""
+    pinned: str = ""
+    """The commit that the editor shows instead of the tip. See ``pinned_at``."""
 
     @classmethod
     async def of(cls, req: PageRequest) -> Place:
-        """Reads ``BRANCH:PATH`` or GitHub's ``BRANCH/PATH``, and the parameter ``pull``. A form
-        gets its place even if that is gone, because its text must be shown again."""
+        """Reads ``BRANCH:PATH`` or GitHub's ``BRANCH/PATH``, and the parameter ``pull``. The place
+        may be gone, because a text that was typed there must be shown again."""
         register = req.register
         word, colon, path = req.parts["location"].partition(":")
         if not colon:
@@ -45,13 +51,35 @@ class Place:
             pull = (await req.service.pulls.reader.get(register, number)).pull
             branch = pull.base
             tip = head_tip(register, pull) if pull.is_open else None
-        if not tip and has_branches(register.refs) and req.request.method != "POST":
-            raise NotFound
         return cls(req, branch, path.strip("/"), tip or "", pull)
+
+    async def pinned_at(self, commit: str) -> Place:
+        """After Back, a browser loads the page again, and puts in the text that was typed. That
+        text would undo all newer changes, unless the address names the commit on which it began."""
+        register = self.req.register
+        is_id = FULL_ID.fullmatch(commit) and len(commit) == len(self.tip)
+        published = self.req.service.published
+        if is_id and (commit == self.tip or await published.is_on_ref(register, Oid(commit))):
+            return replace(self, pinned=commit)
+        return self
+
+    @property
+    def shown(self) -> str:
+        """The commit on which a new form begins."""
+        return self.pinned or self.tip
 
     @property
     def is_empty(self) -> bool:
         return not has_branches(self.req.register.refs)
+
+    @property
+    def absence(self) -> str:
+        """Says what is missing here, if anything is."""
+        if self.pull and not self.pull.is_open:
+            return f"Pull request #{self.pull.number} is {self.pull.state}."
+        if not (self.tip or self.is_empty):
+            return f"There is no branch {self.branch}."
+        return f"There is no file {self.path}." if self.is_absent else ""
 
     @property
     def links(self) -> Links:
@@ -62,11 +90,14 @@ class Place:
     def back(self) -> str:
         if self.pull:
             return self.req.links.pull(self.pull.number, "files")
-        return self.links.to("files", self.path) if self.tip else self.req.links()
+        path = "" if self.is_absent else self.path
+        return self.links.to("files", path) if self.tip else self.req.links()
 
-    def address(self, page: str) -> str:
-        query = f"?pull={self.pull.number}" if self.pull else ""
-        return links_to(self.req, self.branch).to(page, self.path) + query
+    def address(self, page: str, **query: object) -> str:
+        if self.pull:
+            query = {"pull": self.pull.number, **query}
+        path = links_to(self.req, self.branch).to(page, self.path)
+        return f"{path}?{urlencode(query)}" if query else path
 
     def at(self, path: str) -> Place:
         return replace(self, path=path)
@@ -101,4 +132,5 @@ def link_in(req: PageRequest, pull: Pull) -> Callable[[str], str] | None:
     built_commits = req.service.pulls.built_commits
     if not req.signed_in or built_commits.obstacle_in(req.register, req.who, pull):
         return None
-    return lambda path: Place(req, pull.base, path, pull.head_oid, pull).address("edit")
+    head = pull.head_oid
+    return lambda path: Place(req, pull.base, path, head, pull).address("edit", at=head)

@@ -28,6 +28,8 @@ TEXT_FORM = FormKind(8 * TEXT_BYTES_MAX, has_key=True)
 """A browser sends each line end, and each letter of most alphabets, as six bytes."""
 FILES_FORM = FormKind(TEXT_BYTES_MAX, has_key=True, has_files=True)
 SEEN = "shown-body"
+RESTORES = "restores"
+"""The field that a form gets once it has said that its file is deleted."""
 
 type Change = Save | Delete | Add
 
@@ -89,5 +91,9 @@ def seen_in(fields: Fields) -> str:
     return seen.lower()
 
 
-def path_in(fields: Fields) -> str:
-    return fields.get("path", "").strip().removeprefix("/").removeprefix("./")
+def path_in(place: Place, fields: Fields) -> str:
+    """Spaces around a path are dropped, except those that the page has printed itself."""
+    typed = fields.get("path", "")
+    if place.path and f"{typed}/".startswith(f"{place.path}/"):
+        return place.path + typed.removeprefix(place.path).rstrip()
+    return typed.strip().removeprefix("/").removeprefix("./")

@@ -55,7 +55,7 @@ async def _upload(place: Place, form: PullForm) -> Response:
     ((name, count),) = Counter(each.name for each in uploads).most_common(1)
     if count > 1:
         raise NotDone(f"Not done: {count} of the files are called {name}.", at="files")
-    folder = path_in(form.fields).rstrip("/")
+    folder = path_in(place, form.fields).rstrip("/")
     by_path = {join(folder, each.name.lstrip("/")): each for each in uploads}
     # The files are a part of the form's key.
     form.fields = {**form.fields, "files": digest([(each.name, each.file) for each in uploads])}

@@ -4,6 +4,9 @@ const form = document.querySelector("form.editor");
 const preview = form?.querySelector("#preview");
 const text = form?.elements.body;
 
+// A text must be shown even if its file or its branch is gone.
+form?.addEventListener("drafts", ({ detail: names }) => names.includes("body") && (form.hidden = false));
+
 // A browser that focuses a field may put the cursor at its end.
 if (text?.autofocus) text.setSelectionRange(0, 0);
 

@@ -119,6 +119,8 @@ class BuiltCommits:
         if self.access.open:
             return ""
         state = self.access.state
+        if who.may < Right.WRITE:
+            return f"the {who.noun} {who.name} does not allow pushes"
         if right_of(state, who, register.repository) < Right.WRITE:
             return "you may not push to this repository"
         ref = branch_ref(branch)

@@ -13,8 +13,16 @@ from node.protocol.model.lfs import SIZES, file_named_by
 from node.records.pulls.suggestions import Applied
 from node.service.workers.charsets import text_of
 from node.service.workers.editing import texts
-from node.service.workers.editing.jobs import Add, Conflict, Delete, EditJob, NewFile, Save
-from node.service.workers.editing.path_rules import PathRules, path_rules
+from node.service.workers.editing.jobs import (
+    TEXT_BYTES_MAX,
+    Add,
+    Conflict,
+    Delete,
+    EditJob,
+    NewFile,
+    Save,
+)
+from node.service.workers.editing.path_rules import PathRules, path_rules, rules_for
 from node.service.workers.editing.typed_files import TypedFile, lines_in
 from node.service.workers.git import Git, is_plain
 from node.service.workers.git_output import LINK, SUBMODULE, Entry
@@ -43,8 +51,8 @@ def commit(git: Git, job: EditJob) -> Applied:
     builder = Builder(git, job.author.name, job.author.email)
     change = _Change(git, job, builder)
     match job.change:
-        case Save(path, text):
-            change.save(path, text)
+        case Save(path, text, restores):
+            change.save(path, text, restores=restores)
         case Delete():
             change.delete()
         case Add(files):
@@ -97,7 +105,7 @@ class _Change:
         self.deleted: list[str] = []
         self.written: dict[str, tuple[int, str]] = {}
 
-    def save(self, path: str, text: str | None) -> None:
+    def save(self, path: str, text: str | None, *, restores: bool) -> None:
         check_typed_path(path)
         seen, now = self._versions(self._job.path)
         if seen is None and text is not None:
@@ -107,7 +115,10 @@ class _Change:
             reason = f"{self._job.path} has been deleted meanwhile"
             if text is None:
                 raise Refused(reason)
-            raise Conflicting(Conflict(reason, "Send your text again to bring it back."))
+            if restores:
+                return self._create(path, text, seen)
+            advice = "Send your text again to bring it back."
+            raise Conflicting(Conflict(reason, advice, is_deleted=True))
         if path == seen.path:
             path = now.path
         elif now.path not in (seen.path, path):
@@ -119,7 +130,7 @@ class _Change:
         if text is not None:
             with saving(path):
                 content = self._retyped(seen, now, text)
-            check_content(self._git, path, mode, content)
+            self._check_typed(path, mode, content, is_new=path != now.path)
             oid = self._builder.blob(content)
         if path != now.path:
             self._check_move(now, path, has_text=text is not None)
@@ -139,44 +150,62 @@ class _Change:
         self.deleted.append(path)
 
     def add(self, files: Sequence[NewFile]) -> None:
+        """A conflict names every changed file, because the next attempt replaces them all."""
+        changed = []
         with path_rules(self._git, self._job.oid, files) as rules:
-            for each in files:
-                self._add(each, rules)
+            for file in files:
+                seen, now = self._versions(file.path)
+                self._add(file, now, rules)
+                if now != seen and file.path in self.written:
+                    changed.append(file.path)
+        if changed:
+            reason = f"somebody has changed {', '.join(changed)} meanwhile"
+            advice = "Check that, and choose your files again to replace it."
+            raise Conflicting(Conflict(reason, advice))
         if not self.written:
             raise Refused("nothing would change: the files have this content already")
 
-    def _add(self, file: NewFile, rules: PathRules) -> None:
+    def _add(self, file: NewFile, now: Entry | None, rules: PathRules) -> None:
         path = file.path
-        seen, now = self._versions(path)
         if now and now.mode == LINK:
             raise Refused(f"{path} is a symbolic link: delete it first")
-        content = rules.as_stored(file)
+        rules.check_filter(path)
+        keeps_ends = now and rules.guesses_text(path) and self._has_crlf(now)
+        content = file.content if keeps_ends else rules.as_stored(file)
         mode = int(now.mode, 8) if now else _ORDINARY
         check_content(self._git, path, mode, content)
-        if now and now.oid == self._git.object_format.oid_of(b"blob", content):
-            return
-        if now != seen:
-            advice = "Check it, and choose your files again to replace it."
-            raise Conflicting(Conflict(f"{path} has been changed meanwhile", advice))
-        self.written[path] = mode, self._builder.blob(content)
+        if not now or now.oid != self._git.object_format.oid_of(b"blob", content):
+            self.written[path] = mode, self._builder.blob(content)
 
-    def _create(self, path: str, text: str) -> None:
+    def _has_crlf(self, file: Entry) -> bool:
+        start = self._git.blob(file.oid, TEXT_BYTES_MAX)
+        return b"\r\n" in start and b"\0" not in start
+
+    def _create(self, path: str, text: str, deleted: Entry | None = None) -> None:
+        """A deleted file returns with its encoding, its line ends and its mode."""
         self._check_free(path)
         with saving(path):
-            content = self._with_lines(TypedFile(b""), lines_in(text), adds_last_end=True)
-        if content and self._is_large(path) == [True]:
-            raise Refused(f".gitattributes puts {path} into Git LFS: upload the file instead")
-        check_content(self._git, path, _ORDINARY, content)
-        self.written[path] = _ORDINARY, self._builder.blob(content)
+            content = self._retyped(deleted, deleted, text)
+        mode = int(deleted.mode, 8) if deleted else _ORDINARY
+        self._check_typed(path, mode, content, is_new=True)
+        self.written[path] = mode, self._builder.blob(content)
 
-    def _retyped(self, seen: Entry, now: Entry, text: str) -> bytes:
+    def _check_typed(self, path: str, mode: int, content: bytes, *, is_new: bool) -> None:
+        rules = rules_for(self._git, self._job.oid, path)
+        if content and rules.is_large(path):
+            raise Refused(f".gitattributes puts {path} into Git LFS: upload the file instead")
+        if is_new:
+            rules.check_filter(path)
+        check_content(self._git, path, mode, content)
+
+    def _retyped(self, seen: Entry | None, now: Entry | None, text: str) -> bytes:
         shown = TypedFile.read(self._git, seen)
         lines = lines_in(text)
         for marker in (texts.FIRST_MARKER, texts.LAST_MARKER):
             if marker in lines and marker not in shown.lines:
                 raise Refused(f"line {lines.index(marker) + 1} still marks a conflict")
         adds_last_end = text.endswith("\n") and not shown.has_last_end
-        if now.oid == seen.oid:
+        if not (seen and now) or now.oid == seen.oid:
             return self._with_lines(shown, lines, adds_last_end=adds_last_end)
 
         newer = TypedFile.read(self._git, now)
@@ -215,8 +244,9 @@ class _Change:
         self._check_free(path)
         if path.endswith(_READ_BY_GIT) and not has_text:
             check_content(git, path, int(file.mode, 8), git.blob(file.oid, _READ_BY_GIT_BYTES_MAX))
-        was_large, is_large = self._is_large(file.path, path)
-        if was_large == is_large or file.mode == LINK or not file.size:
+        rules = rules_for(git, self._job.oid, file.path, path)
+        is_large = rules.is_large(path)
+        if rules.is_large(file.path) == is_large or file.mode == LINK or not file.size:
             return
         is_pointer = file.size in SIZES and bool(file_named_by(git.blob(file.oid, file.size)))
         if is_pointer != is_large:
@@ -225,7 +255,3 @@ class _Change:
                 f".gitattributes puts {path} {where} Git LFS, unlike {file.path}: "
                 "upload the file under its new name instead"
             )
-
-    def _is_large(self, *paths: str) -> list[bool]:
-        with path_rules(self._git, self._job.oid, [NewFile(each, b"") for each in paths]) as rules:
-            return list(map(rules.is_large, paths))

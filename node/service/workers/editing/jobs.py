@@ -24,6 +24,8 @@ class Save(Struct, frozen=True, tag=True):
     path: str
     text: str | None
     """What the text field has. ``None`` leaves the content alone."""
+    restores: bool = False
+    """Whether to write the file even if it has been deleted meanwhile."""
 
 
 class Delete(Struct, frozen=True, tag=True):
@@ -70,6 +72,8 @@ class Conflict(Struct, frozen=True):
     """The name that the file with ``text`` has in that commit."""
     text: str | None = None
     """The typed text with the newer changes, and with markers where they collide."""
+    is_deleted: bool = False
+    """Whether the file is gone. The typed text then still applies to the commit that was seen."""
 
 
 class EditResult(Result):

@@ -2,7 +2,7 @@
 
 from node.service.workers.editing import changes, texts
 from node.service.workers.editing.jobs import GONE, Add, EditJob, EditResult, Opened, Preview, Save
-from node.service.workers.editing.path_rules import lfs_urls, path_rules
+from node.service.workers.editing.path_rules import lfs_urls, path_rules, rules_for
 from node.service.workers.editing.typed_files import TypedFile, lines_in
 from node.service.workers.git import Git
 from node.service.workers.html.diffs.words import marked
@@ -57,6 +57,8 @@ def _opened(git: Git, job: EditJob) -> Opened | None:
         file = TypedFile.read(git, entry)
     except Refused as refused:
         return Opened(obstacle=str(refused))
+    if rules_for(git, job.oid, job.path).is_large(job.path):
+        return Opened(obstacle=".gitattributes puts it into Git LFS")
     return Opened(file.text, facts=file.facts, has_stand_ins=bool(file.stand_ins))
 
 

@@ -25,6 +25,17 @@ class PathRules:
     def is_large(self, path: str) -> bool:
         return self.values[path].get("filter") == "lfs"
 
+    def check_filter(self, path: str) -> None:
+        """Only a clone can run another filter than that of Git LFS. It may encrypt the file."""
+        name = self.values[path].get("filter", "lfs")
+        if name not in ("lfs", "set"):
+            raise Refused(f"{ATTRIBUTES} gives {path} to the filter {name}: push the file with git")
+
+    def guesses_text(self, path: str) -> bool:
+        """Whether line ends are converted only unless the stored file has CRLF already."""
+        values = self.values[path]
+        return values.get("text") == "auto" and values.keys() <= {"text", "eol"}
+
     def as_stored(self, file: NewFile) -> bytes:
         """Converts line ends and encodings. Otherwise clones would show the file as changed."""
         is_converted = self.values[file.path].keys() & _CONVERTING
@@ -65,6 +76,12 @@ def path_rules(git: Git, commit: str, files: Sequence[NewFile]) -> Iterator[Path
             if value not in _OFF:
                 rules.values[path][name] = value
         yield rules
+
+
+def rules_for(git: Git, commit: str, *paths: str) -> PathRules:
+    """Returns rules that can be asked about these paths, but convert nothing."""
+    with path_rules(git, commit, [NewFile(each, b"") for each in paths]) as rules:
+        return rules
 
 
 def lfs_urls(git: Git, commit: str) -> tuple[str, ...]:

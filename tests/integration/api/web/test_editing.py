@@ -3,12 +3,13 @@
 import asyncio
 import json
 import random
+import re
 from base64 import b64decode
 from urllib.parse import quote
 
 import pytest
 
-from api.web import page_request
+from api.web import page_request, uploads
 from tests.support.github import WEB, Api
 from tests.support.in_process.runtime import A, B, C
 from tests.support.in_process.site import site
@@ -136,6 +137,14 @@ async def test_a_character_that_the_encoding_lacks_is_named_and_the_text_stays(t
     assert page.status == 422
     assert "its encoding is windows-1252, which has no '→'" in page.words
     assert (page.fields["body"], page.fields["title"]) == ("Grüße → München\n", "Point")
+
+
+async def test_spaces_around_a_name_stay_unless_they_were_typed(t):
+    await t.site.commit(WEB, {" docs /notes ": "a\n"})
+    await change(t, f"/{WEB}/edit/main:%20docs%20/notes%20", body="b\n")
+    await change(t, f"/{WEB}/new/main:%20docs%20", path=" docs /new ", body="c")
+    await change(t, f"/{WEB}/upload/main:%20docs%20", files={"file": b"d"})
+    assert (await modes(t)).keys() == {" docs /notes ", " docs /new", " docs /file", "text"}
 
 
 async def test_the_preview_shows_the_diff_and_the_document_and_writes_nothing(t):
@@ -279,6 +288,43 @@ async def test_a_deletion_an_upload_and_a_new_file_do_not_replace_a_newer_change
     assert await content(t) == b"his\n"
 
 
+async def test_a_deleted_file_returns_with_its_encoding_its_line_ends_and_its_mode(t):
+    saved = "Grüße teh\r\nzwei".encode("latin-1")
+    await t.site.commit(WEB, {}, more=b"M 755 inline run\ndata %d\n%b\n" % (len(saved), saved))
+    page = await visit(t, "bob", f"/{WEB}/edit/main:run")
+    await commit(t, {"run": None})
+    await send(await send(page, body="Grüße the\nzwei"))
+    assert await content(t, "run") == saved.replace(b"teh", b"the")
+    assert (await modes(t))["run"] == "100755"
+
+
+async def test_an_upload_names_every_file_that_a_colleague_has_changed(t):
+    page = await visit(t, "bob", UPLOAD)
+    page.files = {"text": b"his", "notes": b"his", "new": b"his"}
+    await commit(t, {"text": "hers", "notes": "hers"})
+    assert "somebody has changed text, notes meanwhile" in (await send(page)).words
+
+
+async def test_a_text_that_the_browser_puts_back_undoes_no_newer_change(t):
+    first = await (await visit(t, "bob", f"/{WEB}/files/main:text")).press("Edit")
+    await commit(t, {"text": text(l30="hers")})
+    again = await FormPage.open(first.visitor, first.address)
+    assert "has changed since you opened it" in again.words
+    assert (await again.press("Open the newest version")).fields["body"] == text(l30="hers")
+    await send(again, body=text(l5="his"))
+    assert await content(t) == text(l5="his", l30="hers").encode()
+
+    unpinned = await FormPage.open(first.visitor, EDIT)
+    assert re.search('<textarea id="text"[^>]*autocomplete="off"', unpinned.html)
+
+
+async def test_the_page_of_a_place_that_is_gone_has_a_form_for_the_draft(t):
+    for place, says in (("main:gone", "no file gone"), ("gone:text", "no branch gone")):
+        page = await visit(t, "bob", f"/{WEB}/edit/{place}")
+        assert (page.status, page.fields["body"]) == (404, "")
+        assert says in page.words
+
+
 async def test_forms_that_race_through_three_nodes_write_once_each(tmp_path):
     async with team(tmp_path, (A, B, C)) as t:
         await t.site.edit({WEB: {"protect": {"refs/heads/main": None}}})
@@ -386,6 +432,19 @@ async def test_a_form_gives_no_right_that_its_sender_lacks(t):
     assert "You cannot change these files" in (await visit(t, "rita", EDIT)).words
 
 
+async def test_a_writer_s_edit_puts_no_proposal_onto_a_branch(t):
+    await change(t, EDIT, "rita", body="hers\n")
+    page = await change(t, f"{EDIT}?pull=1", body="his\n", to="new-branch", branch="his")
+    assert (page.status, page.choices) == (422, ["new-pull"])
+    assert [each["name"] for each in await t.bob.get("branches")] == ["main"]
+
+
+async def test_a_new_branch_gets_no_name_that_git_would_misread(t):
+    for name in ("-f", "refs/heads/a", "a" * 40):
+        page = await change(t, EDIT, body="mine\n", to="new-branch", branch=name)
+        assert (page.status, page.fields["branch"]) == (422, name)
+
+
 async def test_a_writer_who_may_create_no_branch_gets_a_proposal(t):
     await t.site.edit({WEB: {"protect": {"refs/heads/*": {"push": ["admin"]}}}})
     assert (await change(t, EDIT, body="mine\n")).address == f"/{WEB}/pull/1"
@@ -434,6 +493,34 @@ async def test_uploads_follow_the_attributes(t):
     await commit(t, {".lfsconfig": "[lfs]\nurl = https://lfs.invalid/web\n"})
     page = await change(t, UPLOAD, files={"other.psd": b"1"}, path="art")
     assert "on another server" in page.words
+
+
+async def test_no_typed_text_gets_into_git_lfs_and_no_new_file_past_another_filter(t):
+    await commit(t, {".gitattributes": f"{LFS}*.key filter=git-crypt\n", "empty.psd": ""})
+    before = await t.tip()
+    page = await visit(t, "bob", f"/{WEB}/edit/main:empty.psd")
+    assert "body" not in page.fields
+    assert "upload the file instead" in (await send(page, do="edit", body="x")).words
+    pages = (
+        await change(t, f"/{WEB}/new/main:", path="a.key", body="secret"),
+        await change(t, EDIT, path="a.key", body="secret"),
+        await change(t, UPLOAD, files={"a.key": b"secret"}),
+    )
+    for page in pages:
+        assert "gives a.key to the filter git-crypt" in page.words
+    assert await t.tip() == before
+
+
+async def test_text_auto_leaves_the_line_ends_of_a_file_that_is_stored_with_crlf(t):
+    await t.site.commit(WEB, {".gitattributes": "* text=auto\n", "old": "a\r\nb\r\n"})
+    await change(t, UPLOAD, files=dict.fromkeys(("old", "new"), b"a\r\nc\r\n"))
+    assert (await content(t, "old"), await content(t, "new")) == (b"a\r\nc\r\n", b"a\nc\n")
+
+
+async def test_a_form_with_too_many_parts_is_not_read_to_its_end(t, monkeypatch):
+    monkeypatch.setattr(uploads, "PARTS_MAX", 20)
+    page = await change(t, UPLOAD, files={str(n): b"1" for n in range(21)})
+    assert "The form data is invalid" in page.words
 
 
 async def test_files_that_cannot_be_taken_leave_the_texts(t, monkeypatch):
