@@ -73,6 +73,9 @@ class BundledFiles(Files):
 
     def __init__(self, store: Store, encryption: Plain, plain: Path | None) -> None:
         super().__init__(store, encryption, plain)
+        self.salvages = False
+        """Whether the intact files of a damaged bundle are read. Only a restore wants that, because
+        the other commands must notice the damage."""
         self._places: DiskMap[str, tuple[str, int]] = DiskMap(tuple[str, int])
         """The digest and the size of the bundle in which each file was last located."""
         self._read = LRUCache[str, Bundle | Damaged](CACHED_BUNDLES)
@@ -117,7 +120,8 @@ class BundledFiles(Files):
         digest, _ = self._places[file]
         content = self.bundle(digest).contents.get(file, b"")
         if sha256(content).hexdigest() != digest_in(file):
-            raise Damaged(self.stored_name(file_of(digest, "bundle")), "lacks one of its files")
+            stored = self.stored_name(file_of(digest, "bundle"))
+            raise Damaged(stored, "lacks an intact copy of one of its files")
         return content
 
     def bundle(self, digest: str) -> Bundle:
@@ -133,13 +137,26 @@ class BundledFiles(Files):
         return found
 
     def _parsed(self, file: str) -> Bundle:
-        stream = BytesIO(super().content(file))
+        stream = BytesIO(self._remains(file))
         try:
             header = msgspec.json.decode(stream.readline(), type=_Header)
         except (msgspec.DecodeError, UnicodeError) as error:
             raise Damaged(self.stored_name(file), f"cannot be read: {error}") from error
         contents = {name: stream.read(size) for name, size in header.sizes.items()}
         return Bundle(header.repositories, contents)
+
+    def _remains(self, file: str) -> bytes:
+        """Returns a bundle's content. If it is salvaged, only ``_member`` checks it."""
+        try:
+            return super().content(file)
+        except Damaged:
+            remains = bytearray()
+            if self.salvages:
+                with suppress(Damaged):
+                    self.check(self.stored_name(file), remains.extend)
+            if not remains:
+                raise
+            return bytes(remains)
 
     @override
     def local(self, file: str) -> Path:

@@ -90,6 +90,7 @@ def restoring(
         raise CommandError("--accounts restores no repository: omit --only", Exit.USAGE)
     names = tuple(sorted(set(map(repository_key, only))))
     with linearizable_reads(), reading(path) as folder, closing(Source(url)) as source:
+        folder.stored.salvages = True
         if at:
             number = number_at(folder, at, reporter)
         last = folder.numbers()[-1]

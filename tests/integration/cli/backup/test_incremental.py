@@ -206,6 +206,25 @@ def test_the_backup_after_a_verification_repairs_the_earlier_ones_too(node, tmp_
 
 
 @pytest.mark.long
+def test_a_damaged_byte_in_a_bundle_costs_only_the_repository_that_has_it(node, tmp_path):
+    where = tmp_path / "backups"
+    fill(node, range(4))
+    refs = all_refs(node)
+    back_up(node, where)
+    (bundle,) = where.glob("files/*/*.bundle")
+    content = bytearray(bundle.read_bytes())
+    content[content.index(b"PACK\0") + 20] ^= 1
+    bundle.write_bytes(content)
+
+    with operated(tmp_path / "new") as new:
+        with restoring(new.url, where, Recorder()) as report:
+            (lost,) = report.failed
+        del refs[lost]
+        assert all_refs(new) == refs
+    assert verify_backups(where, Recorder()).damages
+
+
+@pytest.mark.long
 def test_the_rotation_finds_a_missing_file_without_a_verification(node, tmp_path):
     where = tmp_path / "backups"
     fill(node, range(4))
