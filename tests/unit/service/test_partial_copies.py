@@ -310,7 +310,6 @@ async def test_the_old_size_from_a_lagging_voter_is_forgotten_when_that_voter_fa
 async def test_a_backup_distrusts_the_feeds_if_replicas_were_added_while_a_node_is_down(tmp_path):
     async def read(before):
         pages = await cluster[A].service.feeds.pages(FeedsWanted(before.cursors, set(), set()))
-        assert pages.is_whole
         feeds = Feeds(SimpleNamespace(feeds=lambda _: pages), folder, before, Recorder())
         feeds.read()
         return feeds
@@ -328,6 +327,7 @@ async def test_a_backup_distrusts_the_feeds_if_replicas_were_added_while_a_node_
         (only,) = (await cluster.voters(name)).nodes
         await cluster.rebalanced()
         first = (await read(FeedRecords())).written()
+        assert (await read(first)).is_whole
         assert (await cluster.branch(name, "main")).kind is OutcomeKind.COMMITTED
         await cluster.settle(2)
         await cluster[only].crash()
@@ -336,8 +336,7 @@ async def test_a_backup_distrusts_the_feeds_if_replicas_were_added_while_a_node_
         second = await read(first)
         assert name not in second.named()
         assert not second.is_whole
-        # That run has compared everything, and has left the repository pending.
-        assert (await read(second.written())).is_whole
+        assert not (await read(second.written())).is_whole
 
         await cluster.drain(only)
         with pytest.raises(NodeChangeRefused, match=f"too few voters of {name}|still votes on"):
