@@ -86,6 +86,8 @@ POOLS = {
     ("writes", "group of statuses or releases"): [],  # a lock for each ref
     ("uploads", "account"): [by_account],
     ("asset uploads", "account"): [by_account],
+    ("uploads from forms", "account"): [by_account],
+    ("checks of allowances", "account"): [by_account],
     ("archives of folders or with large files", "client"): [by_account],
     ("REST writes", "ref"): [in_many_repositories],
     ("lists", "repository"): [in_one_repository],

@@ -86,6 +86,7 @@ ELSEWHERE = {
         ("open", "repo export", "repo sweep", "repo restore-ref", "repo reviews", "lfs unlock"),
         "only pass the name on to the node",
     ),
+    **dict.fromkeys(("proposal release", "proposal remove"), "only pass the name on to the node"),
     **dict.fromkeys(
         ("verify", "repair", "repo recover"), "need a node's files, and the node resolves the name"
     ),
