@@ -73,11 +73,14 @@ def _are_intact(entries):
 def _pushes(s):
     """Returns the audited updates of refs that were written since a live repository's creation, or
     before a restore."""
-    created = {}
-    for name in s.model.live:
-        (first,) = s.read(f"/repos/{name}/history?limit=1")["changes"]
-        created[name] = first["requests"][0]["at"][:23]
     lines = s.cluster.operate("audit", "--json").json["changes"]
+    # An ID that was erased may have been created again, and then its last creation counts.
+    created = {
+        line["repository"]: line["version"]
+        for line in sorted(lines, key=lambda line: line["version"])
+        if "former" not in line and line["what"] == "repository"
+        if line["change"].startswith("created")
+    }
     return {
         (line["time"], line["who"], line["what"], line["change"])
         for line in lines
@@ -89,4 +92,6 @@ def _pushes(s):
 def _is_live(s, line, created):
     name = line.get("name", line["repository"]).lower()
     is_trashed = line["repository"] in s.model.trash
-    return not is_trashed and name in created and line["time"][:23] >= created[name]
+    return (
+        not is_trashed and name in s.model.live and line["version"] >= created[line["repository"]]
+    )
