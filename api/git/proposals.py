@@ -45,6 +45,8 @@ async def propose(service: Service, push: PushRequest, by: Credential, site_url:
             raise
         return Proposed(_refused(push.commands, str(error)))
 
+    if isinstance(written, Outcome):
+        return Proposed(written)
     outcome = written.outcome or _UNCHANGED
     if outcome.kind is not OutcomeKind.COMMITTED:
         return Proposed(outcome)

@@ -53,10 +53,9 @@ from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.records.access.protection.shown_refs import ShownRefs
 from node.records.access.rules import AccessRefused, Credential, Right, Ruling
 from node.service.facade import Service
-from node.service.pulls.proposals import is_for_proposal
 from node.service.read.reads import Consistency
 from node.service.write.client_wait import ClientLeft
-from node.service.write.command import Arrival, Command, PushRequest
+from node.service.write.command import Arrival, Command, PushRequest, is_for_proposal
 from node.service.write.repeats import digest_of_client, key_of
 
 SKIP_BYTES_MAX = 256 * 1024
@@ -359,9 +358,11 @@ def _arrival(
     """The key covers the commands before their translation, which depends on the refs."""
     client = digest_of_client(by)
     key = key_of(client, request.commands, (*sorted(request.capabilities), b"", *request.options))
-    if RESTORED_REFS_OPTION in request.options:
+    # These prefixes silence webhooks and pause mirrors, which no proposer may do.
+    options = () if is_for_proposal(request.commands) else request.options
+    if RESTORED_REFS_OPTION in options:
         key = RESTORED_PUSH_KEY_PREFIX + key
-    elif IMPORTED_REFS_OPTION in request.options:
+    elif IMPORTED_REFS_OPTION in options:
         key = IMPORTED_PUSH_KEY_PREFIX + key
     return Arrival(name, request.commands, client, key, exchange.resends)
 

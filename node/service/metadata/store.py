@@ -41,7 +41,7 @@ from node.service.metadata.loader import Loader
 from node.service.read.contents import RepositoryContents
 from node.service.read.reads import Consistency, Reads
 from node.service.routing import Elsewhere
-from node.service.write.command import Command
+from node.service.write.command import Command, CopySearch
 from node.service.write.quotas import QuotaService
 from node.service.write.races import Races
 from node.service.write.request import Staged, WriteRequest, aborted, new_header
@@ -323,6 +323,7 @@ class MetadataStore:
         atomic: bool,
         note: str = "",
         staged: Staged | None = None,
+        search: CopySearch | None = None,
     ) -> Outcome:
         """Submits the pack. A concurrent garbage collection is harmless, because the pack depends
         only on the refs' current commits (K3)."""
@@ -340,6 +341,7 @@ class MetadataStore:
             *new_header(self._env, actor, txn),
             updates,
             packs=(pack,),
+            key=search.key if search else None,
             marked=register.marked,
             dropped=register.dropped,
             note=note or UNSET,
@@ -362,6 +364,7 @@ class MetadataStore:
             atomic=atomic,
             inline_bytes=inline_bytes,
             after=after,
+            search=search,
         )
         return await self._writes.submit(staged.added_to(write) if staged else write)
 

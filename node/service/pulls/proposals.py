@@ -7,20 +7,20 @@ quarantine while lost races are decided again.
 No worker can read the commits before that write. So the quarantine answers the few questions that
 it needs, and code owners are asked afterwards, as after a push to a branch.
 
-Pushing the commit that a proposal already has writes nothing. So git may send its request twice.
+git may send a push twice, and names no old value for a proposal. So the write has the push's key,
+and ``write/repeats.py`` decides whether a copy may be written.
 """
 
 import dataclasses
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
 from msgspec.structs import replace
 
 from node.common.ports.errors import EditRefused
-from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.candidate_refs import is_candidate
-from node.protocol.model.ids import ZERO_OID, Oid
-from node.protocol.model.proposal_refs import PROPOSAL_PREFIXES
+from node.protocol.model.ids import ZERO_OID, Oid, TxnId
 from node.protocol.model.register import Register
 from node.protocol.model.reserved_refs import NAMES_RESERVED
 from node.records.access.rules import Right
@@ -42,7 +42,7 @@ from node.records.pulls.edits import (
     joined,
     with_next_number,
 )
-from node.records.pulls.errors import HeadMoved
+from node.records.pulls.errors import HeadMoved, PullAbsent
 from node.records.pulls.open_limits import check_room
 from node.records.pulls.records import Counter, Proposal, Pull, branch_ref
 from node.service.access.authorizer import Access
@@ -53,7 +53,7 @@ from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 from node.service.read.published import PublishedObjects
 from node.service.read.reads import Consistency, Reads
 from node.service.write.client_pushes import ClientPushes
-from node.service.write.command import Command, PushRequest
+from node.service.write.command import Command, CopySearch, PushRequest
 from node.service.write.hook_output import HookOutput
 from node.service.write.push import Received, as_stream
 
@@ -73,10 +73,8 @@ class Offer:
     """If it is given, the proposal must be at this commit, or be new if this consists of zeros."""
 
 
-def is_for_proposal(commands: Sequence[Command]) -> bool:
-    """A push of several refs is an ordinary one. So the mirror of another server's repository
-    still brings its branches, although its pull requests' refs are refused."""
-    return len(commands) == 1 and commands[0].ref.startswith(PROPOSAL_PREFIXES)
+class _Superfluous(Exception):
+    """The search for earlier copies has found that this copy of a push must not be written."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,16 +89,55 @@ class Proposals:
     allowances: Allowances
     published: PublishedObjects
 
-    async def push(self, caller: Caller, request: PushRequest) -> Written[Edited]:
-        """Serves a push with git that ``is_for_proposal``."""
+    async def push(self, caller: Caller, request: PushRequest) -> Written[Edited] | Outcome:
+        """Serves a push with git that ``is_for_proposal``.
+        It may return only the outcome if that is not a success."""
         (command,) = request.commands
         if command.deletes:
             raise EditRefused("a proposal has no ref to delete: close its pull request instead")
         options = Options.parse(request.options)
         offer = Offer(command.new, request.pack, options.title, options.description, options.force)
-        await self.writer.admit(caller, Right.PROPOSE)
-        destination = await self._destination(caller, command.ref, options.topic)
-        return await self._offer(caller, destination, offer, request)
+        written: Written[Edited] | None = None
+
+        async def write(search: CopySearch | None) -> Written[Edited]:
+            await self.writer.admit(caller, Right.PROPOSE)
+            destination = await self._destination(caller, command.ref, options.topic)
+            searching = dataclasses.replace(caller, search=search)
+            return await self._offer(searching, destination, offer, request)
+
+        async def push(search: CopySearch) -> Outcome:
+            nonlocal written
+            try:
+                written = await write(search)
+            except _Superfluous:
+                return Outcome(OutcomeKind.REJECTED, TxnId(""), sent=False)
+            return written.outcome or Outcome(OutcomeKind.COMMITTED, TxnId(""), sent=False)
+
+        async def has_effect_in(register: Register) -> bool:
+            nonlocal written
+            pull = await self._pushed_to(register, caller, command.ref, options.topic)
+            if not (pull and pull.is_open and _has_offer(pull, offer)):
+                return False
+            written = Written(Edited(pull), register, None)
+            return True
+
+        if not (request.arrival and request.arrival.from_git):
+            return await write(None)
+        arrival = dataclasses.replace(request.arrival, has_effect_in=has_effect_in)
+        outcome = await self.pushes.once(request, arrival, caller.by, push)
+        return written if written and outcome.kind is OutcomeKind.COMMITTED else outcome
+
+    async def _pushed_to(
+        self, register: Register, caller: Caller, ref: str, topic: str
+    ) -> Pull | None:
+        """Returns the pull request that a push to this ref would change."""
+        who = self.access.judge(caller.by, Right.PROPOSE, caller.name.key).who
+        try:
+            destination = destination_of(ref, topic, register.refs)
+            number = await self._number_of(register, people.login_of(who), destination)
+            return (await self.reader.get(register, number)).pull if number else None
+        except EditRefused, PullAbsent:
+            return None
 
     async def _destination(self, caller: Caller, ref: str, topic: str) -> Destination:
         """Only a refusal needs the newest refs, because each attempt checks the base again."""
@@ -142,6 +179,8 @@ class Proposals:
         check_body(offer.body)
 
         async def once(attempt: Attempt) -> Written[Edited] | None:
+            if caller.search and await caller.search.searched_to() is None:
+                raise _Superfluous
             stored = await self._find(attempt, destination)
             if offer.expected not in (None, stored.pull.head_oid if stored else ZERO_OID):
                 raise HeadMoved("The proposal has just been changed. Try again")
@@ -166,13 +205,20 @@ class Proposals:
 
     async def _find(self, attempt: Attempt, destination: Destination) -> StoredPull | None:
         """Raises ``AlreadyWritten`` too."""
+        if isinstance(destination, ToTopic):
+            await self.writer.check_unopened(attempt, Proposal(attempt.login, destination.topic))
+        number = await self._number_of(attempt.register, attempt.login, destination)
+        return await self.writer.read(attempt, number) if number else None
+
+    async def _number_of(
+        self, register: Register, login: str, destination: Destination
+    ) -> int | None:
         if isinstance(destination, ToNumber):
-            return await self.writer.read(attempt, destination.number)
-        head = Proposal(attempt.login, destination.topic)
-        await self.writer.check_unopened(attempt, head)
-        for each in await self.reader.open_summaries(attempt.register):
+            return destination.number
+        head = Proposal(login, destination.topic)
+        for each in await self.reader.open_summaries(register):
             if each.base == destination.base and people.is_same(self.access.state, each.head, head):
-                return await self.writer.read(attempt, each.number)
+                return each.number
         return None
 
     async def _open(
@@ -216,7 +262,7 @@ class Proposals:
         if offer.body is not None:
             edited.change(body=offer.body or None)
         if edited.pull == pull and offer.commit == pull.head_oid:
-            return Written(edited, attempt.register, None)
+            return await self._confirm(attempt, stored)
         if offer.commit == pull.head_oid:
             return await self.writer.submit(attempt, value=edited, before=stored, edited=edited)
 
@@ -229,6 +275,16 @@ class Proposals:
             )
         edited.change(head_oid=offer.commit)
         return await self._write(attempt, stored, edited, received)
+
+    async def _confirm(self, attempt: Attempt, stored: StoredPull) -> Written[Edited] | None:
+        """Answers a push that changes nothing. If git may have sent it twice, its key still goes
+        into history, so that a late copy finds it."""
+        edited = Edited(stored.pull)
+        if attempt.caller.search:
+            written = await self.writer.submit(attempt, value=edited, before=stored, edited=edited)
+            if not (written and written.outcome and written.outcome.kind is OutcomeKind.COMMITTED):
+                return written
+        return Written(edited, attempt.register, None)
 
     async def _write(
         self,
@@ -272,6 +328,11 @@ class Proposals:
             size_bytes = pull.proposal.size_bytes
             await self.allowances.charge_proposal(register, account, pull.number, size_bytes)
             self.allowances.abandoned.add(account, received.quarantine.packs)
+
+
+def _has_offer(pull: Pull, offer: Offer) -> bool:
+    has_title = offer.title is None or offer.title.strip() == pull.title
+    return has_title and offer.body in (None, pull.body) and offer.commit == pull.head_oid
 
 
 async def _required_base(register: Register, base: str, commit: Oid, received: Received) -> Oid:

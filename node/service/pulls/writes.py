@@ -55,6 +55,7 @@ from node.service.pulls.turns import HeldTurns, RefTurns
 from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency, Reads
 from node.service.routing import Elsewhere
+from node.service.write.command import CopySearch
 from node.service.write.quotas import QuotaService
 from node.service.write.request import Staged
 
@@ -89,6 +90,8 @@ class Caller:
     """It is raised instead of writing, if writes on other nodes compete with this node's."""
     is_cluster: bool = False
     """Whether the cluster writes in its own name, which needs no right. ``by`` then only reads."""
+    search: CopySearch | None = None
+    """Set for a push to a proposal that git may have sent twice (D6)."""
 
 
 @dataclass(slots=True)
@@ -360,7 +363,14 @@ class PullWriter:
         with await self._quotas.reserve(caller.name.key, size_bytes):
             admit = partial(self.admit, caller, attempt.right)
             outcome = await self._metadata.submit(
-                caller.name, admit, register, prepared.built, atomic=True, note=note, staged=staged
+                caller.name,
+                admit,
+                register,
+                prepared.built,
+                atomic=True,
+                note=note,
+                staged=staged,
+                search=caller.search,
             )
         if outcome.kind is OutcomeKind.REJECTED:
             return None

@@ -2,7 +2,7 @@
 branch is admitted here too, because the same protection rules apply to it. Only releases,
 pull requests and restores may push the hidden refs of metadata."""
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
@@ -36,7 +36,7 @@ from node.records.access.rules import (
 from node.records.catalog.repositories import Resolved
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
-from node.service.write.command import Command, CopySearch, PushRequest, Refusals
+from node.service.write.command import Arrival, Command, CopySearch, PushRequest, Refusals
 from node.service.write.proposal_pushes import ProposalPusher
 from node.service.write.protection import ProtectionVerdict, Protector, StatusRequirement
 from node.service.write.push import Pushes, Received
@@ -78,9 +78,19 @@ class ClientPushes:
         async def push(search: CopySearch) -> Outcome:
             return await self._push(replace(request, search=search), by)
 
+        return await self.once(request, request.arrival, by, push)
+
+    async def once(
+        self,
+        request: PushRequest,
+        arrival: Arrival,
+        by: Credential,
+        push: Callable[[CopySearch], Awaitable[Outcome]],
+    ) -> Outcome:
+        """See ``Repeats.once``."""
         who = self._access.judge(by, Right.WRITE, request.name.key).who
         with request.wait.on("the other nodes"):
-            return await self._writes.repeats.once(replace(request.arrival, actor=who.name), push)
+            return await self._writes.repeats.once(replace(arrival, actor=who.name), push)
 
     async def _push(self, request: PushRequest, by: Credential) -> Outcome:
         name = request.name

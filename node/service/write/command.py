@@ -1,7 +1,7 @@
 """A push as its sender asked for it, and the first check of its refs."""
 
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -14,7 +14,9 @@ from node.protocol.model.names import (
     check_deletable_ref,
     check_writable_ref,
 )
+from node.protocol.model.proposal_refs import PROPOSAL_PREFIXES
 from node.protocol.model.reasons import Reason
+from node.protocol.model.register import Register
 from node.service.write.client_wait import ClientWait
 
 PUSH_KEY_PREFIX = "push "
@@ -54,11 +56,18 @@ class Arrival:
     telling its user."""
     actor: str = ""
     """The credential's name in history."""
+    has_effect_in: Callable[[Register], Awaitable[bool]] | None = None
+    """For a push to a proposal, whose ref is not stored, it tells whether a register has all that
+    the push asks for."""
 
 
 class CopySearch(Protocol):
     """A search of history for the earlier copies of a push, which continues while the push waits
     (D6)."""
+
+    @property
+    def key(self) -> str:
+        """The push's idempotency key."""
 
     async def searched_to(self) -> int | None:
         """Returns the value for ``Submitted.searched_to``, or ``None`` if this copy must not be
@@ -107,6 +116,12 @@ class PushRequest:
     recent enough for a linearizable read."""
     source_bytes: int = 0
     """See ``ObjectStore.receive``. It also lifts the limits for a restore (``restores.py``)."""
+
+
+def is_for_proposal(commands: Sequence[Command]) -> bool:
+    """A push of several refs is an ordinary one. So the mirror of another server's repository
+    still brings its branches, although its pull requests' refs are refused."""
+    return len(commands) == 1 and commands[0].ref.startswith(PROPOSAL_PREFIXES)
 
 
 def select(

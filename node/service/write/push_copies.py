@@ -21,12 +21,13 @@ from node.common.ports.errors import (
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import HistoryEntry, PushQuery, PushReport
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId, TxnId
+from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.records.access.rules import AccessRefused, Ruling
 from node.records.catalog.repositories import has_other_end
 from node.service.read.reads import Consistency, Reads
-from node.service.write.command import Arrival
+from node.service.write.command import Arrival, is_for_proposal
 from node.service.write.identical_pushes import IdenticalPushes
 
 QUERY_TIMEOUT_S = 1.0
@@ -124,14 +125,18 @@ def value_in(register: Register, ref: str) -> Oid:
 
 
 def unwritten(arrival: Arrival, identical: IdenticalPushes) -> list[RefName]:
+    if is_for_proposal(arrival.commands):
+        return []
     return [
         RefName(command.ref) for command in arrival.commands if command.ref not in identical.written
     ]
 
 
-def is_in_effect(arrival: Arrival, identical: IdenticalPushes, register: Register) -> bool:
+async def is_in_effect(arrival: Arrival, identical: IdenticalPushes, register: Register) -> bool:
     """Whether the refs that identical pushes wrote have the pushed values (D2). The register cannot
     show that if the other end of an outpost may have moved them."""
+    if arrival.has_effect_in and register.exists:
+        return await arrival.has_effect_in(register)
     if has_other_end(arrival.name) or not register.exists:
         return False
     return all(value_in(register, ref) == update.new for ref, update in identical.written.items())
@@ -153,7 +158,7 @@ def facts(identical: IdenticalPushes, register: Register) -> str:
         return f"{committed}, and the repository was deleted"
     for ref, update in identical.written.items():
         value = value_in(register, ref)
-        if value != update.new:
+        if value != update.new and not is_metadata(ref):
             state = "does not exist" if value == ZERO_OID else f"is at {value[:10]}"
             return f"{committed}, and {ref} {state} now"
     return committed

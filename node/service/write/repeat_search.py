@@ -21,7 +21,7 @@ from node.protocol.consensus.outcome import Outcome
 from node.protocol.messages import PushReport
 from node.protocol.model.register import Register
 from node.records.catalog.repositories import Listing, has_other_end, requested_name
-from node.service.write.command import PUSH_KEY_PREFIX, Arrival
+from node.service.write.command import PUSH_KEY_PREFIX, Arrival, is_for_proposal
 from node.service.write.identical_pushes import IdenticalPushes, find_identical, requests_since
 from node.service.write.push_copies import (
     AT_OTHER_END,
@@ -64,6 +64,13 @@ class RepeatSearch:
         self._arrived_at = clock.now()
         self._searched_to = 0
         self._is_outdated = False
+        self._refs = {command.ref for command in arrival.commands}
+        """The pushed refs. For a proposal, identical pushes add the hidden refs of its record."""
+        self._is_for_proposal = is_for_proposal(arrival.commands)
+
+    @property
+    def key(self) -> str:
+        return self._arrival.key
 
     async def begin(self) -> None:
         """Raises ``NodeError`` if the search needs a read, and that fails."""
@@ -97,6 +104,7 @@ class RepeatSearch:
             return
 
         has_two_ends = is_first and arrival.from_git and has_other_end(arrival.name)
+        has_two_ends &= not self._is_for_proposal  # only home takes proposals
         register = self._replica.register
         if has_two_ends and not await self._follows_advertisement(register, is_known=False):
             self.outcome = unknown_outcome(AT_OTHER_END)
@@ -116,9 +124,13 @@ class RepeatSearch:
         with suppress(ReadUnavailable):  # With a gap, the advertisement alone decides.
             identical = await find_identical(self._journal, register, arrival.key)
 
-        if identical and is_in_effect(arrival, identical, register):
+        if identical:
+            self._refs.update(identical.written)
+        # Without an identical push, nothing shows which refs have a proposal's record.
+        is_known = search.found or self._is_for_proposal
+        if identical and await is_in_effect(arrival, identical, register):
             self.outcome = await self._copies.success(arrival, identical)
-        elif arrival.from_git and not await self._follows_advertisement(register, search.found):
+        elif arrival.from_git and not await self._follows_advertisement(register, is_known):
             self.outcome = unknown_outcome(_doubt(search, identical, register))
 
     async def _follows_advertisement(self, register: Register, is_known: bool) -> bool:
@@ -153,8 +165,7 @@ class RepeatSearch:
         if since is None:
             return False
 
-        refs = {command.ref for command in arrival.commands}
-        if any(update.ref in refs for request in since for update in request.updates):
+        if any(update.ref in self._refs for request in since for update in request.updates):
             return False
         is_used = any(
             request.actor == arrival.actor and PUSH_KEY_PREFIX in (request.key or "")

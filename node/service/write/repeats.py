@@ -159,7 +159,7 @@ class Repeats:
         with suppress(NodeError):
             register = await self._copies.read(arrival)
             identical = await find_identical(self._journal, register, arrival.key)
-            if identical and is_in_effect(arrival, identical, register):
+            if identical and await is_in_effect(arrival, identical, register):
                 return await self._copies.success(arrival, identical)
         return None
 
@@ -176,7 +176,7 @@ class Repeats:
             ):
                 reports, register, identical = await self._wait_for_copies(arrival, failure)
                 if identical and _contradicts(identical, failure):
-                    if is_in_effect(arrival, identical, register):
+                    if await is_in_effect(arrival, identical, register):
                         return await self._copies.success(arrival, identical)
                     return unknown_outcome(facts(identical, register), failure)
             doubt = _doubt(arrival, failure, reports, register)
@@ -197,7 +197,7 @@ class Repeats:
             identical = await find_identical(self._journal, register, arrival.key)
             now = self._clock.now()
 
-            has_effect = identical and is_in_effect(arrival, identical, register)
+            has_effect = identical and await is_in_effect(arrival, identical, register)
             if identical and has_effect and not unwritten(arrival, identical):
                 break
             if any(report and report.pending for report in reports):
