@@ -54,8 +54,8 @@ class PreviewRoutes(ServiceRoutes):
             repo_id=self._service.access.state.lists.shown(register),
             keeps_from=garbage.keeps_from,
             objects_size=garbage.object_bytes,
-            large_files=_file_set(garbage.files),
-            orphans=_file_set(garbage.orphans),
+            large_files=file_set(garbage.files),
+            orphans=file_set(garbage.orphans),
             pull_requests=garbage.pulls,
         )
         return answer(shown)
@@ -87,7 +87,7 @@ class PreviewRoutes(ServiceRoutes):
         return answer(shown)
 
 
-def _file_set(files: Sequence[LargeFile]) -> LargeFileSet:
+def file_set(files: Sequence[LargeFile]) -> LargeFileSet:
     return LargeFileSet(
         count=len(files),
         size=sum(file.size_bytes for file in files),

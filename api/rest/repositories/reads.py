@@ -6,8 +6,9 @@ The list of repositories is always a ``local`` read. The writes are in ``writes.
 
 import asyncio
 from dataclasses import replace
+from typing import Annotated, Literal
 
-from fastapi import Request, Response
+from fastapi import Query, Request, Response
 
 from api.authorization import EVERYBODY, FETCH, READ, Served, by, client_of, is_admin, visitor
 from api.freshness import CONSISTENCY_HEADER, consistency_headers
@@ -27,6 +28,7 @@ from api.rest.parameters import (
     write_cursor,
 )
 from api.rest.repositories.histories import history_page
+from api.rest.repositories.previews import file_set
 from api.rest.repositories.ref_pages import RefPages
 from api.rest.router import ServiceRoutes, route
 from node.common.answers.history import HistoryAnswer
@@ -58,6 +60,11 @@ LIST_WAIT_S = 600.0
 LISTS_MAX = 4
 """How many lists are built concurrently.
 For a caller with few rights, the node has to scan all repositories."""
+
+ProposedFiles = Annotated[
+    Literal["true", "false"],
+    Query(description="Also find the large files of unmerged proposals, which may take long."),
+]
 
 
 class RepositoryRoutes(ServiceRoutes):
@@ -126,7 +133,9 @@ class RepositoryRoutes(ServiceRoutes):
     @documented(
         "showRepository", {200: Repository}, FRESHNESS_PROBLEMS, headers=(*READ_HEADERS, "Link")
     )
-    async def show(self, request: Request, name: Name, fresh: Fresh) -> Response:
+    async def show(
+        self, request: Request, name: Name, fresh: Fresh, proposed_files: ProposedFiles = "false"
+    ) -> Response:
         """One repository."""
         register = await self._read(request, name, fresh)
         size = await self._service.inspector.size_bytes(name)
@@ -153,6 +162,12 @@ class RepositoryRoutes(ServiceRoutes):
         )
         if withheld := ShownRefs(self._service.access.state, register).withheld():
             shown["withheld"] = {ref: register.refs[ref].oid for ref in withheld}
+        if proposed_files == "true":
+            shown["proposed_files"] = file_set(
+                await self._service.published.proposed_files(register)
+            )
+            if self._service.access.is_guest(by(request), name.key):
+                shown["proposed_files"]["files"] = []
         return answer(shown, headers=read_headers(register, fresh.consistency))
 
     @route("GET", "/repos/{owner}/{repo}/refs", FETCH, Served.BY_NEAREST_COPY)

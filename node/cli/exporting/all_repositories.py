@@ -39,11 +39,11 @@ from node.cli.client.sending.local import LocalRepository
 from node.cli.exporting import bare
 from node.cli.exporting.folder import MirrorFolder, opened
 from node.cli.exporting.identity import Identified, identity_of
-from node.cli.exporting.large_files import Downloads, Lack, committed_files
+from node.cli.exporting.large_files import Downloads, Lack, Wanted, committed_files
 from node.cli.exporting.pulls import save_pulls
 from node.cli.exporting.releases import list_releases, save_releases
 from node.cli.exporting.stamps import Basis, large_files_if_unchanged, write_stamp
-from node.cli.exporting.stored_files import stored_files, unreferenced_files
+from node.cli.exporting.stored_files import other_files, stored_files, unreferenced_files
 from node.cli.exporting.unchanged import confirmed_bases
 from node.common.answers.access import WhoAmI
 from node.common.answers.names import Trashed
@@ -226,11 +226,18 @@ def _save(
     pulls = save_pulls(url, repository, target, reporter)
 
     stored_count = stored["large_files"]
+    listed: list[Wanted] = []
     if is_admin and stored_count:
-        downloads.save(downloads.unasked(stored_files(url, repository)))
+        listed = downloads.unasked(stored_files(url, repository))
     elif described["permissions"]["admin"] and stored_count > downloads.uploaded_count:
-        downloads.save(downloads.unasked(unreferenced_files(url, repository)))
-    unlisted = 0 if is_admin else max(stored_count - downloads.uploaded_count, 0)
+        listed = downloads.unasked(unreferenced_files(url, repository))
+    unlisted = 0
+    if listed or stored_count > downloads.uploaded_count:
+        others = other_files(url, repository, downloads)
+        count_before = downloads.uploaded_count
+        downloads.save([each for each in listed if each.sha256 not in others.proposed])
+        added = downloads.uploaded_count - count_before
+        unlisted = 0 if is_admin else max(others.missed - added, 0)
 
     # A node answers for the files of a deleted repository as if they had never been uploaded.
     if identity_of(_describe(url, repository)) != identity:

@@ -48,9 +48,9 @@ def export_by_id(
             )
         register = found[0]
         reporter.progress(f"saving version {register.position.version} of {name}")
-        _save_objects(source, register, files, target)
+        omitted = _save_objects(source, register, files, target)
         ignore_folder(target)
-        _save_large_files(source, register, files, target)
+        _save_large_files(source, register, files, target, omitted)
     copy = LocalRepository(target)
     lacking = {
         str(each): Lack("no node has sent it") if each.sha256 in register.files else NEVER_UPLOADED
@@ -68,7 +68,8 @@ def export_by_id(
     return SnapshotExport(lacking, unfinished_command(register))
 
 
-def _save_objects(source: Source, register: Register, files: BackupSet, target: Path) -> None:
+def _save_objects(source: Source, register: Register, files: BackupSet, target: Path) -> set[str]:
+    """Returns the large files that only pull requests point to. The export leaves out both."""
     for pack in register.needs(0).packs:
         if not source.copy(register.repository, pack, files):
             raise CommandError(
@@ -88,14 +89,27 @@ def _save_objects(source: Source, register: Register, files: BackupSet, target: 
             objects.git(
                 f"--git-dir={target.absolute()}", "config", "--remove-section", "remote.origin"
             )
+            return _files_of_pulls(objects, register)
     except Damaged as error:
         raise CommandError(f"the download is damaged: {error}") from error
 
 
-def _save_large_files(source: Source, register: Register, files: BackupSet, target: Path) -> None:
+def _files_of_pulls(objects: LocalRepository, register: Register) -> set[str]:
+    refs = for_copy(register).refs
+    pulls = {ref.oid for name, ref in refs.items() if name.startswith(PULLS_PREFIX)}
+    if not (pulls and register.files):
+        return set()
+    others = {ref.oid for name, ref in refs.items() if not name.startswith(PULLS_PREFIX)}
+    kept = {each.sha256 for each in pointers_in(objects, others)}
+    return {each.sha256 for each in pointers_in(objects, pulls)} - kept
+
+
+def _save_large_files(
+    source: Source, register: Register, files: BackupSet, target: Path, omitted: set[str]
+) -> None:
     """Downloads the available large files into git-lfs's object directory."""
     for sha256, listed in register.files.items():
-        if not source.copy_file(register.repository, listed.file, files):
+        if sha256 in omitted or not source.copy_file(register.repository, listed.file, files):
             continue
         destination = target / "lfs" / "objects" / sha256[:2] / sha256[2:4] / sha256
         destination.parent.mkdir(parents=True, exist_ok=True)

@@ -105,7 +105,10 @@ class Downloads:
 
     def unasked(self, files: Iterable[Wanted]) -> list[Wanted]:
         """Returns the files that have not been passed to ``save``."""
-        return [each for each in files if each.sha256 not in self._outcomes]
+        return [each for each in files if not self.has_asked_for(each.sha256)]
+
+    def has_asked_for(self, sha256: str) -> bool:
+        return sha256 in self._outcomes
 
     def saved_path(self, sha256: str) -> Path | None:
         """Returns the path of a file that was passed to ``save``, or ``None`` if it is lacking."""

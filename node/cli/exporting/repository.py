@@ -13,6 +13,7 @@ from node.cli.exporting import bare, identity
 from node.cli.exporting.large_files import Downloads, Lack, committed_files
 from node.cli.exporting.pulls import save_pulls
 from node.cli.exporting.releases import list_releases, save_releases
+from node.cli.exporting.stored_files import other_files
 from node.common.answers.repositories import Repository
 from node.protocol.model.names import RepositoryName
 from node.storage.gitignore import ignore_folder
@@ -59,7 +60,8 @@ def export_repository(
     releases = list_releases(url, repository, local=local)
     kept = save_releases(releases, target, downloads)
     pulls = save_pulls(url, repository, target, reporter, local=local)
-    if stored["large_files"] > downloads.uploaded_count:
+    has_others = stored["large_files"] > downloads.uploaded_count
+    if has_others and other_files(url, repository, downloads, local=local).missed:
         reporter.progress(
             f"{repository} also stores large files that its commits do not point to; "
             "only repo export --all saves those"

@@ -3,20 +3,47 @@
 A cluster admin reads the complete list in a snapshot, as a backup does. An admin of the repository
 finds the unreferenced files in the preview of a sweep, which lists a limited number. Other users
 can only count the files.
+
+An export has no unmerged proposal, so it neither saves nor misses the files of one.
 """
 
 from contextlib import closing
+from typing import NamedTuple
 
 from node.cli.backup import Source
 from node.cli.client.repositories import path_of
 from node.cli.client.rest import get
-from node.cli.exporting.large_files import Wanted
+from node.cli.exporting.large_files import Downloads, Wanted
 from node.common.answers.previews import SweepPreview
+from node.common.answers.repositories import Repository
 from node.protocol.model.names import RepositoryName
 
 PREVIEW_S = 600.0
 """The timeout is long because the node walks the whole history."""
 LABEL = "(no pointer)"
+
+
+class OtherFiles(NamedTuple):
+    """The stored files that an export has not asked for."""
+
+    missed: int
+    """How many of them belong in the export."""
+    proposed: frozenset[str] = frozenset()
+
+
+def other_files(
+    url: str, repository: RepositoryName, downloads: Downloads, *, local: bool = False
+) -> OtherFiles:
+    """Raises ``CommandError`` and ``NodeSilent``."""
+    answer = get(url, f"{path_of(repository)}?proposed_files=true", PREVIEW_S, local=local)
+    stored = answer.require("its large files cannot be counted", Repository)
+    count = stored["large_files"] - downloads.uploaded_count
+    proposed = stored.get("proposed_files")
+    if proposed is None:
+        return OtherFiles(max(count, 0))
+    asked_count = sum(map(downloads.has_asked_for, proposed["files"]))
+    missed = count - (proposed["count"] - asked_count)
+    return OtherFiles(max(missed, 0), frozenset(proposed["files"]))
 
 
 def stored_files(url: str, repository: RepositoryName) -> list[Wanted]:

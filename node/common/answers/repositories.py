@@ -4,6 +4,7 @@ from base64 import urlsafe_b64encode
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 from node.common.answers.common import DIGEST, EXAMPLES, SHA1, Default, example
+from node.common.answers.previews import LargeFileSet
 from node.common.answers.search import SkippedFiles
 from node.protocol.model.object_format import ObjectFormat
 
@@ -79,6 +80,12 @@ class Repository(TypedDict):
     size: Annotated[int, "Bytes on this node's disk, without large files."]
     large_files: Annotated[int, "The number of Git LFS files."]
     large_files_size: Annotated[int, "The total size of the Git LFS files, in bytes."]
+    proposed_files: NotRequired[
+        Annotated[
+            LargeFileSet,
+            "On request, the Git LFS files of unmerged proposals. A guest gets no SHA-256.",
+        ]
+    ]
     about: Annotated[str, "Its description, or empty."]
     unfinished: Annotated[
         str, "The restore or import command that has not finished writing it, or empty."

@@ -45,6 +45,15 @@ class PublishedRecords:
             if each.proposal and each.proposal.author in names and not each.is_removed
         }
 
+    async def unmerged_heads(self, register: Register) -> set[Oid]:
+        indexes = await self._pulls.indexes(register, (*OPEN_REFS, *CLOSED_REFS))
+        return {
+            each.head_oid
+            for summaries in indexes
+            for each in summaries
+            if each.proposal and each.state != "merged" and not each.is_removed
+        }
+
     async def released_files(self, register: Register) -> set[Digest]:
         releases = await read_releases(self._metadata, register)
         return {asset.sha256 for each in releases if not each.draft for asset in each.assets}

@@ -49,6 +49,10 @@ class Records(Protocol):
 
     async def proposed_heads(self, register: Register, account: str) -> Collection[Oid]: ...
 
+    async def unmerged_heads(self, register: Register) -> Collection[Oid]:
+        """Returns the heads of everybody's unmerged proposals."""
+        ...
+
     async def released_files(self, register: Register) -> Collection[Digest]: ...
 
     async def unreleased_files(self, register: Register) -> Collection[Digest]: ...
@@ -189,6 +193,27 @@ class PublishedObjects:
         """Returns those of the files to which a published commit points."""
         verdicts = await self._file_verdicts(register, files)
         return {name for name, is_published in verdicts.items() if is_published}
+
+    async def proposed_files(self, register: Register) -> list[LargeFile]:
+        """Returns the unpublished files that proposals point to, or that were uploaded for one."""
+        if not register.files:
+            return []
+        uploads = allowance.uploads_to(self._access.state, register.repository)
+        names = {name for name in uploads if name in register.files}
+        if heads := await self._records.unmerged_heads(register):
+            pointers = await asyncio.to_thread(self._pointers, register)
+            found = await self._search(register, pointers, frozenset(heads), with_pulls=False)
+            names.update(pointers[oid] for oid, is_reached in found.items() if is_reached)
+        if names:
+            names.difference_update(await self._records.released_files(register))
+            names.difference_update(await self._records.unreleased_files(register))
+        files = [register.files[name].file for name in sorted(names)]
+        published = await self.published_files(register, files)
+        return [file for file in files if file.sha256 not in published]
+
+    def _pointers(self, register: Register) -> dict[str, Digest]:
+        listed = register.files.items()
+        return {self._records.pointer_to(register, each.file): name for name, each in listed}
 
     def _sees_drafts(self, by: Credential, repository: RepoId) -> bool:
         """A ticket for downloads allows only reading, so the credential behind it decides."""

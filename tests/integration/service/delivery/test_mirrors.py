@@ -1,14 +1,10 @@
 """Push mirrors with real git and HTTP. The other host is a second cluster."""
 
 import asyncio
-import io
 import json
 import os
 import shutil
-from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from hashlib import sha256
-from typing import Any
 
 import pytest
 
@@ -18,51 +14,16 @@ from node.protocol.model.lfs import LargeFile
 from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.service.delivery.mirrors.targets import HttpTargets
-from node.service.read.reads import Consistency
 from node.storage.data_stamp import FILE, DiskDataStamp
 from tests.support.github import WEB
 from tests.support.in_process.git_node import git
+from tests.support.in_process.mirror_pair import pair, register
 from tests.support.in_process.runtime import OPERATOR, A, stream
-from tests.support.in_process.site import site, words
-from tests.support.in_process.terminal import terminal
+from tests.support.in_process.site import words
 from tests.support.pulls import propose
 from tests.support.values.lfs import pointer
 
 SETTINGS = "/acme/web/settings"
-
-
-@dataclass
-class Pair:
-    here: Any
-    shell: Any
-    there: Any
-    other: Any
-    monkeypatch: Any
-
-    async def add(self, repos="acme/web", *, token=None, code=0):
-        self.types(token or self.other.token)
-        url = f"{self.other.url}/acme/{{name}}.git"
-        return await self.shell.run(f"push-mirror add copy {url} --repos '{repos}'", code=code)
-
-    def types(self, token):
-        """Gives the next command a token as Notepad saves it."""
-        saved = f"{token}\r\n".encode("utf-16")
-        self.monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(saved)))
-
-    async def reaches(self, state):
-        async with asyncio.timeout(30):
-            while (found := await self.here.service.mirrors.state(OPERATOR, "copy")).state != state:  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
-        return found
-
-    async def assert_equal(self):
-        await self.reaches("current")
-        ours, theirs = await register(self.here), await register(self.there)
-        assert dict(theirs.refs) == dict(ours.refs)
-
-
-async def register(of):
-    return await of.service.reads.read(RepositoryName.parse("acme/web"), Consistency.LINEARIZABLE)
 
 
 async def upload(to, content):
@@ -71,23 +32,6 @@ async def upload(to, content):
     await to.service.files.upload(await register(to), file, stream(content), by=OPERATOR)
     version = "version https://git-lfs.github.com/spec/v1"
     return f"{version}\noid sha256:{file.sha256}\nsize {len(content)}\n"
-
-
-@asynccontextmanager
-async def pair(tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr("node.service.delivery.backlog.PAUSE_S", 0.05)
-    monkeypatch.setattr("node.service.delivery.sender.ROUND_S", 0.05)
-    monkeypatch.setattr("node.cli.command.hooks.push_mirrors.POLL_S", 0.05)
-    async with (
-        site(tmp_path / "there") as there,
-        terminal(there, capsys) as other,
-        site(tmp_path / "here", mirror_targets=(other.url,)) as here,
-        terminal(here, capsys) as shell,
-    ):
-        for each in (here, there):
-            await each.edit({"acme": {"kind": "group"}})
-            await each.create("acme/web")
-        yield Pair(here, shell, there, other, monkeypatch)
 
 
 @pytest.mark.long
