@@ -83,6 +83,7 @@ class Repository(TypedDict):
     proposed_files: NotRequired[
         Annotated[
             LargeFileSet,
+            Default({"count": 0, "size": 0, "files": []}),
             "On request, the Git LFS files of unmerged proposals. A guest gets no SHA-256.",
         ]
     ]
