@@ -7,7 +7,7 @@ import pytest
 from node.protocol.model.names import IMPORTED_REFS_OPTION, RESTORED_REFS_OPTION
 from node.service.write.command import PUSH_KEY_PREFIX
 from tests.support.github import WEB
-from tests.support.in_process.runtime import A
+from tests.support.in_process.runtime import A, B, C
 from tests.support.merge_queue import Queue
 from tests.support.proposers import Proposer
 from tests.support.pulls import team
@@ -82,6 +82,26 @@ async def test_copies_succeed_with_one_write_while_the_proposal_has_their_commit
     before = await git.version()
     assert await git.push() == ""
     assert await git.version() == before
+
+
+async def test_copies_on_several_nodes_are_written_once(tmp_path):
+    async with team(tmp_path, (A, B, C)) as t:
+        git = Git(t)
+        nodes = [t.at(node, "rita") for node in (A, B, C)]
+        for each in (t.rita, *nodes):
+            each.headers["User-Agent"] = "git/2.50.0"
+        first, second = (git.commit(content=each, onto=git.main) for each in "12")
+
+        def copies():
+            pushes = (git.push(REF, "force-push", by=each, commit=first) for each in nodes)
+            return asyncio.gather(*pushes)
+
+        before = await git.version()
+        assert await copies() == [""] * 3
+        assert await git.version() == before + 1
+        await git.deliberately(second, "force-push")
+        assert all(COMMITTED in each for each in await copies())
+        assert await git.heads() == [second]
 
 
 async def test_no_option_lets_a_proposal_pass_for_a_restore_or_an_import(git):
