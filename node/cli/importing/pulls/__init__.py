@@ -1,0 +1,2 @@
+"""Copies the pull requests of a repository on GitHub or Gitea, with their comments, reviews and
+commits."""
