@@ -17,7 +17,7 @@ import time
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from email.utils import parsedate_to_datetime
 from ssl import SSLCertVerificationError
 from urllib.parse import urljoin
@@ -118,6 +118,19 @@ class Response:
             raise CommandError(f"{self.url} is not {what}: {error}") from error
 
 
+class GraphqlError(msgspec.Struct):
+    type: str = ""
+    message: str = ""
+
+
+class GraphqlErrors(msgspec.Struct):
+    errors: list[GraphqlError] | None = None
+
+    @property
+    def types(self) -> set[str]:
+        return {each.type for each in self.errors or ()}
+
+
 IsFinal = Callable[[Response], bool]
 """Tells that an error is the source's real answer, although its status suggests a repetition."""
 
@@ -158,11 +171,13 @@ class SourceApi:
             lambda: _get_json(url, {"Accept": "application/json", **self.authorization}, self._ca)
         )
 
-    def query(self, url: str, body: object) -> Response:
+    def query(self, url: str, body: object, is_final: IsFinal | None = None) -> Response:
         """Posts a GraphQL query. It changes nothing, so it is repeated like a GET."""
         headers = {"Content-Type": "application/json", **self.authorization}
+        encoded = msgspec.json.encode(body)
         return self.patiently(
-            lambda: _get(url, headers, ANSWER_BYTES_MAX, msgspec.json.encode(body), self._ca)
+            lambda: _with_status_of_limit(_get(url, headers, ANSWER_BYTES_MAX, encoded, self._ca)),
+            is_final,
         )
 
     def get_moved(self, url: str) -> Response:
@@ -269,6 +284,21 @@ def wait_for(response: Response, tried: int) -> float | None:
     if response.status == 429 or b"rate limit" in response.body.lower():
         return AFTER_LIMIT.after_failures(tried + 1)
     return None
+
+
+def _with_status_of_limit(response: Response) -> Response:
+    """GitHub's GraphQL reports a rate limit as an error in an answer with status 200. Points may
+    remain, if they are too few for this query."""
+    try:
+        errors = msgspec.json.decode(response.body, type=GraphqlErrors)
+    except msgspec.DecodeError, UnicodeDecodeError:
+        return response
+    is_spent = not errors.types.isdisjoint({"RATE_LIMIT", "RATE_LIMITED"})
+    if not (is_spent or (errors.types and "Retry-After" in response.headers)):
+        return response
+    headers = response.headers.copy()
+    headers["X-RateLimit-Remaining"] = "0"
+    return replace(response, status=429, headers=headers)
 
 
 def _time_of(date: str) -> float | None:

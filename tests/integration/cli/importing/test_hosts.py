@@ -192,6 +192,33 @@ def test_a_rate_limited_request_is_retried_after_the_requested_delay(
 
 
 @pytest.mark.parametrize(
+    ("errors", "headers", "seconds"),
+    [
+        ([{"type": "RATE_LIMITED"}], {"x-ratelimit-remaining": "4"}, [901]),
+        ([{"type": "RATE_LIMIT"}], {"x-ratelimit-remaining": "0"}, [901]),
+        ([{"message": "Slow down"}], {"retry-after": "30"}, [30]),
+        ([{"type": "NOT_FOUND"}], {"x-ratelimit-remaining": "0"}, []),
+        (None, {"x-ratelimit-remaining": "0"}, []),
+    ],
+)
+def test_graphql_is_asked_again_after_a_rate_limit_that_has_status_200(
+    host: Server,
+    monkeypatch: pytest.MonkeyPatch,
+    errors: object,
+    headers: dict[str, str],
+    seconds: list[int],
+) -> None:
+    monkeypatch.setattr(
+        "http.server.BaseHTTPRequestHandler.date_time_string", lambda _: NOON["Date"]
+    )
+    limited = 200, {"errors": errors}, {**headers, "x-ratelimit-reset": str(NOON_S + 900)}
+    host.otherwise = lambda _: limited if len(host.asked) == 1 else (200, {"data": {}}, {})
+    waits = Waits()
+    assert SourceApi("secret", Recorder(), waits).query(host.url, {}).status == 200
+    assert waits.seconds == seconds
+
+
+@pytest.mark.parametrize(
     "headers", [{}, {"Content-Length": "99"}, {"Transfer-Encoding": "chunked"}]
 )
 def test_a_truncated_answer_is_requested_again(host: Server, headers: dict[str, str]) -> None:
