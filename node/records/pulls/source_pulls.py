@@ -148,7 +148,9 @@ class SourcePull(_Message, frozen=True):
 class Batch(_Message, frozen=True):
     source: _Key
     """Identifies the source's repository, as ``import_source.source_digest`` does."""
-    pulls: Annotated[tuple[SourcePull, ...], Meta(min_length=1, max_length=BATCH_PULLS_MAX)]
+    pulls: Annotated[tuple[SourcePull, ...], Meta(max_length=BATCH_PULLS_MAX)] = ()
+    cursor: Annotated[int, Meta(ge=0, lt=2**53)] | None = None
+    """How far the import has come with this batch. It is only stored."""
 
 
 Flaw = Literal[
@@ -187,6 +189,9 @@ class Versions(Struct, frozen=True):
     """A page of the imported pull requests."""
 
     versions: dict[int, str]
+    source: str = ""
+    cursor: int = 0
+    """These two are from the latest batch that had a cursor."""
     next: int | None = None
     """The value of ``after`` for the next page."""
 
