@@ -1,10 +1,11 @@
 """Writes ``reference/commands.md`` from the commands' help texts; a test runs it with ``--check``.
 
 It reads the declarations and not the printed help, so the terminal's width does not matter.
+What many commands have in common is explained only once, at the top of the page.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import get_args
 
 from typer.core import TyperCommand, TyperGroup
@@ -14,12 +15,23 @@ from node.__main__ import app
 from node.cli.command.commands import SECTIONS
 from node.cli.command.help import Row, arguments_of, options_of
 from node.cli.command.lazy import LazyGroup
-from node.cli.command.options import At, Json, Yes
+from node.cli.command.options import At, ById, Json, NodeName, RepoName, Yes
 from tools.generate.pages import DOCS, filled, with_urls_as_code, write_or_check
 
 PAGE = DOCS / "reference/commands.md"
-COMMON = tuple(get_args(each)[1].help for each in (At, Json, Yes))
-"""The help texts of the options that the page explains only once."""
+COMMON = tuple(get_args(each)[1].help for each in (At, ById, Json, Yes))
+"""The help texts of the options that only the synopsis names."""
+OBVIOUS = tuple(get_args(each)[1].help for each in (RepoName, NodeName))
+"""The help texts of the arguments that the page's introduction explains."""
+SUBJECT = re.compile(r"Name of the \w+\.")
+"""Matches the help of a first argument that only names what the command is about."""
+SETS = {
+    "Options for buckets and encryption": "backup list",
+    "Options for a departure": "user disable",
+    "Options for what a credential has made": "user unlink",
+    "Options for a rotation": "ca rotate",
+}
+"""Options that several commands take together: their heading, and a command that has no others."""
 CODE = re.compile(r"((?<![\w-])--[a-z][a-z0-9-]*|\b[A-Z]+_[A-Z_]+\b)")
 """Matches options and environment variables."""
 
@@ -42,6 +54,17 @@ def is_common(option: Row) -> bool:
     return option.text.startswith(COMMON)
 
 
+def own_options(command: TyperCommand | TyperGroup) -> list[Row]:
+    return [each for each in options_of(command.params) if not is_common(each)]
+
+
+def explained_arguments(command: TyperCommand) -> list[Row]:
+    rows = arguments_of(command.params)
+    if rows and SUBJECT.fullmatch(rows[0].text):
+        del rows[0]
+    return [each for each in rows if each.text not in OBVIOUS]
+
+
 def commands_in(
     name: str, command: TyperCommand | TyperGroup
 ) -> Iterator[tuple[str, TyperCommand | TyperGroup]]:
@@ -58,15 +81,16 @@ def link(name: str, label: str) -> str:
 
 
 def synopsis(name: str, command: TyperCommand) -> str:
-    options = options_of(command.params)
     words = ["gitquorum", name, *(each.name for each in arguments_of(command.params))]
-    if not all(map(is_common, options)):
+    if own_options(command):
         words.append("[OPTIONS]")
-    words += (f"[{each.name.rpartition(', ')[2]}]" for each in options if is_common(each))
+    for option in filter(is_common, options_of(command.params)):
+        if option.name != "--json":
+            words.append(f"[{option.name.rpartition(', ')[2]}]")
     return f"```\n{' '.join(words)}\n```"
 
 
-def entry(name: str, command: TyperCommand | TyperGroup) -> str:
+def entry(name: str, command: TyperCommand | TyperGroup, sets: Mapping[str, list[Row]]) -> str:
     level = "####" if " " in name else "###"
     heading = f"{level} gitquorum {name}"
     text = markdown(command.help or "")
@@ -76,11 +100,25 @@ def entry(name: str, command: TyperCommand | TyperGroup) -> str:
         return f"{heading}\n{text}\n\nCommands: {links}."
 
     parts = [f"{heading}\n{synopsis(name, command)}\n{text}"]
-    own_options = [each for each in options_of(command.params) if not is_common(each)]
-    rows = arguments_of(command.params) + own_options
-    if rows:
-        parts.append(table("Argument or option", rows))
+    arguments = explained_arguments(command)
+    options = own_options(command)
+    for title, rows in sets.items():
+        if set(rows) <= set(options):
+            options = [each for each in options if each not in rows]
+            parts.append(f"It takes the [{title.lower()}](#{title.lower().replace(' ', '-')}).")
+
+    if arguments and options:
+        parts.append(table("Argument or option", arguments + options))
+    elif arguments:
+        parts.append(table("Argument", arguments))
+    elif options:
+        parts.append(table("Option", options))
     return "\n\n".join(parts)
+
+
+def lacks_json(command: TyperCommand | TyperGroup) -> bool:
+    names = (each.name for each in options_of(command.params))
+    return isinstance(command, TyperCommand) and "--json" not in names
 
 
 def contents() -> str:
@@ -93,20 +131,30 @@ def contents() -> str:
 def main() -> int:
     root = get_command(app)
     assert isinstance(root, LazyGroup)
+    commands: dict[str, TyperCommand | TyperGroup] = {}
+    for first_word, first in root.commands.items():
+        assert isinstance(first, TyperCommand | TyperGroup)
+        commands.update(commands_in(first_word, first))
+    sets = {title: own_options(commands[name]) for title, name in SETS.items()}
+
     entries = []
-    common = set[Row]()
     for title, section in SECTIONS.items():
         entries.append(f"## {title}")
         for first_word in section:
-            first = root.commands[first_word]
-            assert isinstance(first, TyperCommand | TyperGroup)
-            for name, command in commands_in(first_word, first):
-                entries.append(entry(name, command))
-                common.update(filter(is_common, options_of(command.params)))
+            for name, command in commands_in(first_word, commands[first_word]):
+                entries.append(entry(name, command, sets))
+
+    options = {option for each in commands.values() for option in options_of(each.params)}
+    without_json = (link(name, name) for name, each in commands.items() if lacks_json(each))
+    shared = [
+        table("Option", sorted(filter(is_common, options))),
+        f"Only these commands lack `--json`: {', '.join(without_json)}.",
+        *(f"### {title}\n{table('Option', rows)}" for title, rows in sets.items()),
+    ]
     parts = {
         "contents": contents(),
         "global options": table("Option", options_of(root.params)),
-        "common options": table("Option", sorted(common)),
+        "common options": "\n\n".join(shared),
         "commands": "\n\n".join(entries),
     }
     return write_or_check(PAGE, filled(PAGE, {name: f"{part}\n" for name, part in parts.items()}))
