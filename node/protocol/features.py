@@ -29,6 +29,7 @@ class Feature(Enum):
     CODE_SEARCH = 10, "the index and the queries for searching all repositories"
     FORMER_REPLICAS = 10, "remembering that repositories may still lack some of their voters"
     SHARED_REQUESTS = 10, "moving and copying many small repositories with one request"
+    IMPORTED_PEOPLE = 10, "importing people and teams from another host"
     PROPOSALS = 10, "proposing changes without a branch"
     FIRST_ROUND = 10, "creating a repository without claiming a round"
 

@@ -66,6 +66,7 @@ class ShownRecord(TypedDict, total=False):
     delete_merged_branches: bool
     tokens: dict[str, ShownToken]
     keys: dict[str, ShownKey]
+    imported: dict[str, str]
 
     # An account
     admin: bool
@@ -100,7 +101,6 @@ class ShownRecord(TypedDict, total=False):
     terraform_auto_merge: bool
     lost_files: list[str]
     unfinished: ShownRun
-    imported: dict[str, str]
 
     # A hook
     url: str

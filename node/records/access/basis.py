@@ -85,6 +85,9 @@ def with_bases(
 def _depended_on(name: str, wish: Json, record: Json) -> Iterator[object]:
     if name.startswith(PREFIX):
         yield _public(record)
+    if "/" not in name and "imported" in wish:
+        # An import must not take an account that was added since it has read the records.
+        yield record.get("kind"), record.get("imported", {})
     if isinstance(wish.get("links"), dict):
         yield record.get("links", {})
     for field in _MERGED:

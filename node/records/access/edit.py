@@ -40,6 +40,7 @@ from node.records.access.records import (
     decode,
     encode,
     fingerprints_of,
+    imported_of,
     keys_of,
     mentioned,
     quota_of,
@@ -326,6 +327,8 @@ def needs_cluster_admin(access: AccessState, changed: Changed) -> bool:
 def _needs_cluster_admin(before: Record | None, after: Record | None) -> bool:
     if quota_of(before) != quota_of(after):
         return True
+    if imported_of(before) != imported_of(after):
+        return True  # The next import would give it the roles of the person that it names.
     match before, after:
         case Group(team=old), Group(team=new):
             # A group with a team's name would receive the grants meant for that team.

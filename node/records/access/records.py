@@ -46,7 +46,7 @@ Proposers = Literal["off", "members", "accounts"]
 
 Topic = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,49}\Z")]
 _LostFile = Annotated[str, msgspec.Meta(pattern=r"\A(?:[0-9a-f]{16}|[0-9a-f]{64})\Z")]
-_PullKey = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{16}\Z")]
+_Digest = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{16}\Z")]
 
 SYSTEM = "gitquorum"
 """The owner name of gitquorum's internal repositories. Only operators may write to them."""
@@ -146,8 +146,11 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     confirmations_s: Annotated[tuple[int, ...], msgspec.Meta(max_length=100)] = ()
     """When the latest links to confirm an address were sent, for their rate limit."""
     mail_off: bool = False
-    muted: Annotated[tuple[_PullKey, ...], msgspec.Meta(max_length=MUTED_MAX)] = ()
+    muted: Annotated[tuple[_Digest, ...], msgspec.Meta(max_length=MUTED_MAX)] = ()
     """The keys of the muted pull requests, oldest first (``pulls/muting.py``)."""
+    imported: Mapping[str, _Digest] = {}
+    """Whom the account stands for on other hosts, and the digests of what imports have given it
+    (``importing/people/marks.py``)."""
 
     def __post_init__(self) -> None:
         for address in filter(None, (self.email, self.commit_email)):
@@ -189,6 +192,8 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
     writers_create: bool = False
     """Whether members with the role ``write`` may create repositories under the group's name."""
     parts: Mapping[Literal["members"], Part] = {}
+    imported: Mapping[str, _Digest] = {}
+    """As for an account."""
 
     def __post_init__(self) -> None:
         _check_owners(inline(self.members))
@@ -251,7 +256,7 @@ class RepositoryRecord(_Strict, frozen=True):
     """The missing large files that an admin has marked as lost (``service/lfs/missing.py``)."""
     unfinished: UnfinishedRun | None = None
     """The restore or import that has not finished. It grants and forbids nothing."""
-    imported: Mapping[str, Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{16}\Z")]] = {}
+    imported: Mapping[str, _Digest] = {}
     """The digests of the settings and rules that an import has written (``importing/baseline.py``),
     and of the secrets of running commands (``exemptions.py``)."""
     parts: Mapping[Literal["grants", "tokens"], Part] = {}
@@ -332,6 +337,8 @@ def check_level(record: Record | None, level: int) -> None:
         _require(Feature.MERGE_SETTINGS, "choosing how pull requests are merged", level)
     if isinstance(record, User) and record.commit_email:
         _require(Feature.MERGE_SETTINGS, "choosing an address for commits", level)
+    if imported_of(record):
+        _require(Feature.IMPORTED_PEOPLE, "importing people and teams", level)
     if isinstance(record, RepositoryRecord) and record.proposals != "members":
         _require(Feature.PROPOSALS, "choosing who may propose", level)
     if any(token.may == "propose" for token in _written_tokens(record)):
@@ -480,6 +487,11 @@ def autolinks_of(record: Record | None) -> Mapping[str, Autolink]:
 
 def protect_of(record: Record | None) -> Mapping[str, Protection]:
     return record.protect if isinstance(record, User | Group | RepositoryRecord) else {}
+
+
+def imported_of(record: Record | None) -> Mapping[str, str]:
+    """Returns what imports have noted in the record of an account or a group."""
+    return record.imported if isinstance(record, User | Group) else {}
 
 
 def quota_of(record: Record | None) -> int | None:
