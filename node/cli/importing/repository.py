@@ -326,7 +326,7 @@ class _Import:
         # The files are checked after the push. A node would also refuse a malformed pointer.
         sender.missing_files = True
         translation = translate(source_rules, there, head)
-        owners = owner_differences(self._local, source_rules.host, translation, there, head)
+        owners = owner_differences(self._local, source_rules, translation, there, head)
         baseline = Baseline(self._url, self._repository)
         settings, rules = self._copiers(translation, baseline)
         present_head = get(self._url, self._path).body_as(Repository).get("head", head)

@@ -24,6 +24,7 @@ from node.cli.importing.hosts.listing import Host
 from node.cli.importing.hosts.numbers import last_issue
 from node.cli.importing.hosts.plan import Move, tally
 from node.cli.importing.hosts.releases.copier import Copier
+from node.cli.importing.people.directory import NOBODY, Directory
 from node.cli.importing.protection.reading import rules_on
 from node.cli.importing.protection.source_rules import SourceRules
 from node.cli.importing.repository import Job, import_repository, pruned_refs
@@ -49,6 +50,7 @@ class Mover:
     reporter: Reporter
     stopping: threading.Event
     with_settings: bool
+    directory: Directory = NOBODY
     saw_drafts: bool = False
     """Whether the source has shown the token any draft release."""
     _copiers: dict[str, Copier] = field(default_factory=dict)
@@ -65,7 +67,9 @@ class Mover:
             move.refuse(f"it is a former name of {present}")
             return
 
-        rules = SourceRules() if move.wiki_of else rules_on(self.api, self.host, move.hosted)
+        rules = SourceRules()
+        if not move.wiki_of:
+            rules = rules_on(self.api, self.host, move.hosted, self.directory)
         job = replace(self._job_for(move), public=None, rules=rules)
         reporter = _Named(self.reporter, move.name, self.stopping)
         copier = Copier(self.url, self.host, self.api, move, job, reporter)

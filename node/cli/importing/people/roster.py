@@ -43,6 +43,8 @@ class Team:
     about: str = ""
     role_everywhere: Role | None = None
     """The team's role in all present and future repositories of the owner, and in their wikis."""
+    may_create: bool = False
+    """Whether its members may create repositories of the owner."""
     remarks: Sequence[str] = ()
 
 

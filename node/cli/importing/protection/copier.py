@@ -19,7 +19,13 @@ from node.cli.client.records import Patch, change_record
 from node.cli.client.repositories import path_of
 from node.cli.client.rest import get
 from node.cli.importing.baseline import Baseline
-from node.cli.importing.protection.rule import UNRESTRICTED, Allowed, Rule, as_patch, spelled_out
+from node.cli.importing.protection.rule import (
+    UNRESTRICTED,
+    Rule,
+    as_patch,
+    names_people,
+    spelled_out,
+)
 from node.cli.importing.protection.source_rules import HEAD, Translation
 from node.common.answers.access import ProtectionRules
 from node.common.answers.records import ShownRecord
@@ -85,16 +91,20 @@ class RuleCopier:
         missing = list(self._source.missing)
         weakened = []
         enforced = self._enforced(head) if self._source.rules else {}
+        present = self._present()
         for pattern, rule in self._source.rules.items():
             if pattern in self._source.stand_ins:
                 continue
-            if enforced.get(_resolved(pattern, head), UNRESTRICTED).covers(rule):
+            here = enforced.get(_resolved(pattern, head), UNRESTRICTED)
+            if rule.lists:
+                here = Rule.exactly(present[pattern]) if pattern in present else UNRESTRICTED
+            if here.covers(rule):
                 continue
-            if self._baseline.wrote(pattern, rule.stored()):
+            if self._baseline.wrote(pattern, _remembered(rule.stored())):
                 weakened.append(f"the rule {pattern} was weakened or removed here, and stays so")
             elif self._refusal:
                 missing.append(f"the rule {pattern}: {self._refusal}")
-            elif pattern in self._present() or self._baseline.knows(pattern):
+            elif pattern in present or self._baseline.knows(pattern):
                 missing.append(f"the rule {pattern}: an admin has chosen a weaker one here")
             else:
                 missing.append(f"the rule {pattern}: a repository can have only {RULES_MAX} rules")
@@ -110,15 +120,23 @@ class RuleCopier:
         own = {
             pattern: rule
             for pattern, rule in present.items()
-            if self._baseline.wrote(pattern, rule) or rule == wanted.get(pattern)
+            if self._baseline.wrote(pattern, _remembered(rule)) or rule == wanted.get(pattern)
         }
-        # An imported rule names an account only if a killed run of 0.10.0 has exempted it.
-        lasting = rules_naming(own, ROLES.__contains__)
+        # A killed run of 0.10.0 has left its account in such a rule.
+        left = {
+            pattern: rule
+            for pattern, rule in present.items()
+            if pattern not in own and self._baseline.wrote(pattern, rule)
+        }
+        own |= rules_naming(left, ROLES.__contains__)
+        lasting = dict(own)
         room = RULES_MAX - len(present)
         covering = lookup(dict.fromkeys(own, "yes"))
         for pattern, rule in wanted.items():
             if pattern in self._source.stand_ins and covering(pattern):
                 continue
+            if pattern in self._source.unnamed and names_people(own.get(pattern, {})):
+                continue  # An earlier run knew the people whom this one does not.
             if pattern in own:
                 lasting[pattern] = rule
             elif pattern not in present and not self._baseline.knows(pattern) and room > 0:
@@ -137,7 +155,9 @@ class RuleCopier:
                 for pattern, rule in rules.items()
                 if present.get(pattern) != rule
             }
-            patch = self._baseline.patch(rules)
+            patch = self._baseline.patch(
+                {pattern: _remembered(rule) for pattern, rule in rules.items()}
+            )
             return patch | ({"protect": new} if new else {})
 
         if patch_of(self._baseline.read()):
@@ -164,10 +184,16 @@ class RuleCopier:
         return found
 
 
+def _remembered(rule: Stored) -> object:
+    """Returns the value of which the baseline has the digest. It tells a rule that names imported
+    people from one with a forgotten exemption (``leftovers.py``)."""
+    return ["people", rule] if names_people(rule) else rule
+
+
 def _resolved(pattern: str, head: str | None) -> str:
     return head if head and pattern == HEAD else pattern
 
 
 def _binds_admins(rule: Stored) -> bool:
     lists = (field.of(rule) for field in in_force(rule) if field.name in ALLOWING)
-    return Allowed.NOBODY in map(Allowed.of, lists)
+    return any(set(names).isdisjoint(ROLES) for names in lists)

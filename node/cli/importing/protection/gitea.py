@@ -2,11 +2,13 @@
 the rules, but every reader sees which branches are protected."""
 
 from collections.abc import Iterator
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
 from node.cli.importing.hosts.api import SourceApi
+from node.cli.importing.people.directory import NOBODY, Directory
 from node.cli.importing.protection import harmless_settings
 from node.cli.importing.protection.fields import Fields, Json, parsed
+from node.cli.importing.protection.gitea_names import GiteaNames
 from node.cli.importing.protection.globs import BRANCHES, TAGS, Glob
 from node.cli.importing.protection.merge_queue import MergeQueue
 from node.cli.importing.protection.merge_settings import (
@@ -15,9 +17,10 @@ from node.cli.importing.protection.merge_settings import (
     settings_at,
     with_settings,
 )
-from node.cli.importing.protection.rule import Allowed, Rule
+from node.cli.importing.protection.rule import Allowed, Rule, common, either
 from node.cli.importing.protection.source_rules import (
     ALL_METHODS,
+    DEPLOY_KEYS,
     PEOPLE,
     SIGNATURES,
     Methods,
@@ -30,6 +33,23 @@ from node.cli.importing.protection.source_rules import (
 Names = list[str] | None
 
 _WILDCARDS = frozenset("*?[]{}\\")
+
+
+class _Listed(NamedTuple):
+    """The roles, accounts and groups that may do something."""
+
+    names: frozenset[str]
+    is_stand_in: bool = False
+    """Whether a role takes the place of people who have no account here."""
+
+    def __and__(self, other: _Listed) -> _Listed:
+        names = common(self.names, other.names)
+        return _Listed(names, bool(names) and (self.is_stand_in or other.is_stand_in))
+
+
+_NOBODY = _Listed(frozenset())
+_WRITERS = _Listed(frozenset(Allowed.WRITERS.roles))
+_UNKNOWN = _Listed(frozenset(Allowed.ADMINS.roles), is_stand_in=True)
 
 
 class _Settings(MergeSettings, frozen=True):
@@ -93,6 +113,8 @@ class _BranchRule(_Requirements, frozen=True):
     merge_whitelist_usernames: Names = None
     merge_whitelist_teams: Names = None
     enable_approvals_whitelist: bool = False
+    approvals_whitelist_username: Names = None
+    approvals_whitelist_teams: Names = None
     block_on_codeowner_reviews: bool = False
     block_on_outdated_branch: bool = False
     block_on_official_review_requests: bool = False
@@ -115,36 +137,41 @@ class _BranchRule(_Requirements, frozen=True):
         "bypass_allowlist_usernames",
         "enable_bypass_allowlist",
         "unprotected_file_patterns",
-        # These count only with ``enable_approvals_whitelist``, which is named.
-        "approvals_whitelist_teams",
-        "approvals_whitelist_username",
     }
 
-    @property
-    def pushers(self) -> Allowed:
+    def pushers(self, names: GiteaNames) -> _Listed:
         if not self.enable_push:
-            return Allowed.NOBODY
-        people = self.push_whitelist_usernames or self.push_whitelist_teams
-        return _listed(self.enable_push_whitelist, people or self.push_whitelist_deploy_keys)
+            return _NOBODY
+        if not self.enable_push_whitelist:
+            return _WRITERS
+        people = self.push_whitelist_usernames, self.push_whitelist_teams
+        return _listed(names, *people, keys=self.push_whitelist_deploy_keys)
 
-    @property
-    def mergers(self) -> Allowed:
-        people = self.merge_whitelist_usernames or self.merge_whitelist_teams
-        return _listed(self.enable_merge_whitelist, people)
+    def mergers(self, names: GiteaNames) -> _Listed:
+        if not self.enable_merge_whitelist:
+            return _WRITERS
+        return _listed(names, self.merge_whitelist_usernames, self.merge_whitelist_teams)
 
-    @property
-    def rewriters(self) -> Allowed:
+    def rewriters(self, names: GiteaNames) -> _Listed:
         """Those who may both force-push and delete, which is one right here."""
         if not (self.enable_force_push and self.enable_deletion):
-            return Allowed.NOBODY
-        people = self.force_push_allowlist_usernames or self.force_push_allowlist_teams
-        forcing = people or self.force_push_allowlist_deploy_keys
-        deleting = self.deletion_allowlist_usernames or self.deletion_allowlist_teams
-        return min(
-            self.pushers,
-            _listed(self.enable_force_push_allowlist, forcing),
-            _listed(self.enable_deletion_allowlist, deleting),
-        )
+            return _NOBODY
+        found = self.pushers(names)
+        if self.enable_force_push_allowlist:
+            people = self.force_push_allowlist_usernames, self.force_push_allowlist_teams
+            found &= _listed(names, *people, keys=self.force_push_allowlist_deploy_keys)
+        if self.enable_deletion_allowlist:
+            people = self.deletion_allowlist_usernames, self.deletion_allowlist_teams
+            found &= _listed(names, *people)
+        return found
+
+    def approvers(self, names: GiteaNames) -> _Listed:
+        """Every writer takes the place of people who have no account here."""
+        if not (self.enable_approvals_whitelist and self.required_approvals):
+            return _WRITERS
+        people = self.approvals_whitelist_username, self.approvals_whitelist_teams
+        found = _listed(names, *people)
+        return found if names and not found.is_stand_in else _WRITERS._replace(is_stand_in=True)
 
 
 class _TagRule(Fields, frozen=True):
@@ -153,43 +180,53 @@ class _TagRule(Fields, frozen=True):
     whitelist_teams: Names = None
 
 
-def read(api: SourceApi, repository: str) -> SourceRules:
+def read(api: SourceApi, repository: str, directory: Directory = NOBODY) -> SourceRules:
     """``repository`` is its URL in the API. Raises ``CommandError``."""
     first = api.get(f"{repository}/branch_protections")
     if first.status in (401, 403):
         found = _visible_to_readers(api, repository, first.reason)
     else:
-        found = SourceRules(list(map(_for_branches, api.items_if_any(first, Json, "rules"))))
-        found.rules += _for_tags(api, repository)
+        names = GiteaNames(api, repository, directory)
+        listed = api.items_if_any(first, Json, "rules")
+        found = SourceRules([_for_branches(each, names) for each in listed])
+        found.rules += _for_tags(api, repository, names)
     found.host = "gitea"
     return with_settings(found, settings_at(api, repository), _Settings)
 
 
-def _for_branches(given: Json) -> SourceRule:
+def _for_branches(given: Json, names: GiteaNames) -> SourceRule:
     found, unknown = parsed(given, _BranchRule)
-    pushers = found.pushers
+    pushers = found.pushers(names)
+    mergers = found.mergers(names)
+    rewriters = found.rewriters(names)
+    approvers = found.approvers(names)
+    writers = either(pushers.names, mergers.names)
     needs_request = (
-        pushers < found.mergers
+        writers != pushers.names
         or found.required_approvals > 0
         or found.block_on_codeowner_reviews
         or found.require_merge_queue
     )
     rule = Rule(
-        push=max(pushers, found.mergers),
-        force=found.rewriters,
         statuses=found.statuses,
         strict=found.block_on_outdated_branch or found.require_merge_queue,
-        bypass=pushers,
         approvals=found.required_approvals if needs_request else None,
-        skip_review=pushers,
         code_owners=found.block_on_codeowner_reviews,
+    ).naming(
+        push=writers,
+        force=rewriters.names,
+        bypass=pushers.names,
+        skip_review=pushers.names,
+        approvers=approvers.names,
     )
 
-    names_writers = Allowed.ADMINS in (pushers, found.mergers, found.rewriters)
-    names_reviewers = found.enable_approvals_whitelist and found.required_approvals
+    lists_keys = (
+        found.enable_push and found.enable_push_whitelist and found.push_whitelist_deploy_keys
+    )
     has_patterns = not found.contexts or found.statuses != set(found.contexts)
     lacks = {
-        PEOPLE: names_writers or names_reviewers,
+        PEOPLE: any(each.is_stand_in for each in (pushers, mergers, rewriters, approvers)),
+        DEPLOY_KEYS: names and lists_keys and names.has_writing_keys,
         "it requires statuses by a pattern": found.enable_status_check and has_patterns,
         "it waits for all requested reviews": found.block_on_official_review_requests,
         SIGNATURES: found.require_signed_commits,
@@ -202,26 +239,29 @@ def _for_branches(given: Json) -> SourceRule:
     return SourceRule(name, [glob], rule, lacking(lacks) + unknown, methods=methods)
 
 
-def _for_tags(api: SourceApi, repository: str) -> Iterator[SourceRule]:
+def _for_tags(api: SourceApi, repository: str, names: GiteaNames) -> Iterator[SourceRule]:
     """Gitea has this route since 1.23. In a pattern of tags, ``*`` matches slashes too."""
     for each in api.items_if_any(api.get(f"{repository}/tag_protections"), Json, "rules"):
         found, unknown = parsed(each, _TagRule)
         pattern = found.name_pattern
         name = f"{pattern} for tags"
-        is_listed = found.whitelist_usernames or found.whitelist_teams
-        rule = Rule(push=Allowed.ADMINS if is_listed else Allowed.NOBODY)
+        pushers = _listed(names, found.whitelist_usernames, found.whitelist_teams)
+        rule = Rule().naming(push=pushers.names)
         if pattern.startswith("/"):
             yield SourceRule(name, [], rule, ["its pattern is a regular expression", *unknown])
         else:
             glob = Glob(TAGS + pattern.replace("*", "**"))
-            yield SourceRule(name, [glob], rule, lacking({PEOPLE: is_listed}) + unknown)
+            yield SourceRule(name, [glob], rule, lacking({PEOPLE: pushers.is_stand_in}) + unknown)
 
 
-def _listed(has_list: bool, entries: object) -> Allowed:
-    """Admins take the place of the people in a list."""
-    if not has_list:
-        return Allowed.WRITERS
-    return Allowed.ADMINS if entries else Allowed.NOBODY
+def _listed(names: GiteaNames, logins: Names, teams: Names, *, keys: bool = False) -> _Listed:
+    """Admins take the place of a list's people if none of them has an account here."""
+    if not names:
+        return _UNKNOWN if logins or teams or keys else _NOBODY
+    if not (logins or teams):
+        return _NOBODY
+    found = names.of(logins, teams)
+    return _Listed(found) if found else _UNKNOWN
 
 
 def _visible_to_readers(api: SourceApi, repository: str, reason: str) -> SourceRules:

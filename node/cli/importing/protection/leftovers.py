@@ -11,7 +11,7 @@ from node.records.access.records import ROLES
 
 def left_exempt(record: ShownRecord) -> Iterator[tuple[str, list[str]]]:
     """Yields the pattern of each such rule with the exempt accounts.
-    Otherwise, a rule that an import has written names only roles."""
+    A rule that names imported people has another kind of digest (``copier.py``)."""
     for pattern, stored in record.get("protect", {}).items():
         rule = spelled_out(stored)
         accounts = sorted(

@@ -16,6 +16,7 @@ from node.cli.client.progress import Reporter
 from node.cli.importing.hosts.api import SourceApi
 from node.cli.importing.hosts.hosted import HostedRepository
 from node.cli.importing.hosts.listing import GITEA, GITLAB, Host, hosts_for
+from node.cli.importing.people.directory import NOBODY, Directory
 from node.cli.importing.protection import gitea, github, gitlab, gitquorum
 from node.cli.importing.protection.merge_settings import settings_at, with_settings
 from node.cli.importing.protection.source_rules import SourceRules
@@ -27,17 +28,27 @@ _HOSTING_USERS = ("", "git", "gitea", "forgejo", "gitlab")
 """Another SSH user is somebody's own account on a plain server, which has no rules."""
 
 
-def rules_on(api: SourceApi, host: Host, hosted: HostedRepository) -> SourceRules:
-    url = host.api_url(hosted.path)
+def rules_on(
+    api: SourceApi, host: Host, hosted: HostedRepository, directory: Directory = NOBODY
+) -> SourceRules:
     try:
-        if host.product == GITEA:
-            return gitea.read(api, url)
-        if host.product == GITLAB:
-            return gitlab.read(api, url)
-        own = _of_gitquorum(api, host, hosted.path)
-        return own or github.read(api, host, hosted.path, hosted.default_branch)
+        found = _read(api, host, hosted, directory)
     except CommandError as error:
         return _unreadable(str(error))
+    found.misread = directory.misread
+    return found
+
+
+def _read(
+    api: SourceApi, host: Host, hosted: HostedRepository, directory: Directory
+) -> SourceRules:
+    url = host.api_url(hosted.path)
+    if host.product == GITEA:
+        return gitea.read(api, url, directory)
+    if host.product == GITLAB:
+        return gitlab.read(api, url)
+    own = _of_gitquorum(api, host, hosted.path)
+    return own or github.read(api, host, hosted.path, hosted.default_branch)
 
 
 def rules_at(source: Remote, reporter: Reporter) -> SourceRules:

@@ -1,13 +1,21 @@
-"""A protection rule in the terms that all hosts share. It names only roles, because an account here
-may belong to another person than the account of that name at the source."""
+"""A protection rule in the terms that all hosts share. It names only roles, and the accounts and
+groups that stand for the source's people (``people/directory.py``). An account that merely has the
+same name may belong to another person."""
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
 from enum import IntEnum
-from functools import partial
 from typing import Any
 
-from node.records.access.protection.fields import ALLOWING, SETTINGS, Holds, RuleJson, in_force
+from node.records.access.protection.fields import (
+    ALLOWING,
+    FIELDS,
+    SETTINGS,
+    Holds,
+    RuleJson,
+    in_force,
+)
+from node.records.access.records import ROLES
 
 
 class Allowed(IntEnum):
@@ -18,7 +26,7 @@ class Allowed(IntEnum):
     WRITERS = 2
 
     @classmethod
-    def of(cls, names: Sequence[str]) -> Allowed:
+    def of(cls, names: Collection[str]) -> Allowed:
         """A list of chosen accounts and groups counts as ``ADMINS``."""
         if "write" in names or "read" in names:
             return cls.WRITERS
@@ -42,12 +50,33 @@ _DIGESTED = (
 )
 """The digests that imports have stored cover these fields even if they have their defaults."""
 _COPIED = [field for field in SETTINGS if field.holds is not Holds.TRUSTED]
+_LISTS = (*ALLOWING, "approvers")
 
 
 def spelled_out(stored: RuleJson) -> dict[str, Any]:
     """Returns a rule in the form of which an import stores the digest."""
     fields = (field for field in SETTINGS if field.name in _DIGESTED or field.is_set(stored))
     return {field.name: field.of(stored) for field in fields}
+
+
+def names_people(stored: RuleJson) -> bool:
+    return any(name not in ROLES for field in _LISTS for name in stored.get(field, ()))
+
+
+def common(one: Collection[str], other: Collection[str]) -> frozenset[str]:
+    """Returns a list that allows only those whom both lists allow. It leaves out a person whom one
+    list names, and the other has only in a group or by the role ``admin``."""
+    if Allowed.of(one) is Allowed.WRITERS:
+        return frozenset(other)
+    if Allowed.of(other) is Allowed.WRITERS:
+        return frozenset(one)
+    return frozenset(one).intersection(other)
+
+
+def either(one: Collection[str], other: Collection[str]) -> frozenset[str]:
+    """Returns a list that allows those whom one of the lists allows."""
+    both = frozenset((*one, *other))
+    return frozenset(["write"]) if Allowed.of(both) is Allowed.WRITERS else both
 
 
 def as_patch(rule: RuleJson) -> dict[str, Any]:
@@ -69,18 +98,38 @@ class Rule:
     approvals: int | None = None
     skip_review: Allowed = Allowed.NOBODY
     code_owners: bool = False
+    lists: Mapping[str, frozenset[str]] = frozendict()
+    """The lists that ``Allowed`` cannot express, by field. ``naming`` sets them."""
 
     @classmethod
     def of(cls, stored: RuleJson) -> Rule:
+        """Admins take the place of the people in its lists."""
         values = {field.name: field.of(stored) for field in _COPIED}
         values |= {name: Allowed.of(values[name]) for name in ALLOWING}
         values["statuses"] = frozenset(values["statuses"] or ())
         return cls(**values)
 
+    @classmethod
+    def exactly(cls, stored: RuleJson) -> Rule:
+        return cls.of(stored).naming(**{name: FIELDS[name].of(stored) for name in _LISTS})
+
+    def naming(self, **lists: Collection[str]) -> Rule:
+        """Sets ``approvers``, or lists of ``ALLOWING``, to these roles, accounts and groups."""
+        roles: dict[str, Any] = {}
+        exact = dict(self.lists)
+        for name, names in lists.items():
+            exact[name] = frozenset(names)
+            if name in ALLOWING:
+                roles[name] = Allowed.of(names)
+            if exact[name] == set(roles.get(name, Allowed.WRITERS).roles):
+                del exact[name]
+        return replace(self, lists=frozendict(exact), **roles)
+
     def stored(self) -> dict[str, Any]:
         """A field that has no effect gets its default."""
         values = {field.name: getattr(self, field.name) for field in _COPIED}
         values |= {name: values[name].roles for name in ALLOWING}
+        values |= {name: sorted(names) for name, names in self.lists.items()}
         values["statuses"] = sorted(self.statuses) or None
         return spelled_out({field.name: field.of(values) for field in in_force(values)})
 
@@ -92,10 +141,10 @@ class Rule:
         for field in in_force(theirs):
             value = field.of(theirs)
             if field in ours:
-                stricter = partial(min, key=Allowed.of) if field.lists_names else field.stricter
+                stricter = common if field.lists_names else field.stricter
                 value = stricter(field.of(both), value)
             both[field.name] = value
-        return Rule.of(both)
+        return Rule.exactly(both)
 
     def covers(self, other: Rule) -> bool:
         """Whether this rule is at least as strict as the other one."""

@@ -1,7 +1,7 @@
 """The rules that a source has, and their translation into this cluster's rules."""
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import get_args
 
 import msgspec
@@ -22,6 +22,7 @@ PEOPLE = "it names people, teams or keys of the source"
 SIGNATURES = "it requires signed commits"
 LINEAR_HISTORY = "it requires a linear history"
 CONVERSATIONS = "it requires resolved conversations"
+DEPLOY_KEYS = "it lets deploy keys push, which a rule here cannot name"
 ONE_APP = "it accepts a status only from one app, and here any writer may report it"
 
 
@@ -68,6 +69,8 @@ class SourceRules:
     """It is ``None`` if the source does not show its merge settings."""
     host: Host | None = None
     """The host for which ``CODEOWNERS`` was written, unless that is a gitquorum cluster."""
+    misread: Mapping[str, str] = frozendict()
+    """As in ``Directory``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +93,8 @@ class Translation:
     missing: Sequence[str]
     """Names each rule of the source that these rules do not fully express."""
     merging: Merging
+    unnamed: Collection[str] = ()
+    """The patterns whose rules name people for whom this run knows no accounts."""
 
 
 def stand_in(branch: str, reason: str, known: Rule = UNRESTRICTED) -> SourceRule:
@@ -108,6 +113,7 @@ def translate(found: SourceRules, refs: Collection[str], head: str | None) -> Tr
     """``refs`` and ``head`` are the source's. Rules for the same pattern are combined."""
     rules: dict[str, Rule] = {}
     stand_ins = set[str]()
+    unnamed = set[str]()
     missing = list(found.problems)
     merging = _merging(found, refs, head)
     if lacks := [*found.lacks, *_unenforced(found.methods, merging)]:
@@ -123,16 +129,18 @@ def translate(found: SourceRules, refs: Collection[str], head: str | None) -> Tr
             rules[pattern] = rules.get(pattern, UNRESTRICTED) & each.rule
         if each.is_stand_in:
             stand_ins.update(patterns)
+        if PEOPLE in each.lacks and not each.rule.lists:
+            unnamed.update(patterns)
 
     for pattern, rule in list(rules.items()):
         try:
             msgspec.convert(rule.stored(), Protection)
         except msgspec.ValidationError as error:
             missing.append(f"the rule {pattern}: only admins may write here, because {error}")
-            rules[pattern] = replace(Rule(push=Allowed.ADMINS), force=rule.force)
+            rules[pattern] = Rule(push=Allowed.ADMINS).naming(force=rule.stored()["force"])
         if rule.stored() == (Rule() if pattern in ALWAYS else UNRESTRICTED).stored():
             del rules[pattern]
-    return Translation(rules, stand_ins, missing, merging)
+    return Translation(rules, stand_ins, missing, merging, unnamed)
 
 
 def _merging(found: SourceRules, refs: Collection[str], head: str | None) -> Merging:

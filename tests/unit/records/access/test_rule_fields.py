@@ -58,7 +58,8 @@ def test_the_native_api_describes_each_field():
 
 
 def test_an_import_copies_each_field_except_those_that_name_only_people():
-    assert {field.name for field in dataclasses.fields(Rule)} == NAMES.difference(TRUSTED)
+    fields = {field.name for field in dataclasses.fields(Rule)}
+    assert fields - {"lists"} == NAMES.difference(TRUSTED)
 
 
 def test_an_import_knows_each_field_of_another_cluster():
