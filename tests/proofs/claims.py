@@ -197,7 +197,7 @@ FAULTS = [
         "Unknown outcomes resolve after a lost disk",
         f"{_ALONE}.unknowns --count 20 --together 3",
         3,
-        "All {} resolved correctly",
+        "The last round brought the count to {}, and all resolved correctly",
         (r'"unknown": (\d+)',),
         cores=0.5,
     ),
@@ -215,7 +215,7 @@ FAULTS = [
         "Uploads are durable",
         f"{_ALONE}.uploads --uploads 80 --mb 20",
         2,
-        "Every node served all {} files",
+        "Every node served all {} files, including the small ones sent between the uploads",
         (r'"acknowledged": (\d+)',),
     ),
     Proof(
@@ -223,7 +223,7 @@ FAULTS = [
         "That holds with a faulty bucket",
         f"{_ALONE}.uploads --uploads 200 --mb 10 --bucket",
         2,
-        "Every node served all {} files",
+        "Every node served all {} files, including the small ones",
         (r'"acknowledged": (\d+)',),
     ),
     Proof(
@@ -391,7 +391,7 @@ OPERATIONS = [
         'make bench-pulls ARGS="--only neighbors"',
         3,
         "Beside costly queries and a loop of edits, every push and merge succeeded, "
-        "and their median times at most doubled",
+        "and their median times over all queries at most doubled",
         cores=2,  # it compares times
     ),
     Proof(
