@@ -30,10 +30,7 @@ class AccessSettings(Section, title="Access and hooks"):
     )
     open_to_network: bool = Field(
         default=False,
-        description=(
-            "Allows open access although other machines can reach the node. "
-            "For clusters made before accounts existed."
-        ),
+        description="Allows open access although other machines can reach the node.",
     )
     access_max_age_s: Positive = Field(
         default=10.0,
