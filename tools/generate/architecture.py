@@ -1,7 +1,7 @@
-"""Fills in the tables of ``architecture.md``: the parts and their layers from the import contracts
-in ``pyproject.toml``, and the words from the docstrings.
+"""Fills in the table of ``architecture.md``: the parts from the import contract in
+``pyproject.toml``, and the words from the docstrings.
 
-A test runs it with ``--check``. It fails for anything in ``node/`` that the contracts leave out.
+A test runs it with ``--check``. It fails for anything in ``node/`` that the contract leaves out.
 """
 
 import ast
@@ -14,22 +14,13 @@ from tools.generate.pages import ROOT, filled, write_or_check
 
 PAGE = ROOT / "docs/internals/architecture.md"
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
-PARTS, *OTHER_CONTRACTS = PROJECT["tool"]["importlinter"]["contracts"]
+PARTS = PROJECT["tool"]["importlinter"]["contracts"][0]
 
 
 def parts() -> list[Path]:
     """Returns the parts from top to bottom. The migrations span them, and come last."""
-    found = _paths(ROOT, [*PARTS["layers"], "node.migrations"])
+    found = _paths([*PARTS["layers"], "node.migrations"])
     return [path for path in found if path.is_dir()]
-
-
-def layers(part: Path) -> list[Path]:
-    """Returns a part's folders from top to bottom, or nothing if no contract orders them."""
-    name = ".".join(part.relative_to(ROOT).parts)
-    for contract in OTHER_CONTRACTS:
-        if contract.get("containers") == [name]:
-            return [path for path in _paths(part, contract["layers"]) if path.is_dir()]
-    return []
 
 
 def unassigned() -> list[str]:
@@ -39,14 +30,14 @@ def unassigned() -> list[str]:
     return sorted((modules | packages) - known)
 
 
-def table(heading: str, folders: list[Path], parent: Path) -> str:
-    rows = (f"| `{folder.relative_to(parent)}/` | {_purpose(folder)} |\n" for folder in folders)
-    return f"| {heading} | Purpose |\n|---|---|\n{''.join(rows)}"
+def table(folders: list[Path]) -> str:
+    rows = (f"| `{folder.relative_to(ROOT)}/` | {_purpose(folder)} |\n" for folder in folders)
+    return f"| Part | Purpose |\n|---|---|\n{''.join(rows)}"
 
 
-def _paths(parent: Path, layers: list[str]) -> list[Path]:
+def _paths(layers: list[str]) -> list[Path]:
     modules = (module for layer in layers for module in re.split(r" [|:] ", layer))
-    return [parent / module.replace(".", "/") for module in modules]
+    return [ROOT / module.replace(".", "/") for module in modules]
 
 
 def _purpose(folder: Path) -> str:
@@ -61,13 +52,7 @@ def main() -> int:
     if left := unassigned():
         sys.stderr.write(f"in no part of the import contract: {', '.join(left)}\n")
         return 1
-    inner = (
-        table(f"In `{part.relative_to(ROOT)}/`", layers(part), part)
-        for part in parts()
-        if layers(part)
-    )
-    tables = {"parts": table("Part", parts(), ROOT), "layers": "\n".join(inner)}
-    return write_or_check(PAGE, filled(PAGE, tables))
+    return write_or_check(PAGE, filled(PAGE, {"parts": table(parts())}))
 
 
 if __name__ == "__main__":
