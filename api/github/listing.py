@@ -77,12 +77,13 @@ def filter_of(req: ApiRequest) -> Filter:
         owner = req.access_state.present_owner(name.partition("/")[0])
         groups = req.access_state.groups_of(holder)
         granted = partial(req.access_state.role_among, settings.grants)
+        granted_all = partial(req.access_state.role_among, req.access_state.owner_grants(owner))
         affiliated = {
             "owner": owner == holder or req.service.access.open,
-            "collaborator": bool(granted(holder)),
+            "collaborator": bool(granted(holder) or granted_all(holder)),
         }
         affiliated["organization_member"] = any(
-            group == owner or granted(group) for group in groups
+            group == owner or granted(group) or granted_all(group) for group in groups
         )
         return (affiliated["owner"] or not only_own) and (
             not wanted or any(affiliated[each] for each in wanted)

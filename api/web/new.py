@@ -47,7 +47,7 @@ def owners(req: PageRequest) -> list[str]:
     judge = req.service.access.judge
     return [
         name
-        for name in own
+        for name in dict.fromkeys((*own, *state.owners_naming(own)))
         if judge(req.by, Right.ADMIN, Creation(OwnerId(name))).answer is Ruling.ALLOWED
     ]
 

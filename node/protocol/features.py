@@ -31,6 +31,7 @@ class Feature(Enum):
     SHARED_REQUESTS = 10, "moving and copying many small repositories with one request"
     IMPORTED_PEOPLE = 10, "importing people and teams from another host"
     PROPOSALS = 10, "proposing changes without a branch"
+    OWNER_GRANTS = 10, "roles in all repositories of an owner, and the right to create them"
     FIRST_ROUND = 10, "creating a repository without claiming a round"
 
     def __init__(self, level: int, description: str) -> None:

@@ -10,7 +10,7 @@ from api.github.repositories import owner_of
 from node.protocol.model.ids import number_of
 from node.protocol.model.names import RepositoryName, check_owner
 from node.records.access.roles import Holder, accounts_of
-from node.records.access.rules import Right
+from node.records.access.rules import Right, every_repository
 from node.records.access.teams import Team, as_team, by_slug, created_in
 from node.records.access.terms import Term
 from node.service.github.teams import summary_of
@@ -88,10 +88,17 @@ def _is_visible(work: Work, found: Team) -> bool:
     access = req.access_state
     if req.may(Right.READ, found.group):
         return True
+    holders: tuple[str, ...] = (found.group,)
+    if access.role_among(access.owner_grants(found.organization), found.group):
+        if req.may(Right.WRITE, every_repository(found.organization)):
+            return True
+        # The team has a role wherever the caller has one.
+        holders = (req.who.holder, *access.groups_of(req.who.holder))
     prefix = f"{found.organization}/"
     granting = (
         each
-        for name in access.names_of(found.group)
+        for holder in holders
+        for name in access.names_of(holder)
         for each in access.names(Term.GRANTEE, name, start=prefix)
     )
     ids = map(access.lists.id_of, islice(granting, GRANTS_MAX))

@@ -1,7 +1,7 @@
 """The pages that list and show accounts and groups. The route parameter ``kind`` is ``account`` or
 ``group``.
 
-A group's admins manage its members. Everything else needs a cluster admin.
+A group's admins manage its members and grants. Everything else needs a cluster admin.
 """
 
 import asyncio
@@ -143,12 +143,14 @@ async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         }
         values = {"group": record, "filled_by": sorted(issuers)}
         values["members"] = roles.listed(req, "members", record.members)
+        values["creators"] = roles.listed(req, "creators", record.creators)
     return req.page(
         f"admin_{req.parts['kind']}.html",
         name,
         status=typed.status,
         tab="admin",
         typed=typed,
+        grants=roles.listed(req, "grants", record.grants),
         unmatched=await rules.unmatched_among(req, record.protect),
         **values,
     )
@@ -292,6 +294,8 @@ async def _set_creators(req: PageRequest, fields: Fields) -> None:
 _OF_A_GROUP: dict[str, forms.Change] = {
     "creators": _set_creators,
     **roles.CHANGES,
+    **roles.OF_AN_OWNER,
+    **roles.OF_CREATORS,
     **rules.CHANGES,
     **merge_settings.CHANGES,
     **autolinks.CHANGES,
@@ -301,6 +305,7 @@ _OF_AN_ACCOUNT: dict[str, forms.Change] = {
     "unlink": _unlink,
     "disable": offboarding.disable,
     **dict.fromkeys(_FLAGS, _set_flag),
+    **roles.OF_AN_OWNER,
     **account.CHANGES,
     **mail.ADMIN_CHANGES,
 }

@@ -1,4 +1,4 @@
-"""The list of roles, and the forms that grant and withdraw them, on a group's page and in a
+"""The list of roles, and the forms that grant and withdraw them, on an owner's page and in a
 repository's settings."""
 
 from collections.abc import Mapping
@@ -23,7 +23,7 @@ class RoleRow(NamedTuple):
 
 
 def listed(req: PageRequest, name: str, roles: Mapping[str, str]) -> paging.Listed[RoleRow]:
-    """Returns one page of a group's members or a repository's grants."""
+    """Returns one page of a record's members, grants or creators."""
     page = paging.entries(req, name, roles)
     records = req.service.access.state.records
     rows = [(holder, RoleRow(role, _remark(records.get(holder)))) for holder, role in page.rows]
@@ -44,15 +44,17 @@ async def _change(req: PageRequest, fields: Fields) -> Response | None:
     """Changes a role. Even a demotion needs the token again, because another admin may just have
     withdrawn the old role."""
     record = forms.record_of(req)
-    name = check_owner(fields.get("name", "").strip().lower())
+    name = _name_in(fields)
     role = None
-    part, scope = (
-        ("grants", record)
-        if req.found
-        else ("members", f"the group {record} and all its repositories")
-    )
-    if fields["do"] == "withdraw":
-        title = f"Remove {name} from {record}"
+    if req.found:
+        part, place, scope = "grants", record, record
+    elif fields["do"] in OF_AN_OWNER:
+        part, place = "grants", f"the grants of {record}"
+        scope = f"all repositories of {record}, including those that are created later"
+    else:
+        part, place, scope = "members", record, f"the group {record} and all its repositories"
+    if fields["do"].startswith("withdraw"):
+        title = f"Remove {name} from {place}"
         message = f"{name} keeps any access from other groups and grants."
     elif (role := fields.get("role")) in ROLES:
         title = f"Give {name} the {role} role"
@@ -68,4 +70,28 @@ async def _change(req: PageRequest, fields: Fields) -> Response | None:
     return None
 
 
+async def _add_creator(req: PageRequest, fields: Fields) -> None:
+    name = _name_in(fields)
+    title = f"Let {name} create repositories in {forms.record_of(req)}"
+    message = "The creator of a repository becomes its admin, and can make it public or delete it."
+    forms.confirm(req, fields, title, message, opens=True)
+    await forms.edit(req, {"creators": {name: "admin"}})
+
+
+async def _remove_creator(req: PageRequest, fields: Fields) -> None:
+    name = _name_in(fields)
+    title = f"No longer let {name} create repositories in {forms.record_of(req)}"
+    forms.confirm(req, fields, title, "The roles in existing repositories stay as they are.")
+    await forms.edit(req, {"creators": {name: None}})
+
+
+def _name_in(fields: Fields) -> OwnerId:
+    return check_owner(fields.get("name", "").strip().lower())
+
+
 CHANGES: dict[str, forms.Change] = {"grant": _change, "withdraw": _change}
+OF_AN_OWNER: dict[str, forms.Change] = {"grant-all": _change, "withdraw-all": _change}
+OF_CREATORS: dict[str, forms.Change] = {
+    "grant-creator": _add_creator,
+    "withdraw-creator": _remove_creator,
+}

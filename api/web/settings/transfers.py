@@ -33,7 +33,22 @@ def planned(req: PageRequest, new: RepositoryName, wiki: str) -> Transfer:
                 f"the {hook.noun} {short_name(name)}, which covers {covers[0]}, "
                 "and so gets the pushes after the transfer"
             )
-    return Transfer([*own, *of_wiki, *_owners_rules(req, new), *_merging(req, new)], kept)
+    of_owners = [*_owners_grants(req, new), *_owners_rules(req, new), *_merging(req, new)]
+    return Transfer([*own, *of_wiki, *of_owners], kept)
+
+
+def _owners_grants(req: PageRequest, new: RepositoryName) -> list[str]:
+    said = []
+    for verb, owner in (("stop applying", req.name.owner_id), ("apply", new.owner_id)):
+        grants = req.service.access.state.owner_grants(owner)
+        if len(grants) > NAMED_MAX:
+            said.append(f"{verb} the {len(grants)} grants of {owner}")
+        else:
+            said += [
+                f"{verb} the role {role} that {owner} grants to {name}"
+                for name, role in sorted(grants.items())
+            ]
+    return said
 
 
 def _owners_rules(req: PageRequest, new: RepositoryName) -> list[str]:

@@ -7,6 +7,7 @@ from typing import Any
 
 from node.cli.client.records import Patch, portions
 from node.common.answers.records import ShownRecord
+from node.records.access.former_names import ROLE_FIELDS
 from node.records.access.hooks.hooks import PREFIX
 from node.records.access.protection.fields import CREDENTIAL_PREFIX, NAME_LISTS
 from node.records.access.protection.rule_patches import adds_approvals
@@ -22,8 +23,10 @@ CLOSING = (
 )
 """The (field, value) pairs that can only revoke access.
 Other removals, such as of a rule or an expiry, often widen access."""
-GIVING = ("tokens", "keys", "links", "jobs", "grants", "members")
+GIVING = ("tokens", "keys", "links", "jobs", *ROLE_FIELDS)
 """Removing a whole entry from one of these fields can revoke access, but never widen it."""
+_NAMING_ANY = ("protect", "grants", "creators")
+"""The fields of an owner that may name any account or group, so they are written last."""
 
 
 def difference(before: Any, after: Any) -> dict[str, Any]:
@@ -58,7 +61,7 @@ def possible_of(
 def _without(record: ShownRecord, removed: AbstractSet[str]) -> ShownRecord:
     """Returns the record without its references to removed accounts and groups."""
     result = record.copy()
-    for what in ("grants", "members"):
+    for what in ROLE_FIELDS:
         if what in result:
             result[what] = {who: role for who, role in result[what].items() if who not in removed}
     if "protect" in result:
@@ -92,14 +95,13 @@ def steps_of(patch: Patch, before: dict[str, ShownRecord]) -> list[Patch]:
 
     revocations = {name: _revocations(each or {}) for name, each in patch.items() if name in before}
     first = {name: revoked for name, revoked in revocations.items() if revoked}
-    # An owner's rules may name any account or group, so they come last.
     last = {
-        name: {"protect": each["protect"]}
+        name: {field: each[field] for field in _NAMING_ANY if field in each}
         for name, each in patch.items()
-        if "/" not in name and "protect" in (each or {})
+        if "/" not in name and each and each.keys() & _NAMING_ANY
     }
     ordered |= {
-        name: {field: value for field, value in patch[name].items() if field != "protect"}
+        name: {field: value for field, value in patch[name].items() if field not in _NAMING_ANY}
         for name in last
     }
     return [*portions(first, before), *portions(ordered, before), *portions(last, before)]

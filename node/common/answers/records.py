@@ -60,6 +60,7 @@ class ShownRecord(TypedDict, total=False):
 
     kind: Literal["user", "group", "removed", "hook"]
     quota_bytes: int
+    grants: Annotated[dict[str, str], "The grants of an owner apply to all of its repositories."]
     protect: dict[str, ShownRule]
     autolinks: dict[str, ShownAutolink]
     forbidden_methods: Annotated[list[str], "Up to two of `merge`, `squash` and `rebase`."]
@@ -84,6 +85,7 @@ class ShownRecord(TypedDict, total=False):
     members: dict[str, str]
     team: dict[str, str]
     writers_create: bool
+    creators: Annotated[dict[str, str], "Who else may create repositories. Each role is `admin`."]
 
     # A removed account or group
     renamed_to: str
@@ -95,7 +97,6 @@ class ShownRecord(TypedDict, total=False):
     internal: bool
     archived: bool
     proposals: Annotated[str, "Who may propose: off, accounts, or by default members."]
-    grants: dict[str, str]
     jobs: dict[str, ShownJob]
     archive_lfs: bool
     terraform_auto_merge: bool

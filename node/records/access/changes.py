@@ -7,13 +7,12 @@ from typing import Any
 
 from node.records.access import parts
 from node.records.access.credentials import links
+from node.records.access.former_names import ROLE_FIELDS
 from node.records.access.hooks.hooks import Hook
 from node.records.access.records import Record, for_logs, parts_of
 from node.records.access.state import AccessState
 
-_OF_ENTRIES = frozenset(
-    {"members", "grants", "protect", "tokens", "keys", "jobs", "links", "autolinks"}
-)
+_OF_ENTRIES = frozenset({*ROLE_FIELDS, "protect", "tokens", "keys", "jobs", "links", "autolinks"})
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ ONE_OF = {
     "keys": "key",
     "members": "member",
     "grants": "grant",
+    "creators": "creator",
     "links": "login",
     "jobs": "job",
     "autolinks": "autolink",

@@ -8,12 +8,12 @@ force the role that is still stored for ``bob``.
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from node.records.access.entries import Field
 from node.records.access.protection.fields import NAME_LISTS
 from node.records.access.records import ROLES
 from node.records.access.state import AccessState
 
-ROLE_FIELDS: tuple[Field, ...] = ("members", "grants")
+ROLE_FIELDS = ("members", "grants", "creators")
+"""The fields of a record that map accounts and groups to roles."""
 
 
 def in_present_names(access: AccessState, patch: object) -> object:

@@ -13,7 +13,7 @@ from itertools import groupby
 
 from node.records.access.hooks.hooks import PREFIX
 from node.records.access.records import check_name
-from node.records.access.rules import CLUSTER, Right, Who, right_to_record
+from node.records.access.rules import CLUSTER, RIGHTS, Right, Who, right_to_record
 from node.records.access.state import AccessState
 from node.records.access.terms import Term
 from node.records.access.visibility import Visibility
@@ -38,16 +38,20 @@ class Reach:
     def of(cls, access: AccessState, holder: str) -> Reach:
         """Collects the repositories that a holder may read by visibility, ownership or a grant.
         Ignores admin status."""
-        holders = [
-            name for each in (holder, *access.groups_of(holder)) for name in access.names_of(each)
-        ]
+        own = (holder, *access.groups_of(holder))
+        holders = [name for each in own for name in access.names_of(each)]
         visible: dict[Visibility, Names] = {"public": partial(access.names, Term.PUBLIC, "")}
         if "/" in holder:
             return cls(frozenset(), (partial(_only, holder),), visible)
         if access.user(holder):
             visible["internal"] = partial(access.names, Term.INTERNAL, "")
-        granted = (partial(access.names, Term.GRANTEE, each) for each in holders if each)
-        return cls(frozenset(f"{each}/" for each in holders if each), tuple(granted), visible)
+        granted = (partial(_granted, access, each) for each in holders if each)
+        owners = (
+            name
+            for each in (*own, *granting_owners(access, holder, Right.READ))
+            for name in access.names_of(each)
+        )
+        return cls(frozenset(f"{each}/" for each in owners if each), tuple(granted), visible)
 
     @classmethod
     def having(cls, access: AccessState, kind: Term) -> Reach:
@@ -87,6 +91,22 @@ class Reach:
 EVERYTHING = Reach()
 
 
+def granting_owners(access: AccessState, holder: str, right: Right) -> list[str]:
+    """Returns the owners that grant this right in all repositories to the holder or its groups."""
+    own = (holder, *access.groups_of(holder))
+
+    def grants(owner: str) -> bool:
+        roles = (access.role_among(access.owner_grants(owner), each) for each in own)
+        return any(role and RIGHTS[role] >= right for role in roles)
+
+    return list(filter(grants, access.owners_naming(own)))
+
+
+def _granted(access: AccessState, grantee: str, after: str, start: str) -> Iterator[str]:
+    """Leaves out the records of owners."""
+    return (name for name in access.names(Term.GRANTEE, grantee, after, start) if "/" in name)
+
+
 def _only(name: str, after: str, start: str) -> Iterator[str]:
     if name > after and name.startswith(start):
         yield name
@@ -117,8 +137,9 @@ def _candidates(access: AccessState, holder: str, after: str) -> Iterator[str]:
         for name in own
         if name == holder or access.role_among(access.members(name), holder) == "admin"
     ]
+    administered += granting_owners(access, holder, Right.ADMIN)
     grantees, owners = (
-        [name for each in present for name in access.names_of(each)]
+        {name for each in present for name in access.names_of(each)}
         for present in (own, administered)
     )
     sources = [iter(sorted(name for name in owners if name > after))]

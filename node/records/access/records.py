@@ -6,7 +6,7 @@ a field could mean ignoring a restriction.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Annotated, Any, Literal
 from zlib import crc32
 
@@ -71,6 +71,9 @@ RULES_MAX = 100
 """The maximum number of protected patterns per repository or owner.
 Every node loads all of them when it reads the record."""
 
+OWNER_GRANTS_MAX = 100
+"""How many grants an owner can have, and how many creators. They never move to parts."""
+
 LOST_FILES_MAX = 500
 
 MUTED_MAX = 500
@@ -128,6 +131,8 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     links: Mapping[str, str] = {}
     """Company logins, as a map from label to subject (``links.py``)."""
     quota_bytes: Quota | None = None
+    grants: Mapping[str, Role] = {}
+    """The role of each account or group in all of the account's repositories."""
     protect: Mapping[str, Protection] = {}
     """The rules for all of the account's repositories."""
     autolinks: Mapping[str, Autolink] = {}
@@ -156,6 +161,7 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
         for address in filter(None, (self.email, self.commit_email)):
             check_address(address)
         check_forbidden(self.forbidden_methods)
+        _check_owners_grants(self.grants, "grants")
         _check_owners_rules(self.protect, "an account")
         check_autolinks(self.autolinks)
         _check_labels(inline(self.tokens), self.keys, set(map(issuer_of, self.links)))
@@ -182,6 +188,12 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
     members: Mapping[str, Role] = {}
     quota_bytes: Quota | None = None
     team: Team | None = None
+    grants: Mapping[str, Role] = {}
+    """The role of each account or group in all of the group's repositories.
+    Unlike a member's role, it gives no right on the group itself."""
+    creators: Mapping[str, Literal["admin"]] = {}
+    """The accounts and groups that may create repositories under the group's name, with the role
+    that an account gets in those that it creates."""
     protect: Mapping[str, Protection] = {}
     """The rules for all of the group's repositories."""
     autolinks: Mapping[str, Autolink] = {}
@@ -197,6 +209,8 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
 
     def __post_init__(self) -> None:
         _check_owners(inline(self.members))
+        _check_owners_grants(self.grants, "grants")
+        _check_owners_grants(self.creators, "creators")
         _check_owners_rules(self.protect, "a group")
         check_forbidden(self.forbidden_methods)
         check_autolinks(self.autolinks)
@@ -343,6 +357,10 @@ def check_level(record: Record | None, level: int) -> None:
         _require(Feature.PROPOSALS, "choosing who may propose", level)
     if any(token.may == "propose" for token in _written_tokens(record)):
         _require(Feature.PROPOSALS, "a token that is limited to proposing", level)
+    if isinstance(record, User | Group) and record.grants:
+        _require(Feature.OWNER_GRANTS, "a role in all repositories of an owner", level)
+    if creators_of(record):
+        _require(Feature.OWNER_GRANTS, "naming who may create repositories", level)
     rules = protect_of(record).values()
     for field in FIELDS.values():
         if field.feature and any(field.is_set(rule.as_json()) for rule in rules):
@@ -481,6 +499,14 @@ def keys_of(record: Record | None) -> Mapping[str, Key]:
     return record.keys if isinstance(record, User | RepositoryRecord) else {}
 
 
+def grants_of(record: Record | None) -> Mapping[str, Role]:
+    return record.grants if isinstance(record, User | Group | RepositoryRecord) else {}
+
+
+def creators_of(record: Record | None) -> Mapping[str, Role]:
+    return record.creators if isinstance(record, Group) else {}
+
+
 def autolinks_of(record: Record | None) -> Mapping[str, Autolink]:
     return record.autolinks if isinstance(record, User | Group | RepositoryRecord) else {}
 
@@ -514,12 +540,11 @@ def subjects_of(record: Record | None) -> set[tuple[str, str]]:
 
 def mentioned(record: Record | None) -> set[str]:
     """Returns the accounts and groups to which this record grants a right."""
-    match record:
-        case Group(members=members):
-            return named_by_rules(record).union(members)
-        case RepositoryRecord(grants=grants):
-            return named_by_rules(record).union(grants).difference(ROLES)
-    return named_by_rules(record)
+    members = record.members if isinstance(record, Group) else ()
+    granted = {*grants_of(record), *creators_of(record)}
+    if isinstance(record, RepositoryRecord):
+        granted.difference_update(ROLES)
+    return named_by_rules(record).union(members, granted)
 
 
 def named_by_rules(record: Record | None) -> set[str]:
@@ -530,6 +555,14 @@ def named_by_rules(record: Record | None) -> set[str]:
 def _check_owners(names: Iterable[str]) -> None:
     for name in names:
         check_owner(name)
+
+
+def _check_owners_grants(names: Collection[str], field: str) -> None:
+    _check_owners(names)
+    if len(names) > OWNER_GRANTS_MAX:
+        raise ValueError(
+            f"an owner can have at most {OWNER_GRANTS_MAX} {field}: name groups instead of accounts"
+        )
 
 
 def _check_owners_rules(rules: Mapping[str, Protection], holder: str) -> None:

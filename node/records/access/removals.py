@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from node.records.access.credentials import links
 from node.records.access.edit import merged
+from node.records.access.former_names import ROLE_FIELDS
 from node.records.access.protection.fields import (
     SETTINGS,
     Holds,
@@ -24,7 +25,7 @@ Json = Mapping[str, Any]
 
 _ROLES = {"read": "every writer", "write": "every writer", "admin": "every admin"}
 _CREDENTIALS = {"tokens": "token", "keys": "key", "jobs": "CI job"}
-_WITH_ENTRIES = ("protect", "grants", "members", *_CREDENTIALS)
+_WITH_ENTRIES = ("protect", *ROLE_FIELDS, *_CREDENTIALS)
 
 
 class Removal(NamedTuple):
@@ -85,6 +86,8 @@ def _of_setting(setting: str, label: str, old: Any, new: Any) -> Iterator[Remova
                 yield Removal(f"remove the login {subject} at {issuer}")
         case "grants" | "members" if new is None or RIGHTS[new] < RIGHTS[old]:
             yield Removal(f"take the role {old} from {label}", needs_consent=False)
+        case "creators":
+            yield Removal(f"no longer let {label} create repositories", needs_consent=False)
         case "admin" if old:
             yield Removal("remove the cluster admin role", needs_consent=False)
         case "disabled" if old:

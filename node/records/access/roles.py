@@ -61,11 +61,10 @@ def accounts_of(
     unless they are listed for another reason."""
     subject = access.lists.subject(repository)
     owner = access.present_owner(subject.partition("/")[0])
-    grants = access.named(subject).grants
-    groups = (
-        () if only_granted else {owner, *map(access.present_owner, granted_groups(access, grants))}
-    )
-    lists = [{owner: "admin"}, grants, *map(access.members, groups)]
+    grants = access.grants_on(subject)
+    granted = (name for each in grants for name in granted_groups(access, each))
+    groups = () if only_granted else {owner, *map(access.present_owner, granted)}
+    lists = [{owner: "admin"}, *grants, *map(access.members, groups)]
     names = ((name for name, _ in parts.after(each, after)) for each in lists)
     for name, _ in groupby(merge(*names, access.names(Term.ADMIN, after=after))):
         account = access.present_owner(name)

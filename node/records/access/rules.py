@@ -5,7 +5,7 @@ Nothing else grants access, so access is denied if a record is missing or this n
 ``protect.py`` and ``edit.py`` only add restrictions, on ref updates and on record changes.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import date, datetime
 from enum import Enum, IntEnum
@@ -52,7 +52,7 @@ Every valid credential has all rights on this target."""
 @dataclass(frozen=True, slots=True)
 class Creation:
     """The target that stands for creating repositories under an owner. The owner's admins have
-    ``ADMIN`` on it, and so do the writers of a group that lets them create."""
+    ``ADMIN`` on it, and so do a group's creators, and its writers if it lets them create."""
 
     key: OwnerId
 
@@ -150,7 +150,8 @@ def _cached_roles(access: AccessState, holder: str, on: Name) -> tuple[tuple[Rig
 
 
 def _roles(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, str]]:
-    owner = access.present_owner(on.partition("/")[0])
+    prefix, _, repository = on.partition("/")
+    owner = access.present_owner(prefix)
     user = access.user(holder)
     settings = access.named(on)
     if on == SELF:
@@ -173,10 +174,35 @@ def _roles(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, 
     role = access.role_among(access.members(owner), holder)
     if role:
         yield RIGHTS[role], f"member of {owner}"
-    for name in (holder, *access.groups_of(holder)) if settings.grants else ():
-        role = access.role_among(settings.grants, name)
+    yield from _granted(access, holder, settings.grants)
+    # Grants apply neither to the owner itself nor to its deleted repositories, which have no name.
+    if repository:
+        for right, reason in _granted(access, holder, access.owner_grants(owner)):
+            yield right, f"{reason}, for all of {owner}"
+
+
+def _granted(
+    access: AccessState, holder: str, grants: Mapping[str, str]
+) -> Iterator[tuple[Right, str]]:
+    for name in (holder, *access.groups_of(holder)) if grants else ():
+        role = access.role_among(grants, name)
         if role:
             yield RIGHTS[role], "granted" if name == holder else f"member of {name}"
+
+
+def every_repository(owner: str) -> RepoId:
+    """Returns the name on which a client has the rights that it has in all of the owner's
+    repositories."""
+    return RepoId(f"{owner}/*")
+
+
+def _may_create(access: AccessState, holder: str, has: Right, owner: str) -> bool:
+    """Whether a group lets this holder create repositories, although it is none of its admins."""
+    group = access.record(owner)
+    if not isinstance(group, Group):
+        return False
+    is_creator = any(_granted(access, holder, group.creators))
+    return is_creator or (group.writers_create and has is Right.WRITE)
 
 
 def _closed(access: AccessState, who: Who, right: Right, on: Name) -> str:
@@ -610,10 +636,8 @@ def _decide(
 
     has = _highest(access, who.holder, on)
     closed = _closed(access, who, right, on)
-    if creates and has is Right.WRITE:
-        group = access.records.get(on)
-        if isinstance(group, Group) and group.writers_create:
-            has = Right.ADMIN
+    if creates and has < Right.ADMIN and _may_create(access, who.holder, has, on):
+        has = Right.ADMIN
     if right is Right.PROPOSE and has is Right.READ:
         has = Right.PROPOSE  # ``closed`` has the conditions
     # A repository's credentials count as its owner, and only their scope keeps them from reports.

@@ -11,7 +11,7 @@ from their records and never searched for.
 A state never changes, so a reader can keep using an old state while the node switches to a new one.
 """
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from heapq import merge
@@ -36,6 +36,7 @@ from node.records.access.records import (
     Removed,
     RepositoryRecord,
     User,
+    grants_of,
     tag_of,
     tokens_of,
 )
@@ -316,6 +317,15 @@ class AccessState:
         record = self.record(name)
         return record.members if isinstance(record, Group) else {}
 
+    def owner_grants(self, name: str) -> Mapping[str, str]:
+        """Returns the roles in all repositories of an owner.
+        ``name`` is that of the owner or of one of its repositories, and may be a former one."""
+        return grants_of(self.record(self.present_owner(name.partition("/")[0])))
+
+    def grants_on(self, name: str) -> tuple[Mapping[str, str], Mapping[str, str]]:
+        """Returns the grants of the repository with this name, and those of its owner."""
+        return self.named(name).grants, self.owner_grants(name)
+
     def repository(self, repository: str) -> RepositoryRecord:
         """Returns the settings of the repository with this id."""
         return self.named(self.lists.subject(repository))
@@ -391,6 +401,13 @@ class AccessState:
         for name in self.names_of(account):
             groups.update(found.name for found in self.find_all(Term.MEMBER, name))
         return sorted(groups)
+
+    def owners_naming(self, holders: Iterable[str]) -> Sequence[str]:
+        """Returns the sorted names of the owners that have one of these accounts or groups among
+        their grants or creators."""
+        names = (name for holder in holders for name in self.names_of(holder))
+        found = (each for name in names for each in self.find_all(Term.OWNER_GRANTEE, name))
+        return sorted({each.name for each in found})
 
     def present_owner(self, name: str) -> str:
         """Maps the former name of an account or a group to its present one.

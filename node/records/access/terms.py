@@ -34,6 +34,7 @@ from node.records.access.records import (
     Removed,
     RepositoryRecord,
     User,
+    creators_of,
     decode,
     fingerprints_of,
     keys_of,
@@ -99,8 +100,10 @@ class Term(StrEnum):
     GROUP_NUMBER = "GN"
     """Groups and former names. The text is the ID that GitHub's API derives from the name."""
     GRANTEE = "G"
-    """The records that name an account or a group in a grant or a protection rule.
+    """The records that name an account or a group in a grant, as a creator or in a protection rule.
     The text is that account or group."""
+    OWNER_GRANTEE = "GA"
+    """Like ``GRANTEE``, but only the owners that name it in a grant or as a creator."""
     RENAMED = "F"
     """The former names of accounts and groups.
     Each has one term without a text, and one whose text is the present name."""
@@ -185,7 +188,9 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
     if isinstance(value, User) and value.email:
         yield Term.EMAIL, value.email.lower(), name
     if isinstance(value, User | Group):
-        yield from ((Term.GRANTEE, grantee, name) for grantee in named_by_rules(value))
+        granted = {*value.grants, *creators_of(value)}
+        yield from ((Term.OWNER_GRANTEE, grantee, name) for grantee in granted)
+        yield from ((Term.GRANTEE, grantee, name) for grantee in granted | named_by_rules(value))
     yield from (
         (Term.RULE_NAME, each, name)
         for rule in protect_of(value).values()

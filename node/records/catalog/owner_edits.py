@@ -130,8 +130,8 @@ def _with_present_name(access: AccessState, name: str, record: Record, former: s
     collections = collections_of(record)
     settings = msgspec.to_builtins(with_fields(record, {field: {} for field in collections}))
     after = decode(name, msgspec.json.encode(with_names(settings, access.present_owner)))
-    for field in ROLE_FIELDS:
-        if former in (roles := collections.get(field, {})):
+    for field, roles in collections.items():
+        if field in ROLE_FIELDS and former in roles:
             collections[field] = parts.changed(
                 roles, {former: None, present: access.role_among(roles, present)}
             )

@@ -66,7 +66,8 @@ def may_be_asked(access: AccessState, login: str, repository: RepoId) -> bool:
 def admins_of(access: AccessState, repository: RepoId) -> Iterator[str]:
     """Yields the enabled accounts that administer the repository. Some may come twice."""
     owner = access.present_owner(access.lists.subject(repository).partition("/")[0])
-    granted = map(access.present_owner, access.admins_in(access.repository(repository).grants))
+    grants = access.grants_on(access.lists.subject(repository))
+    granted = (access.present_owner(name) for each in grants for name in access.admins_in(each))
     names = chain(
         [owner],
         access.admins(),

@@ -5,7 +5,7 @@ from copy import deepcopy
 from functools import partial
 
 from tests.stateful.rights import lineage
-from tests.stateful.rights.decisions import ADMIN, CONTEXT, WRITE, rank_of
+from tests.stateful.rights.decisions import ADMIN, CONTEXT, WRITE, includes, rank_of
 from tests.stateful.rights.edits import Edit
 from tests.stateful.rights.lineage import NO_CHOICE
 from tests.stateful.rights.model import (
@@ -105,6 +105,15 @@ def let_writers_create(group, is_allowed):
     )
 
 
+def set_creator(group, creator, is_allowed):
+    def effect(e):
+        role = "admin" if is_allowed else "none"
+        _set_role(e, e.administered(group, "group").creators, creator, None, role)
+
+    option = "--creator" if is_allowed else "--no-creator"
+    return Edit(("group", "edit", group, option, creator), effect)
+
+
 def _set_role(e, roles, name, kind, role):
     if role == "none":
         roles.pop(e.model.names[name], None)
@@ -191,11 +200,11 @@ def _holder(name):
 # ---------------------------------------------------------------- a repository's settings
 
 
-def grant(repository, grantee, role):
+def grant(target, grantee, role):
     def effect(e):
-        _set_role(e, e.administered(repository).grants, grantee, None, role)
+        _set_role(e, e.administered(target).grants, grantee, None, role)
 
-    return Edit(("repo", "grant", repository, grantee, role), effect)
+    return Edit(("repo", "grant", target, grantee, role), effect)
 
 
 def set_visibility(repository, visibility):
@@ -275,7 +284,9 @@ def fork_as_member(parent, name, number):
         role = rank_of(e.model, e.caller, owner)
         group = e.model[owner]
         e.require(e.caller.may == ADMIN and rank_of(e.model, e.caller, original) >= WRITE)
-        e.require(role == ADMIN or (role == WRITE and group.writers_create and not group.rules))
+        is_creator = any(includes(e.model, each, e.caller.holder) for each in group.creators)
+        may_create = is_creator or (role == WRITE and group.writers_create)
+        e.require(role == ADMIN or (may_create and not group.rules))
         if name.endswith(".wiki"):
             e.require_admin(e.find(name.removesuffix(".wiki")))
         grants = {} if role == ADMIN else {e.caller.holder: "admin"}

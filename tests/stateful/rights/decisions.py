@@ -137,7 +137,7 @@ def roles_of(model, holder, target):
     if repository:
         yield from (
             RANKS[role]
-            for grantee, role in repository.grants.items()
+            for grantee, role in (*repository.grants.items(), *model[owner].grants.items())
             if includes(model, grantee, holder)
         )
         if repository.visibility == "public" or (

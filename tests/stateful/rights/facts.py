@@ -2,7 +2,7 @@
 as ``("grant", "acme/web", "bob", "write")``. What a removed name has left in a record is no
 fact."""
 
-from tests.stateful.rights.model import ADA, NAME_LISTS, Rule, is_literal, label_of
+from tests.stateful.rights.model import ADA, NAME_LISTS, ROLE_TABLES, Rule, is_literal, label_of
 
 _FLAGS = ("admin", "disabled", "mail_off", "writers_create", "archived")
 
@@ -21,7 +21,7 @@ def _of_entity(model, number):
     yield from (("muted", name, key) for key in getattr(found, "muted", ()))
     if getattr(found, "visibility", "private") != "private":
         yield found.visibility, name
-    for kind in ("members", "grants"):
+    for kind in ROLE_TABLES:
         yield from (
             (kind, name, model.name_of(each), role)
             for each, role in getattr(found, kind, {}).items()
@@ -66,7 +66,7 @@ def _of_record(name, record, present):
     if "email" in record:
         yield "email", name, record["email"]
     yield from (("muted", name, key) for key in record.get("muted", ()))
-    for kind in ("members", "grants"):
+    for kind in ROLE_TABLES:
         yield from (
             (kind, name, each, role)
             for old, role in record.get(kind, {}).items()

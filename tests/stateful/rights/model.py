@@ -2,11 +2,13 @@
 Accounts, groups and repositories are referred to by number, so a rename changes only names."""
 
 from dataclasses import dataclass, field
+from itertools import product
 from typing import NamedTuple
 
 from tests.stateful.commits import Commit
 
 ROLES = ("read", "write", "admin")
+ROLE_TABLES = ("members", "grants", "creators")
 ADA = 0
 """The cluster admin whose token the test itself uses. No rule changes this account."""
 
@@ -90,6 +92,9 @@ class Owner:
     muted: tuple[str, ...] = ()
     writers_create: bool = False
     members: dict[int, str] = field(default_factory=dict)
+    grants: dict[int, str] = field(default_factory=dict)
+    """The roles in all of its repositories."""
+    creators: dict[int, str] = field(default_factory=dict)
     rules: dict[str, Rule] = field(default_factory=dict)
 
 
@@ -167,9 +172,8 @@ class Model:
         for number in gone:
             self.owners[number] = Owner(self[number].name, self[number].kind, removed=True)
         for each in (*self.owners.values(), *self.repositories.values()):
-            roles = each.members if isinstance(each, Owner) else each.grants
-            for number in gone:
-                roles.pop(number, None)
+            for kind, number in product(ROLE_TABLES, gone):
+                getattr(each, kind, {}).pop(number, None)
             for pattern, rule in each.rules.items():
                 each.rules[pattern] = rule._replace(
                     **{names: getattr(rule, names) - gone for names in NAME_LISTS}

@@ -70,13 +70,14 @@ def _with_roles(req: PageRequest, typed: str) -> Iterator[str]:
     beginnings too."""
     access = req.service.access.state
     repository = req.register.repository
-    grants = access.repository(repository).grants
+    grants = access.grants_on(access.lists.subject(repository))
     just_before = f"{typed[:-1]}{chr(max(ord(typed[-1]) - 1, 1))}~" if typed else ""
     for after in dict.fromkeys((just_before if typed.isascii() else "", "")):
         accounts = (each.who for _, each in accounts_of(access, repository, after))
         yield from islice(accounts, EXAMINED_MAX)
-        groups = map(access.present_owner, granted_groups(access, grants, after))
-        yield from islice(groups, EXAMINED_MAX)
+        for each in grants:
+            groups = map(access.present_owner, granted_groups(access, each, after))
+            yield from islice(groups, EXAMINED_MAX)
     yield access.present_owner(req.name.owner_id)
 
 

@@ -21,6 +21,7 @@ from node.cli.client.restoration import restoration_at
 from node.common.answers.access import AccessChange, AccessLog
 from node.common.answers.records import ShownRecord
 from node.protocol.model.ids import RefName
+from node.records.access.former_names import ROLE_FIELDS
 from node.records.access.protection.fields import FIELDS, NAME_LISTS
 from node.records.access.records import ACCESS_REPOSITORY, tag_of
 from node.records.catalog.restoration import RESTORED_TAG
@@ -29,7 +30,6 @@ Item = tuple[str, ...]
 """The path of a field in a record, of an entry in that field, or of a name in a rule."""
 
 _TABLES = (*GIVING, "protect")
-_KEYED_BY_OWNER = ("grants", "members")
 
 
 class MissingRights:
@@ -157,7 +157,7 @@ class MissingRights:
 
     def _items(self, record: Mapping[str, Any]) -> Iterator[Item]:
         for field, value in record.items():
-            if field in _KEYED_BY_OWNER:
+            if field in ROLE_FIELDS:
                 yield from ((field, self._present_name(who)) for who in value)
             elif field in _TABLES:
                 yield from ((field, key) for key in value)

@@ -17,6 +17,7 @@ from node.records.catalog.repositories import Lists
 _ENTRIES = {
     "grants": "grant to",
     "members": "member",
+    "creators": "creator",
     "tokens": "token",
     "keys": "SSH key",
     "jobs": "CI job",
@@ -46,6 +47,13 @@ _FLAGS = {
     "muted": "muted pull requests",
     "team": "team",
 }
+_OF_OWNERS = {
+    "grants": "grants",
+    "protect": "rules",
+    "autolinks": "autolinks",
+    "forbidden_methods": _FLAGS["forbidden_methods"],
+    "delete_merged_branches": _FLAGS["delete_merged_branches"],
+}
 _CREDENTIALS = ("tokens", "keys", "jobs")
 _GIVING = (*GIVING, "kind", "public", "internal", "writers_create", "admin", "email")
 
@@ -61,13 +69,9 @@ def omissions(
     ``accounts`` adds accounts, groups and all webhooks."""
     if not accounts:
         for owner in sorted({name.partition("/")[0] for name in repositories}):
-            if saved.get(owner, {}).get("protect") and not present.get(owner, {}).get("protect"):
-                yield f"{owner}: the rules for all of its repositories"
-            if saved.get(owner, {}).get("autolinks") and "autolinks" not in present.get(owner, {}):
-                yield f"{owner}: the autolinks for all of its repositories"
-            for field in ("forbidden_methods", "delete_merged_branches"):
-                if field in saved.get(owner, {}) and field not in present.get(owner, {}):
-                    yield f"{owner}: the {_FLAGS[field]} for all of its repositories"
+            for field, words in _OF_OWNERS.items():
+                if saved.get(owner, {}).get(field) and not present.get(owner, {}).get(field):
+                    yield f"{owner}: the {words} for all of its repositories"
     patterns = {
         pattern for name in (() if accounts else repositories) for pattern in patterns_of(name)
     }

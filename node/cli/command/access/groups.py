@@ -12,6 +12,7 @@ import typer
 
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.records import (
+    Patch,
     change,
     check_kind,
     followed,
@@ -113,7 +114,7 @@ def edit(
     output: Output,
     *,
     writers_create: Annotated[
-        bool,
+        bool | None,
         typer.Option(
             "--writers-create/--no-writers-create",
             description=(
@@ -121,19 +122,41 @@ def edit(
                 "The creator becomes an admin of the new one."
             ),
         ),
-    ],
+    ] = None,
+    creator: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--creator",
+            description=(
+                "Let this account, or this group's members, create repositories without having "
+                "a role in the others. Repeatable."
+            ),
+            metavar="NAME",
+        ),
+    ] = None,
+    no_creator: Annotated[
+        list[str] | None,
+        typer.Option("--no-creator", description="Undo --creator. Repeatable.", metavar="NAME"),
+    ] = None,
 ) -> None:
     """Change a group's settings."""
     group = owner_name(name)
+    patch: Patch = {} if writers_create is None else {"writers_create": writers_create}
+    added = dict.fromkeys(map(owner_name, creator or ()), "admin")
+    removed = dict.fromkeys(map(owner_name, no_creator or ()))
+    if added.keys() & removed.keys():
+        raise CommandError("--creator and --no-creator have the same name: omit one", Exit.USAGE)
+    if added or removed:
+        patch["creators"] = added | removed
+    if not patch:
+        raise CommandError("nothing to change; see: gitquorum group edit --help", Exit.USAGE)
     check_kind(url, group, "group")
-    answer = change(
-        url,
-        {group: {"writers_create": writers_create}},
-        f"{group} is unchanged",
-        check_with=LIST_COMMAND,
-    )
+    show_command = f"gitquorum repo access {group}"
+    answer = change(url, {group: patch}, f"{group} is unchanged", check_with=show_command)
     changed = bool(answer.get("changed"))
-    output.result({"group": group, "writers_create": writers_create, "changed": changed})
+    if removed and not changed:
+        output.warning(f"no creator was removed; check the spelling with: {show_command}")
+    output.result({"group": group, **patch, "changed": changed})
 
 
 def set_member(url: NodeUrl, name: Name, account: Account, role: Role, output: Output) -> None:

@@ -28,6 +28,7 @@ from node.cli.command.output import Output, table
 from node.common.answers.access import WhoAmI
 from node.common.text.shell import quoted
 from node.records.access.addresses import check_address
+from node.records.access.former_names import ROLE_FIELDS
 
 LIST_COMMAND = "gitquorum user list"
 
@@ -121,8 +122,7 @@ def _is_blank(url: str, account: str, admin: bool) -> bool:
     if everything.pop(account, None) not in ({"kind": "user"}, {"kind": "user", "admin": admin}):
         return False
     named = any(
-        account in each.get("members", ()) or account in each.get("grants", ())
-        for each in everything.values()
+        account in each.get(field, ()) for each in everything.values() for field in ROLE_FIELDS
     )
     return not named and not owned_by(url, account)
 

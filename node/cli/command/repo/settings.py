@@ -1,22 +1,40 @@
 """``gitquorum repo grant | access | edit``: a repository's permissions and settings."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Annotated, Literal
 
 import typer
 
 from node.cli.client.errors import CommandError, Exit
-from node.cli.client.records import change, has_record, owner_name, record, repository_key, roles
+from node.cli.client.records import (
+    change,
+    has_record,
+    owner_name,
+    record,
+    record_key,
+    roles,
+)
 from node.cli.client.repositories import path_of, repository_name
 from node.cli.client.rest import NodeSilent, get, linearizable_reads
 from node.cli.client.writes import settled, show_notes, write
-from node.cli.command.options import At, Confirm, Consent, NodeUrl, RepoName, never_ask, url_of
+from node.cli.command.options import (
+    At,
+    Confirm,
+    Consent,
+    NodeUrl,
+    RepoName,
+    RepoOrOwner,
+    never_ask,
+    url_of,
+)
 from node.cli.command.output import Output, table
 from node.cli.command.previews import review, show_replaced
 from node.cli.command.repo import outposts
+from node.common.answers import access as answers
 from node.common.answers.common import Noted
 from node.common.answers.outcomes import Edited
+from node.common.answers.records import ShownRecord
 from node.common.answers.repositories import Repository
 from node.records.access.records import Proposers
 from node.records.access.removals import Removal, removed_by
@@ -28,16 +46,18 @@ Role = Annotated[
 ]
 
 
-def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) -> None:
-    """Let an account or a group read, write or administer a repository."""
-    repository = repository_key(name)
+def grant(url: NodeUrl, name: RepoOrOwner, who: Who, role: Role, output: Output) -> None:
+    """Let an account or a group read, write or administer a repository.
+
+    A role in all repositories of an owner also applies to those that are created later."""
+    key = record_key(name)
     holder = owner_name(who)
     wanted = None if role == "none" else role
     # Then the edit creates a record, which is a change.
-    had_no_settings = wanted is None and not has_record(url, repository)
+    had_no_settings = wanted is None and "/" in key and not has_record(url, key)
     body = change(
         url,
-        {repository: {"grants": {holder: wanted}}},
+        {key: {"grants": {holder: wanted}}},
         f"{who}'s access to {name} is unchanged",
         check_with=_show_command(name),
     )
@@ -50,22 +70,52 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
         )
     if wanted is None:
         with suppress(CommandError, NodeSilent):  # the command has already succeeded
-            left = roles(url, repository, holder)
-            for each in left["access"]:
-                if each["who"] in (left["account"], "everybody", "all"):
-                    output.warning(
-                        f"{each['who']} still has {each['may']} on {name}: {each['because']}"
-                    )
+            for each in _remaining(url, key, holder):
+                output.warning(
+                    f"{each['who']} still has {each['may']} on {name}: {each['because']}"
+                )
+    target = {"repo_id" if "/" in key else "owner": key}
+    output.result({**target, "who": holder, "role": wanted, "changed": changed, **notes})
+
+
+def _remaining(url: str, key: str, holder: str) -> list[answers.Role]:
+    if "/" not in key:
+        return [each for each in _owners_roles(record(url, key), key) if each["who"] == holder]
+    left = roles(url, key, holder)
+    return [each for each in left["access"] if each["who"] in (left["account"], "everybody", "all")]
+
+
+def show(url: NodeUrl, name: RepoOrOwner, output: Output) -> None:
+    """Show the permissions on a repository and where each comes from."""
+    if "/" in name:
+        answer = roles(url, str(repository_name(name)))
+        output.result(answer, _table_of(answer["access"]))
+        return
+    owner = owner_name(name)
+    found = record(url, owner)
+    listed = _owners_roles(found, owner)
+    creators = sorted(found.get("creators", ()))
+    creating = [answers.Role(who=each, may="create", because="creator") for each in creators]
+    rows = [*listed, *creating]
     output.result(
-        {"repo_id": repository, "who": holder, "role": wanted, "changed": changed, **notes}
+        {"owner": owner, "access": listed, "creators": creators},
+        _table_of(rows) if rows else f"{owner} gives no role in all of its repositories",
     )
 
 
-def show(url: NodeUrl, name: RepoName, output: Output) -> None:
-    """Show the permissions on a repository and where each comes from."""
-    answer = roles(url, str(repository_name(name)))
-    rows = [(each["who"], each["may"], each["because"]) for each in answer["access"]]
-    output.result(answer, table(("who", "role", "reason"), rows))
+def _owners_roles(found: ShownRecord, owner: str) -> list[answers.Role]:
+    """Returns the roles that an owner's record gives in all of its repositories."""
+    reasons = {f"member of {owner}": found.get("members", {}), "granted": found.get("grants", {})}
+    return [
+        answers.Role(who=who, may=role, because=reason)
+        for reason, given in reasons.items()
+        for who, role in sorted(given.items())
+    ]
+
+
+def _table_of(listed: Iterable[answers.Role]) -> str:
+    rows = [(each["who"], each["may"], each["because"]) for each in listed]
+    return table(("who", "role", "reason"), rows)
 
 
 def edit_command(

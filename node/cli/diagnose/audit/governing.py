@@ -1,7 +1,7 @@
 """Finds the accounts and groups whose settings have governed a repository, for ``audit --repo``.
 
-These are its present and former owners, whose rules, members and quota apply to it, and those to
-whom its settings or its owners' rules have given a right. The result ignores when they did so,
+These are its present and former owners, whose grants, rules, members and quota apply to it, and
+those to whom it or its owners have given a right. The result ignores when they did so,
 because a rule or a member may be older than the transfer or the grant that made it matter.
 """
 
@@ -22,8 +22,8 @@ from node.records.access.records import (
     Group,
     Record,
     Removed,
-    RepositoryRecord,
     User,
+    grants_of,
     parts_of,
     protect_of,
     quota_of,
@@ -111,9 +111,8 @@ def _changes_to(
 
 
 def _holders(record: Record | None) -> set[str]:
-    grants = record.grants if isinstance(record, RepositoryRecord) else {}
     listed = (name for rule in protect_of(record).values() for name in rule.names)
-    return {*grants, *_members(record), *listed}
+    return {*grants_of(record), *_members(record), *listed}
 
 
 def _members(record: Record | None) -> Mapping[str, str]:
@@ -126,7 +125,7 @@ def _is_cluster_admin(record: Record | None) -> bool:
 
 def _as_owner(record: Record | None) -> object:
     """Returns the settings that apply to an owner's repositories."""
-    return protect_of(record), quota_of(record)
+    return grants_of(record), protect_of(record), quota_of(record)
 
 
 def _as_holder(record: Record | None) -> object:

@@ -19,13 +19,16 @@ from node.records.access.records import (
     Removed,
     RepositoryRecord,
     User,
+    creators_of,
     decode,
+    grants_of,
     keys_of,
     name_of,
     parts_of,
     tokens_of,
     with_fields,
 )
+from node.records.access.rules import every_repository
 from node.records.catalog.repositories import LIST_PREFIXES
 
 EVERYBODY = "everybody"
@@ -175,11 +178,12 @@ def _state(record: User | Group) -> str:
 
 def _rights_in(name: str, record: Record, renames: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """Yields the holder and a description of each right that the record gives."""
-    if isinstance(record, RepositoryRecord | Group):
-        roles = record.members if isinstance(record, Group) else record.grants
-        where = f"on {name}" if "/" in name else f"in {name}"
-        for who, role in roles.items():
-            yield renames.get(who, who), f"{role} {where}"
+    for who, role in record.members.items() if isinstance(record, Group) else ():
+        yield renames.get(who, who), f"{role} in {name}"
+    for who, role in grants_of(record).items():
+        yield renames.get(who, who), f"{role} on {name if '/' in name else every_repository(name)}"
+    for who in creators_of(record):
+        yield renames.get(who, who), f"creates repositories in {name}"
     if isinstance(record, User):
         for issuer, subject in record.links.items():
             yield name, f"login at {issuer}: {subject}"

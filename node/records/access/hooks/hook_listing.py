@@ -1,9 +1,9 @@
 """Lists the webhooks that a caller may see, a page at a time, without reading the others.
 
 The admin of a repository or an owner sees each of its hooks, but none of a hook's other patterns. A
-listing first has the hooks that the caller made or whose owner it administers, by name. Then come
-those of the repositories that are granted to the caller, by repository. A cursor is accordingly the
-name of a hook or of a repository.
+listing first has, by name, the hooks that the caller made, and those of the owners all of whose
+repositories it administers. Then come those of the repositories that are granted to the caller, by
+repository. A cursor is accordingly the name of a hook or of a repository.
 """
 
 from collections.abc import Iterable, Iterator
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from node.records.access.hooks.hook_rights import Named, administers, of_pattern
 from node.records.access.hooks.hooks import PREFIX, Hook, HookName, patterns_of
+from node.records.access.reach import granting_owners
 from node.records.access.rules import CLUSTER, Right, Who, right_to_record
 from node.records.access.state import AccessState
 from node.records.access.terms import Term
@@ -57,12 +58,9 @@ def page(access: AccessState, who: Who, after: str, limit: int) -> tuple[list[Na
     if administers(access, who, CLUSTER):
         return _by_name(access, who, access.names(Term.KIND, "hook", after), limit)
     holders = (who.holder, *access.groups_of(who.holder))
-    owners = {
-        name
-        for each in holders
-        if administers(access, who, f"{each}/*")
-        for name in access.names_of(each)
-    }
+    administered = [each for each in holders if administers(access, who, f"{each}/*")]
+    administered += granting_owners(access, who.holder, Right.ADMIN)
+    owners = {name for each in administered for name in access.names_of(each)}
     found: list[Named] = []
     if not after or after.startswith(PREFIX):
         owned = (access.names(Term.HOOK_OWNER, owner, after) for owner in owners)

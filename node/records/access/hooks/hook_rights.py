@@ -62,7 +62,7 @@ def stopped(access: AccessState, hook: Hook, now: datetime) -> dict[str, str]:
     Empty if the hook runs."""
     found = {}
     for pattern in hook.repos:
-        target = access.lists.id_of(pattern.removesuffix("/*"))
+        target = access.lists.id_of(pattern)
         answer, account = _decide(access, _readers(access, hook, pattern), target, now)
         if answer is not Ruling.ALLOWED:
             found[pattern] = account

@@ -79,12 +79,13 @@ def stopped_notes(
 ) -> list[str]:
     """Tells the caller which credentials and hooks lose access together with a role."""
     roles = [each for each in changes if each.before and each.setting in _ROLES][:SEARCHED_MAX]
-    granting = [each.record for each in roles if each.setting == "grants"]
+    granting = [each.record for each in roles if "/" in each.record]
+    losers = [each.name or each.record for each in roles if "/" not in each.record]
+    members = (member for each in losers for member in access.members(access.present_owner(each)))
     accounts = [
         name
-        for each in roles
-        if each.setting != "grants"
-        for name in access.all_names(each.name or each.record)
+        for each in islice(chain(losers, members), SEARCHED_MAX)
+        for name in access.all_names(each)
     ]
     holders = chain(granting, *(access.names(Term.MAKER, name) for name in accounts))
     repositories = [

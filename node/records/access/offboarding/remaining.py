@@ -44,8 +44,11 @@ class Remaining:
         return self._with_admin[owner]
 
     def repository_has_admin(self, name: str) -> bool:
-        granted = self._access.admins_in(self._access.named(name).grants)
-        return self.owner_has_admin(name.partition("/")[0]) or _any(granted, self.has_account)
+        """Given an owner's name, says whether one account administers all of its repositories."""
+        granted = map(self._access.admins_in, self._access.grants_on(name))
+        return self.owner_has_admin(name.partition("/")[0]) or any(
+            _any(admins, self.has_account) for admins in granted
+        )
 
     def has_pusher(self, record: str, lists: Sequence[Sequence[str]]) -> bool:
         """Whether an account may push and is allowed by all of these lists from rules. In the

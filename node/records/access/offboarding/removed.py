@@ -9,6 +9,7 @@ from heapq import merge
 from itertools import groupby
 from typing import Any
 
+from node.records.access.former_names import ROLE_FIELDS
 from node.records.access.offboarding.effects import Patch
 from node.records.access.offboarding.remaining import Remaining
 from node.records.access.protection.fields import NAME_LISTS, Holds, holding
@@ -38,9 +39,9 @@ def account_names(access: AccessState, after: str = "") -> Iterator[str]:
 
 
 def without_removed(access: AccessState, shown: Mapping[str, Any]) -> dict[str, Any]:
-    """Takes removed names out of the members and grants of a record, which is given as JSON."""
+    """Takes removed names out of the roles in a record, which is given as JSON."""
     result = dict(shown)
-    for field in shown.keys() & {"members", "grants"}:
+    for field in shown.keys() & ROLE_FIELDS:
         result[field] = {
             name: role for name, role in shown[field].items() if not is_removed(access, name)
         }
@@ -67,18 +68,21 @@ def cleanups(access: AccessState, name: str, after: str = "") -> Iterator[tuple[
         )
     ):
         record = access.record(other)
-        field, has_admin = (
-            ("grants", remaining.repository_has_admin)
-            if "/" in other
-            else ("members", remaining.owner_has_admin)
-        )
-        role = getattr(record, field, {}).get(name)
-        fields: dict[str, Any] = (
-            {field: {name: None}} if role and (role != "admin" or has_admin(other)) else {}
-        )
+        fields: dict[str, Any] = {}
+        for field in ROLE_FIELDS:
+            role = getattr(record, field, {}).get(name)
+            if role and (role != "admin" or not _lacks_admin(remaining, other, field)):
+                fields[field] = {name: None}
         for pattern, rule in protect_of(record).items():
             for action in NAME_LISTS:
                 left = [each for each in getattr(rule, action) if each != name]
                 if name in getattr(rule, action) and (left or action in holding(Holds.EXEMPT)):
                     fields.setdefault("protect", {}).setdefault(pattern, {})[action] = left
         yield other, fields
+
+
+def _lacks_admin(remaining: Remaining, record: str, field: str) -> bool:
+    """Whether no admin is left where the roles in this field apply."""
+    if field == "grants":
+        return not remaining.repository_has_admin(record)
+    return field == "members" and not remaining.owner_has_admin(record)

@@ -34,12 +34,14 @@ from node.records.access.records import (
     Record,
     Removed,
     User,
+    creators_of,
     encode,
+    grants_of,
     protect_of,
     tag_of,
     tokens_of,
 )
-from node.records.access.rules import Right
+from node.records.access.rules import Right, every_repository
 from node.records.access.state import AccessState
 from node.records.access.terms import Term
 
@@ -130,6 +132,9 @@ class Survey:
             if record.quota_bytes is not None:
                 text = f"the quota of {name} no longer limits its repositories"
                 yield self._stops("setting", "quota_bytes", text)
+            for grantee, role in sorted(record.grants.items()):
+                text = f"the role {role} of {grantee} in all repositories of {name}"
+                yield self._stops("grant", grantee, text)
             for pattern in sorted(record.protect):
                 text = f"the rule for {pattern} no longer protects the repositories of {name}"
                 yield self._stops("rule", pattern, text)
@@ -209,11 +214,23 @@ class Survey:
     @property
     def owners(self) -> list[str]:
         """The owners all of whose repositories are affected."""
-        return [*self.names, *self._names_of(self._without_admin)]
+        granting = self.access.owners_naming((self.name, *self._emptied))
+        affected = (
+            owner
+            for owner in granting
+            if self._gives_roles or self._loses_last_admin(every_repository(owner))
+        )
+        others = {*self._without_admin, *affected} - {self.name}
+        return [*self.names, *self._names_of(others)]
+
+    @property
+    def _gives_roles(self) -> bool:
+        """Whether other accounts may lose roles through the departure."""
+        return isinstance(self.record, Group) or (self.removing and bool(grants_of(self.record)))
 
     def records(self, after: str, owned: Iterable[Iterable[str]]) -> Section:
-        """The repositories, and the rules of owners. ``owned`` has the sorted names of the
-        repositories of each of ``owners``, from ``after`` on."""
+        """The repositories, and the grants and rules of owners. ``owned`` has the sorted names of
+        the repositories of each of ``owners``, from ``after`` on."""
         granted = (
             self.access.names(Term.GRANTEE, name, after)
             for name in (*self.names, *self._names_of(self._emptied))
@@ -227,9 +244,18 @@ class Survey:
             is_gone = self.removing and name == self.name
             if not is_gone:
                 effects += self._rules(name)
-                if "/" in name:
-                    effects += self._repository(name)
+                effects += self._repository(name) if "/" in name else self._owner(name)
             yield name, effects
+
+    def _owner(self, name: str) -> Iterator[Effect]:
+        record = self.access.record(name)
+        role = self.access.role_among(grants_of(record), self.name)
+        if role:
+            text = f"the role {role} in all repositories of {name}"
+            yield Effect("stops", "grant", name, "", text)
+        if self.access.role_among(creators_of(record), self.name):
+            text = f"the right to create repositories in {name}"
+            yield Effect("stops", "grant", name, "creators", text)
 
     def _repository(self, name: str) -> Iterator[Effect]:
         settings = self.access.named(name)
@@ -243,7 +269,7 @@ class Survey:
                 text += f", which stays {settings.visibility}"
             text += ", with its grants"
             yield Effect("survives", "repository", name, "", text)
-        if isinstance(self.record, Group):
+        if self._gives_roles:
             yield from weakened(self.access, self._after, name, self._now)
             yield from self._hooks_of_members(name)
         if self._loses_last_admin(name):
@@ -255,10 +281,13 @@ class Survey:
             yield Effect("unusable", "repository", name, "", text, handover=handover)
 
     def _loses_last_admin(self, repository: str) -> bool:
-        grants = self.access.named(repository).grants
         owner = self.access.present_owner(repository.partition("/")[0])
         holders = (self.name, *self._emptied)
-        is_granted = any(self.access.role_among(grants, each) == "admin" for each in holders)
+        is_granted = any(
+            self.access.role_among(grants, each) == "admin"
+            for grants in self.access.grants_on(repository)
+            for each in holders
+        )
         was_admin = owner in self.names or owner in self._without_admin or is_granted
         return was_admin and not self._remaining.repository_has_admin(repository)
 
@@ -328,7 +357,7 @@ class Survey:
         """Whether the departure leaves no account that all these lists admit."""
         named = {self.access.present_owner(name) for names in lists.values() for name in names}
         # The listed accounts may have written through the group.
-        gives_role = isinstance(self.record, Group) and "/" in record
+        gives_role = self._gives_roles and "/" in record
         involved = gives_role or not named.isdisjoint((*self.names, *self._groups))
         for_action = (names for (_, _, each), names in lists.items() if each == action)
         by_name = any(set(ROLES).isdisjoint(names) for names in for_action)

@@ -81,6 +81,33 @@ STEPS = (
         lambda now: now.records["acme"].writers_create,
     ),
     Step(
+        ACME,
+        {"do": "grant-all", "name": "bob", "role": "read"},
+        True,
+        lambda now: now.owner_grants("acme") == {"bob": "read"},
+    ),
+    Step(
+        ACME, {"do": "withdraw-all", "name": "bob"}, False, lambda now: not now.owner_grants("acme")
+    ),
+    Step(
+        BOB,
+        {"do": "grant-all", "name": "acme", "role": "write"},
+        True,
+        lambda now: now.owner_grants("bob") == {"acme": "write"},
+    ),
+    Step(
+        BOB, {"do": "withdraw-all", "name": "acme"}, False, lambda now: not now.user("bob").grants
+    ),
+    Step(
+        ACME, {"do": "grant-creator", "name": "bob"}, True, lambda now: now.records["acme"].creators
+    ),
+    Step(
+        ACME,
+        {"do": "withdraw-creator", "name": "bob"},
+        False,
+        lambda now: not now.records["acme"].creators,
+    ),
+    Step(
         SETTINGS,
         {"do": "grant", "name": "acme", "role": "read"},
         True,

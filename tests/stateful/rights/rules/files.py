@@ -20,6 +20,7 @@ def export_edit_and_import(s):
     edits = []
     for record, field, command in (
         (repository, "grants", commands.grant),
+        (group, "grants", commands.grant),
         (group, "members", commands.set_member),
     ):
         roles = records.setdefault(record, {}).setdefault(field, {})

@@ -10,7 +10,13 @@ from tests.stateful.rights.rules.protection import RELEASES
 from tests.stateful.scenario import NoEffect, require
 
 JOINED = situation("a successor joins a rule", "hand_over_a_rule")
-_STOPPING = {"token": "token", "login": "login", "members": "membership", "grants": "grant"}
+_STOPPING = {
+    "token": "token",
+    "login": "login",
+    "members": "membership",
+    "grants": "grant",
+    "creators": "grant",
+}
 """The kind of effect by which a preview lists each fact about an account."""
 
 

@@ -1,4 +1,4 @@
-"""Accounts and groups: adding, renaming, and their members and flags."""
+"""Accounts and groups: adding, renaming, and their members, grants and flags."""
 
 from tests.stateful.rights import commands
 from tests.stateful.rights.lineage import NO_CHOICE
@@ -54,6 +54,19 @@ def set_member(s):
 @edit(1)
 def let_writers_create(s):
     return commands.let_writers_create(s.name(s.group()), s.chance(0.8))
+
+
+@edit(4)
+def grant_in_all_repositories(s):
+    """Prefers the owner of a repository, so that decisions change."""
+    owner = s.model[s.repository()].owner
+    owner = owner if s.model.exists(owner) else s.owner()
+    return commands.grant(s.name(owner), s.name(s.owner()), s.pick((*ROLES, "none")))
+
+
+@edit(2)
+def set_creator(s):
+    return commands.set_creator(s.name(s.group()), s.name(s.owner()), s.chance(0.8))
 
 
 def _new_name(s):

@@ -2,6 +2,7 @@
 Repositories have few names, so those are often reused."""
 
 from tests.stateful.rights import commands
+from tests.stateful.rights.decisions import includes
 from tests.stateful.rights.edits import perform
 from tests.stateful.rights.model import OPERATOR, ROLES
 from tests.stateful.rights.rules import edit, rule
@@ -46,7 +47,12 @@ def fork_as_a_member(s):
     forking = commands.fork_as_member(
         s.name(s.repository()), f"{s.name(group)}/fork-{number}", number
     )
-    members = [each for each in s.credentials() if s.holder_of(each) in s.model[group].members]
+    named = (group, *s.model[group].creators)
+    members = [
+        each
+        for each in s.credentials()
+        if any(includes(s.model, owner, s.holder_of(each)) for owner in named)
+    ]
     perform(s, forking._replace(by=s.pick(members)))
 
 

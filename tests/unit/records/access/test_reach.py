@@ -12,6 +12,8 @@ OWNERS = ["ada", "ada-2", "ada0", "bob", "team"]
 NAMES = sorted(f"{owner}/{name}" for owner in OWNERS for name in ("a", "a-b", "b", "c"))
 RECORDS = {
     "ada": User(),
+    "ada0": Group(grants={"team": "read"}),
+    "ada-2": Group(creators={"bob": "admin"}),
     "bob": User(),
     "team": Group(members={"ada": "read"}),
     "ada/a": RepositoryRecord(public=True),

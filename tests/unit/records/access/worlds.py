@@ -18,21 +18,24 @@ World = dict[str, dict[str, Any]]
 _roles = st.sampled_from(ROLES[1:])
 _subjects = st.sampled_from(["1", "2"])
 _jobs = st.fixed_dictionaries({"issuer": st.just("corp"), "sub": _subjects})
+_grants = st.dictionaries(st.sampled_from(ACCOUNTS + GROUPS), _roles)
 _accounts = {
     name: st.builds(
-        lambda admin, disabled, links, name=name: user(
-            name, admin=admin, disabled=disabled, links=links
+        lambda admin, disabled, links, grants, name=name: user(
+            name, admin=admin, disabled=disabled, links=links, grants=grants
         ),
         st.booleans(),
         st.booleans(),
         st.dictionaries(st.just("corp"), _subjects),
+        _grants,
     )
     for name in ACCOUNTS
 }
 _groups = {
     name: st.builds(
-        lambda members: {"kind": "group", "members": members},
+        lambda members, grants: {"kind": "group", "members": members, "grants": grants},
         st.dictionaries(st.sampled_from(ACCOUNTS), _roles),
+        _grants,
     )
     for name in GROUPS
 }
@@ -42,7 +45,7 @@ _repositories = {
             "public": st.booleans(),
             "internal": st.booleans(),
             "archived": st.booleans(),
-            "grants": st.dictionaries(st.sampled_from(ACCOUNTS + GROUPS), _roles),
+            "grants": _grants,
             "tokens": st.just(tokens(name, "read", "write")),
             "jobs": st.dictionaries(st.sampled_from("ab"), _jobs),
         }
@@ -60,6 +63,7 @@ def role(world: World, account: str, repository: str) -> str:
     found = ["none"]
     under = repository.split("/")[0]
     settings = world.get(repository, {"public": False, "grants": {}})
+    grants = settings["grants"], world.get(under, {}).get("grants", {})
     for name, record in world.items():
         if record.get("kind") == "user" and name == account and record["admin"]:
             found.append("admin")
@@ -68,8 +72,8 @@ def role(world: World, account: str, repository: str) -> str:
         if record.get("kind") == "group" and name == under:
             found.append(record["members"].get(account, "none"))
         if record.get("kind") == "group" and account in record["members"]:
-            found.append(settings["grants"].get(name, "none"))
-    found.append(settings["grants"].get(account, "none"))
+            found += [each.get(name, "none") for each in grants]
+    found += [each.get(account, "none") for each in grants]
     found.append(
         "read" if settings["public"] or (settings.get("internal") and account in world) else "none"
     )
