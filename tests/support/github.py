@@ -2,6 +2,7 @@
 GitHub's own schemas."""
 
 from base64 import b64encode
+from typing import get_args
 
 from tests.support.asgi import ask
 from tests.support.consent import reusing
@@ -63,3 +64,31 @@ def validate(model, answer):
 
     for each in answer if isinstance(answer, list) else [answer]:
         getattr(models, model).model_validate(each)
+
+
+def validate_part(model, answer):
+    """Like ``validate``, for a fake's answer that has only some of the fields, and no others."""
+    from githubkit_schemas.latest import models  # slow to import
+
+    for each in answer if isinstance(answer, list) else [answer]:
+        _validate_fields(getattr(models, model), each)
+
+
+def _validate_fields(model, given):
+    from pydantic import BaseModel, TypeAdapter
+
+    def models_in(annotation):
+        if isinstance(annotation, type) and issubclass(annotation, BaseModel):
+            return [annotation]
+        return [each for part in get_args(annotation) for each in models_in(part)]
+
+    model.model_rebuild()
+    fields = {each.alias or name: each for name, each in model.model_fields.items()}
+    for name, value in given.items():
+        assert name in fields, f"{model.__name__} has no field {name}"
+        inner = models_in(fields[name].annotation)
+        if inner and value:
+            for each in value if isinstance(value, list) else [value]:
+                _validate_fields(inner[0], each)
+        else:
+            TypeAdapter(fields[name].annotation).validate_python(value)

@@ -92,6 +92,11 @@ class Response:
         return self.headers.get("Content-Type", "").partition(";")[0].strip().lower()
 
     @property
+    def sent_at(self) -> float:
+        """The time on the server's clock, if it tells."""
+        return _time_of(self.headers.get("Date", "")) or time.time()
+
+    @property
     def is_advertisement(self) -> bool:
         """Whether this is the first answer of a clone. A sign-in page may also have status 200."""
         return (
@@ -270,7 +275,7 @@ def wait_for(response: Response, tried: int) -> float | None:
     if after.isdecimal():
         return float(after)
     # Rate limits expire according to the server's clock.
-    now = _time_of(headers.get("Date", "")) or time.time()
+    now = response.sent_at
     retry_at = _time_of(after)
     if retry_at:
         return max(retry_at - now, 0) + 1

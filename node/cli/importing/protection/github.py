@@ -17,7 +17,7 @@ from node.cli.importing.hosts.api import SourceApi
 from node.cli.importing.hosts.listing import Host
 from node.cli.importing.protection import harmless_settings, rulesets
 from node.cli.importing.protection.fields import Fields, Json, parsed
-from node.cli.importing.protection.github_graphql import ClassicRule, Graphql
+from node.cli.importing.protection.github_graphql import ClassicRule, RuleQueries
 from node.cli.importing.protection.globs import BRANCHES, Glob
 from node.cli.importing.protection.merge_settings import (
     MergeSettings,
@@ -166,7 +166,7 @@ def read(api: SourceApi, host: Host, path: str, head: str | None) -> SourceRules
             known = Rule(statuses=(summary.required_status_checks or _Checks()).statuses)
             found.rules.append(stand_in(branch.name, answer.reason, known))
 
-    graphql = Graphql(api, host, path)
+    graphql = RuleQueries(api, host, path)
     try:
         found.rules += list(_by_pattern(graphql, classic))
     except CommandError as error:
@@ -220,7 +220,7 @@ def _translated(branch: str, given: Json, *, has_queue: bool = False) -> SourceR
     return SourceRule(branch, [BRANCHES + branch], rule, lacking(lacks) + unknown)
 
 
-def _by_pattern(graphql: Graphql, classic: dict[str, Json]) -> Iterator[SourceRule]:
+def _by_pattern(graphql: RuleQueries, classic: dict[str, Json]) -> Iterator[SourceRule]:
     """``classic`` has the protection of each branch."""
     remaining = dict(classic)
     for each in graphql.classic_rules():
@@ -236,7 +236,7 @@ def _by_pattern(graphql: Graphql, classic: dict[str, Json]) -> Iterator[SourceRu
     yield from (_translated(*each) for each in remaining.items())
 
 
-def _completed(graphql: Graphql, shown: ClassicRule, given: Json) -> SourceRule:
+def _completed(graphql: RuleQueries, shown: ClassicRule, given: Json) -> SourceRule:
     """Adds what only GraphQL shows. A pattern with wildcards cannot have a queue."""
     queue = graphql.queue_of(shown.pattern) if shown.pattern in shown.branches else None
     found = _translated(shown.pattern, given, has_queue=queue is not None)

@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from node.cli.client.errors import CommandError
 from node.cli.importing.hosts.api import SourceApi
+from node.cli.importing.hosts.graphql import HIDDEN, Graphql
 from node.cli.importing.hosts.listing import Host
 from node.cli.importing.protection.fields import Json
 from node.cli.importing.protection.merge_queue import MergeQueue
@@ -42,7 +43,6 @@ query($owner: String!, $name: String!) {
   }
 }
 """
-_HIDDEN = "GraphQL does not show that to this token"
 
 
 class ClassicRule(Struct):
@@ -53,10 +53,13 @@ class ClassicRule(Struct):
     names_force_pushers: bool
 
 
-class Graphql:
+class _Answer(Struct):
+    repository: Json | None = None
+
+
+class RuleQueries:
     def __init__(self, api: SourceApi, host: Host, path: str) -> None:
-        self._api = api
-        self._url = f"{host.api.removesuffix('/v3')}/graphql"
+        self._graphql = Graphql(api, host)
         self._owner, _, self._name = path.partition("/")
 
     def classic_rules(self) -> list[ClassicRule]:
@@ -66,7 +69,7 @@ class Graphql:
                 raise CommandError("there are more than 100")
             return list(map(_classic_rule, rules["nodes"]))
         except (KeyError, TypeError) as error:
-            raise CommandError(_HIDDEN) from error
+            raise CommandError(HIDDEN) from error
 
     def queue_of(self, branch: str) -> MergeQueue | None:
         queue = self._repository(_QUEUE, branch=branch).get("mergeQueue")
@@ -83,15 +86,11 @@ class Graphql:
         }
 
     def _repository(self, query: str, **variables: str) -> Json:
-        """A field that cannot be read is null like one that is not set, so any error counts."""
-        if not self._api.token:
-            raise CommandError("that needs a token")
         variables |= {"owner": self._owner, "name": self._name}
-        answer = self._api.query(self._url, {"query": query, "variables": variables})
-        match answer.require(Json, "an answer of GraphQL"):
-            case {"data": {"repository": dict(found)}, **rest} if not rest.get("errors"):
-                return found
-        raise CommandError(_HIDDEN)
+        found = self._graphql.ask(query, _Answer, variables).repository
+        if found is None:
+            raise CommandError(HIDDEN)
+        return found
 
 
 def _classic_rule(node: Json) -> ClassicRule:
