@@ -13,15 +13,14 @@ from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
 from node.protocol.model.names import NameRefused
 from node.records.access.entries import decode_value, entry_of
+from node.records.access.former_names import ROLE_FIELDS
 from node.records.access.hooks.hooks import Hook, patterns_of
 from node.records.access.protection.fields import NAME_LISTS
 from node.records.access.records import (
     REPOSITORY_PREFIX,
-    Group,
     Name,
     Record,
     RecordRefused,
-    RepositoryRecord,
     decode,
     name_of,
     parts_of,
@@ -221,12 +220,10 @@ def makers_of(change: RecordChange) -> set[str]:
 
 
 def _given(record: Record | None, account: str) -> object:
-    match record:
-        case Hook(by=by) if by == account:
-            return [record]
-        case Group(members=roles) | RepositoryRecord(grants=roles):
-            return [roles.get(account), *_listed(record, account)]
-    return [None, *_listed(record, account)]
+    if isinstance(record, Hook) and record.by == account:
+        return [record]
+    roles = (getattr(record, field, {}).get(account) for field in ROLE_FIELDS)
+    return [*roles, *_listed(record, account)]
 
 
 def _listed(record: Record | None, account: str) -> list[tuple[str, str]]:

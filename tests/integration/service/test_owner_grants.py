@@ -46,6 +46,9 @@ async def test_a_role_covers_later_repositories_and_follows_the_owner(tmp_path, 
         assert [each["who"] for each in roles] == ["ada", "devs"]
         assert reason in (await shell.run("repo grant acme/web bob none")).err
 
+        log = await ada.get("/access/log?account=devs")
+        assert [each["after"]["grants"] for each in log["changes"]] == [{"devs": "write"}]
+
         await ada("POST", "/repos/acme/later/rename", {"to": "ada/later"})
         await here.service.owners.rename("acme", "corp", by=OPERATOR)
         await here.service.owners.rename("devs", "staff", by=OPERATOR)

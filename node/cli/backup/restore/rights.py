@@ -212,7 +212,7 @@ class Rights:
         harmless = (
             self.same_cluster
             or record is None
-            or record.get("admin")
+            or (record.get("admin") and not record.get("grants"))
             or record["kind"] == "removed"
             or (owner not in self._strangers if self.continues else self.is_new)
         )

@@ -30,6 +30,8 @@ RENAMED = situation("a repository is restored after its owner's rename", "restor
 SETTINGS = (
     owners.set_member,
     owners.rename_owner,
+    owners.grant_in_all_repositories,
+    owners.set_creator,
     repositories.grant,
     protection.protect,
     credentials.link_login,

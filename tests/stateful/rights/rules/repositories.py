@@ -2,14 +2,16 @@
 Repositories have few names, so those are often reused."""
 
 from tests.stateful.rights import commands
-from tests.stateful.rights.decisions import includes
+from tests.stateful.rights.decisions import Request, allows, includes
 from tests.stateful.rights.edits import perform
 from tests.stateful.rights.model import OPERATOR, ROLES
 from tests.stateful.rights.rules import edit, rule
+from tests.stateful.rights.rules.owners import grant_in_all_repositories
 from tests.stateful.rights.scenario import TEMPLATE, TEMPLATE_REFS
 from tests.stateful.scenario import NoEffect, require
 
 NAMES = ("web", "lib", "app")
+LISTERS_MAX = 4
 VISIBILITIES = ("private", "private", "internal", "public")
 
 
@@ -20,6 +22,25 @@ def grant(s):
         s.name(s.account() if s.chance(0.6) else s.group()),
         s.pick((*ROLES, "none")),
     )
+
+
+@rule(2)
+def list_repositories(s):
+    """After a grant in all repositories, each caller's list has exactly what it may read."""
+    perform(s, grant_in_all_repositories(s))
+    model = s.model
+    credentials = s.credentials()
+    for credential in s.rng.sample(credentials, min(len(credentials), LISTERS_MAX)):
+        headers = {"Authorization": f"Bearer {s.secret_of(credential)}"}
+        answer = s.must("GET", "/repos", None, headers)
+        names = {each["repo_id"] for each in answer.json["repositories"]}
+        listed = names - {TEMPLATE, "gitquorum/access"}
+        readable = {
+            model.name_of(each)
+            for each in model.having()
+            if allows(model, credential, Request("read", each))
+        }
+        require(listed == readable, f"{credential} may read {readable}, but finds {listed}")
 
 
 @edit(3)

@@ -32,6 +32,8 @@ async def live(recorded):
         name = await service.access.resolve(RepositoryName.parse("old/web"), OPERATOR)
         await service.names.rename(name, RepositoryName.parse("new/web"), by=OPERATOR)
         await edit({"new": {"writers_create": True}})
+        await edit({"dave": {"kind": "user"}, "new": {"grants": {"dave": "read"}}})
+        await edit({"dave": {"disabled": True}})
         await edit({"bob": {"disabled": True}, "eve": {"disabled": True}})
         await edit({"ada": {"admin": True}})
         await asyncio.sleep(1)
@@ -51,4 +53,4 @@ def test_owners_granted_groups_their_members_and_cluster_admins_are_included(tmp
     capsys.readouterr()  # the nodes' log
     shown = lines(recorded, tmp_path, capsys, repository="new/web")
     owners = [each["what"] for each in shown if "after" in each and "/" not in each["what"]]
-    assert sorted(owners) == ["ada", "bob", "new", "old", "team"]
+    assert sorted(owners) == ["ada", "bob", "dave", "new", "new", "old", "team"]
