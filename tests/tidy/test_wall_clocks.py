@@ -58,6 +58,7 @@ EXCEPTIONS = {
         "node/cli/backup/save/succession.py"
     ),
     "this machine's time zone": "node/cli/command/schedule/options.py",
+    "the end of a first token, a year from now": "node/cli/importing/people/accounts.py",
     "a pause that another server requests": "node/cli/importing/hosts/api.py",
 }
 

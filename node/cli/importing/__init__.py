@@ -1,15 +1,17 @@
 """Copies repositories from any other Git server, and keeps them up to date.
 
     import_repository    returns a ``Report``; its dry run is ``pruned_refs``
-    import_all           returns an ``OwnerOutcome``; its dry run is ``preview_all``
+    import_all           returns an ``OwnerOutcome``; its dry runs are ``preview_all`` and
+                         ``plan_people``
 
 They take a ``Job``, block, and raise ``CommandError`` and ``NodeSilent``. Progress goes to the
 caller's ``Reporter``. Only git itself may use the terminal, and ``Job.quiet`` prevents that.
 """
 
 from node.cli.importing.hosts.outcome import OwnerOutcome, Preview
-from node.cli.importing.hosts.owner import import_all, preview_all
+from node.cli.importing.hosts.owner import import_all, plan_people, preview_all
 from node.cli.importing.hosts.plan import Move
+from node.cli.importing.people.outcome import PeopleOutcome
 from node.cli.importing.pointers import Pointer, pointers_in
 from node.cli.importing.protection.leftovers import left_exempt
 from node.cli.importing.report import Report
@@ -20,6 +22,7 @@ __all__ = [
     "Job",
     "Move",
     "OwnerOutcome",
+    "PeopleOutcome",
     "Pointer",
     "Preview",
     "Remote",
@@ -27,6 +30,7 @@ __all__ = [
     "import_all",
     "import_repository",
     "left_exempt",
+    "plan_people",
     "pointers_in",
     "preview_all",
     "pruned_refs",

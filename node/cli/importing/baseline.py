@@ -47,13 +47,15 @@ class Baseline:
 
     def patch(self, written: Mapping[str, object]) -> Patch:
         """Returns the patch of the record that remembers these values."""
-        new = {name: _digest(each) for name, each in written.items() if not self.wrote(name, each)}
+        new = {
+            name: digest_of(each) for name, each in written.items() if not self.wrote(name, each)
+        }
         return {"imported": new} if new and self.has_settings else {}
 
 
 def is_as_written(record: ShownRecord, name: str, value: object) -> bool:
-    return record.get("imported", {}).get(name) == _digest(value)
+    return record.get("imported", {}).get(name) == digest_of(value)
 
 
-def _digest(value: object) -> str:
+def digest_of(value: object) -> str:
     return sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()[:16]

@@ -8,7 +8,7 @@ from rich.console import Group
 
 from node.cli.command.output import Output, table
 from node.cli.command.previews import show_dry_run
-from node.cli.importing import Move, OwnerOutcome
+from node.cli.importing import Move, OwnerOutcome, PeopleOutcome
 from node.common.text.wording import counted
 
 _COMPARED = {
@@ -31,14 +31,18 @@ def as_json(outcome: OwnerOutcome) -> dict[str, Any]:
         "left_behind": {kind: _total(kind, moves) for kind in kinds},
         "not_counted": outcome.not_counted,
         "repositories": [move.as_json() for move in moves],
+        **({"people": outcome.people.as_json()} if outcome.people else {}),
     }
 
 
-def as_text(moves: Sequence[Move], result: Mapping[str, Any]) -> Group:
+def as_text(outcome: OwnerOutcome, result: Mapping[str, Any]) -> Group:
+    moves = outcome.moves
     rows = [(move.name, move.result, *(_equal(move, what) for what in _COMPARED)) for move in moves]
     lines = [
         f"{move.name}: {line}" for move in moves for line in (move.problem, *move.notes) if line
     ]
+    if outcome.people:
+        lines += outcome.people.summary()
     left = [_left(kind, **total) for kind, total in result["left_behind"].items()]
     if left:
         lines.append(f"left at the source: {', '.join(left)}")
@@ -66,9 +70,18 @@ def _equal(move: Move, what: str) -> str:
     return "{equal:,} of {source:,}".format(**found) if found else ""
 
 
-def show_losses(losses: Mapping[str, Sequence[str]], output: Output) -> dict[str, Any]:
+def show_previews(
+    losses: Mapping[str, Sequence[str]] | None, output: Output, people: PeopleOutcome | None = None
+) -> dict[str, Any]:
     """Ends a dry run. ``losses`` describes what ``--prune`` would do to each repository."""
-    result = {"losses": dict(sorted(losses.items()))}
-    statement = [f"{name}: --prune {line}" for name in sorted(losses) for line in losses[name]]
-    show_dry_run(result, statement or ["Found nothing that --prune deletes or overwrites."], output)
+    result: dict[str, Any] = {}
+    statement = list[str]()
+    if people:
+        result["people"] = people.as_json()
+        statement += [*people.statement(), *people.notes, *people.undecided]
+    if losses is not None:
+        result["losses"] = dict(sorted(losses.items()))
+        lines = [f"{name}: --prune {line}" for name in sorted(losses) for line in losses[name]]
+        statement += lines or ["Found nothing that --prune deletes or overwrites."]
+    show_dry_run(result, statement, output)
     return result

@@ -2,7 +2,8 @@
 
 import os
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Any
+from pathlib import Path
+from typing import Annotated, Any, TypedDict
 
 import typer
 
@@ -11,15 +12,29 @@ from node.cli.client.repositories import clone_url
 from node.cli.command.options import ClientUrl, Confirm, Consent, NodeUrl, never_ask
 from node.cli.command.output import Output
 from node.cli.command.previews import review
-from node.cli.command.repo.import_summary import as_json, as_text, show_losses
+from node.cli.command.repo.import_summary import as_json, as_text, show_previews
 from node.cli.command.termination import ending_like_ctrl_c
-from node.cli.importing import Job, import_all, import_repository, preview_all, pruned_refs
+from node.cli.importing import (
+    Job,
+    import_all,
+    import_repository,
+    plan_people,
+    preview_all,
+    pruned_refs,
+)
 from node.common.text.wording import left_out_lines
 from node.records.access.removals import Removal
 
 JOBS = 4
 NOT_COPIED = ["releases", "topics", "wiki", "issues", "pull_requests"]
 """What the import of a single URL leaves at a host."""
+
+
+class _Scope(TypedDict):
+    """The options of ``--all`` that its dry runs share."""
+
+    jobs: int
+    exclude: Sequence[str]
 
 
 def import_(
@@ -70,6 +85,16 @@ def import_(
             description="With --all: make a new repository public if its source needs no sign-in.",
         ),
     ] = False,
+    people: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="PLAN",
+            description=(
+                "With --all: also bring members, teams and collaborators from GitHub or Gitea. "
+                "The plan is written to this file, where you can edit it."
+            ),
+        ),
+    ] = None,
     update: Annotated[
         bool,
         typer.Option(
@@ -91,7 +116,8 @@ def import_(
     dry_run: Annotated[
         bool,
         typer.Option(
-            "--dry-run", description="With --prune: only show what would be deleted or overwritten."
+            "--dry-run",
+            description="Only show what --prune would remove, or write the plan of --people.",
         ),
     ] = False,
     allow_unrelated: Annotated[
@@ -129,8 +155,10 @@ def import_(
     ~/.cache/gitquorum/imports instead. If the command is interrupted, run it again."""
     if prune and not update:
         raise CommandError("--prune needs --update", Exit.USAGE)
-    if dry_run and not prune:
-        raise CommandError("--dry-run needs --update --prune", Exit.USAGE)
+    if dry_run and not (prune or people):
+        raise CommandError("--dry-run needs --update --prune, or --people", Exit.USAGE)
+    if people and not all_:
+        raise CommandError("--people needs --all, with the URL of the owner", Exit.USAGE)
     if allow_unrelated and all_:
         raise CommandError(
             "--allow-unrelated-histories cannot be used with --all; "
@@ -164,10 +192,11 @@ def import_(
         client_url=client_url,
         confirm=consent,
     )
+    scope = _Scope(jobs=jobs or JOBS, exclude=exclude or ())
     # A preview reads the source once more, so a script gets only the report of the run.
     if prune and not dry_run and confirm is not never_ask:
         if all_:
-            preview = preview_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())
+            preview = preview_all(url, job, output, **scope)
             removals = _removals(preview.losses)
             try:
                 preview.check()
@@ -177,19 +206,21 @@ def import_(
             removals = _removals({name: pruned_refs(url, job, output)})
         review(removals, output, confirm)
     if all_ and dry_run:
-        preview = preview_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())
-        result = show_losses(preview.losses, output)
-        preview.check()
+        planned = plan_people(url, job, output, **scope, people=people) if people else None
+        previewed = preview_all(url, job, output, **scope) if prune else None
+        result = show_previews(previewed.losses if previewed else None, output, planned)
+        if previewed:
+            previewed.check()
         return result
     if all_:
         with ending_like_ctrl_c():
-            outcome = import_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())
+            outcome = import_all(url, job, output, **scope, people=people)
         result = as_json(outcome)
-        output.result(result, as_text(outcome.moves, result))
+        output.result(result, as_text(outcome, result))
         outcome.check()
         return result
     if dry_run:
-        return show_losses({name: pruned_refs(url, job, output)}, output)
+        return show_previews({name: pruned_refs(url, job, output)}, output)
     with ending_like_ctrl_c():  # the import removes a repository that it has left empty
         report = import_repository(url, job, output)
     advice = (

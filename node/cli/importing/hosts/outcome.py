@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from node.cli.client.errors import CommandError, Exit
 from node.cli.importing.hosts.listing import GITEA, GITHUB, GITLAB, Host
 from node.cli.importing.hosts.plan import Move
+from node.cli.importing.people.outcome import PeopleOutcome
 from node.cli.importing.pointers import some_of
 from node.common.text.wording import counted
 
@@ -26,11 +27,14 @@ class OwnerOutcome:
     """Whether the source has shown the token any draft release."""
     problem: str
     """Why the lists of repositories could not be compared, or an empty string."""
+    people: PeopleOutcome | None = None
 
     @property
     def not_counted(self) -> list[str]:
         """The kinds of data that were neither copied nor counted."""
         kinds = list(NOT_COUNTED[self.host.product])
+        if self.people:
+            kinds.remove("permissions")
         permissions = (move.hosted.permissions for move in self.moves if move.report)
         reads_only = any(each and each.push is False for each in permissions)
         if self.host.product != GITLAB and (reads_only or not self.saw_drafts):
@@ -49,6 +53,11 @@ class OwnerOutcome:
             )
         if self.problem:
             raise CommandError(f"{self.problem}; run the command again")
+        if self.people and self.people.problems:
+            raise CommandError(
+                "the import of people is incomplete; run the command again when the problems above "
+                f"are solved, or skip people in {self.people.plan}"
+            )
 
 
 @dataclass(frozen=True, slots=True)

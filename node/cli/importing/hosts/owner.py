@@ -9,6 +9,8 @@
 4. What stays behind is counted (``left_behind.py``), and earlier imports that the list lacks are
    explained (``unlisted.py``).
 
+If people come along, their steps enclose the second one (``people/transfer.py``).
+
 Nothing about a run is stored. The next run inspects the cluster to find out what remains to be
 done.
 """
@@ -19,10 +21,12 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass, field, replace
 from functools import partial
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Reporter
+from node.cli.client.records import owned_by
 from node.cli.client.rest import NodeSilent, get, linearizable_reads
 from node.cli.client.store import clean_token
 from node.cli.importing.events import Events, review_events
@@ -33,10 +37,15 @@ from node.cli.importing.hosts.listing import Host, find, hosts_for
 from node.cli.importing.hosts.mover import Mover
 from node.cli.importing.hosts.outcome import OwnerOutcome, Preview
 from node.cli.importing.hosts.plan import Move, Naming, check_names
+from node.cli.importing.people import sources
+from node.cli.importing.people.outcome import PeopleOutcome
+from node.cli.importing.people.proposals import Target
+from node.cli.importing.people.transfer import Transfer
 from node.cli.importing.repository import Job
 from node.common.answers.access import WhoAmI
 from node.common.text.wording import counted
 from node.protocol.model.names import BadRepositoryName, RepositoryName
+from node.records.catalog.wiki_edits import WIKI_SUFFIX
 
 _TOKEN = f"""$(printf %s "${TOKEN_VARIABLE}" | LC_ALL=C tr -cd '!-~')"""
 """A shell expression for the token.
@@ -45,15 +54,29 @@ Like ``clean_token``, it strips any byte order mark or whitespace added by an ed
 
 @linearizable_reads()
 def import_all(
-    url: str, wanted: Job, reporter: Reporter, *, jobs: int, exclude: Sequence[str] = ()
+    url: str,
+    wanted: Job,
+    reporter: Reporter,
+    *,
+    jobs: int,
+    exclude: Sequence[str] = (),
+    people: Path | None = None,
 ) -> OwnerOutcome:
     """``wanted.source`` is the owner's URL. ``wanted.name`` is the target owner, and defaults to
-    the source owner. ``wanted.public`` allows new repositories to be public like their sources."""
+    the source owner. ``wanted.public`` allows new repositories to be public like their sources.
+    ``people`` is the file for the plan of the people who come along."""
     run = _planned(url, replace(wanted, has_reviewed_events=True), reporter, jobs, exclude)
     with reporter.waiting("looking for webhooks …"):
         expected = run.events()
+    transfer = run.people(people) if people else None
+    if transfer:
+        transfer.review(reporter, wanted.confirm)
     review_events(expected, reporter, wanted.confirm)
+    run.admit(transfer)
     run.copy()
+    if transfer:
+        with reporter.waiting("giving roles, keys and tokens …"):
+            transfer.grant({move.name.lower() for move in run.moves if move.report})
     problem = ""
     moves = run.moves
     with reporter.waiting("comparing both sides …"):
@@ -74,6 +97,7 @@ def import_all(
         moves=moves,
         saw_drafts=run.mover.saw_drafts,
         problem=problem,
+        people=transfer.outcome if transfer else None,
     )
 
 
@@ -83,6 +107,16 @@ def preview_all(
 ) -> Preview:
     """Finds what ``import_all`` would delete or overwrite. It writes nothing to the cluster."""
     return _planned(url, wanted, reporter, jobs, exclude).preview()
+
+
+@linearizable_reads()
+def plan_people(
+    url: str, wanted: Job, reporter: Reporter, *, jobs: int, exclude: Sequence[str], people: Path
+) -> PeopleOutcome:
+    """Writes or completes the plan in the file ``people``. It writes nothing to the cluster."""
+    transfer = _planned(url, wanted, reporter, jobs, exclude).people(people)
+    transfer.draft(may_start_over=True)
+    return transfer.outcome
 
 
 def _planned(url: str, wanted: Job, reporter: Reporter, jobs: int, exclude: Sequence[str]) -> _Run:
@@ -117,7 +151,7 @@ def _planned(url: str, wanted: Job, reporter: Reporter, jobs: int, exclude: Sequ
     wanted = replace(wanted, git_settings=git_settings(host) if api.token else (), quiet=True)
     naming = Naming(host, owner, exclude)
     mover = Mover(url, wanted, host, api, reporter, stopping, with_settings=not is_open)
-    run = _Run(url, naming, api, mover, reporter, jobs)
+    run = _Run(url, caller, naming, api, mover, reporter, jobs)
     with reporter.waiting("looking for wikis …"):
         run.plan(repositories)
     return run
@@ -126,6 +160,7 @@ def _planned(url: str, wanted: Job, reporter: Reporter, jobs: int, exclude: Sequ
 @dataclass(slots=True)
 class _Run:
     url: str
+    caller: WhoAmI
     naming: Naming
     api: SourceApi
     mover: Mover
@@ -156,6 +191,38 @@ class _Run:
         waiting = [move for move in self.moves if move.result == "waiting"]
         self._each(lambda move: found.extend(self.mover.events(move)), waiting)
         return found
+
+    def people(self, plan: Path) -> Transfer:
+        """Reads the roles in those repositories that are about to be imported."""
+        host = self.naming.host
+        wanted = self.mover.wanted
+        sources.check_ready(self.url, self.caller, host, self.api)
+        waiting = [move for move in self.moves if move.result == "waiting"]
+        with self.reporter.waiting("reading people and teams …"):
+            repositories = [move.hosted for move in waiting if not move.wiki_of]
+            roster = sources.roster_at(self.api, host, repositories)
+        target = Target(
+            owner=self.naming.owner.lower(),
+            is_chosen=bool(wanted.name),
+            repositories={move.name.lower() for move in self.moves},
+            caller=self.caller["account"],
+            owned_by=partial(owned_by, self.url),
+        )
+        names = {move.hosted.path: move.name.lower() for move in waiting}
+        return Transfer(self.url, host, roster, target, plan, names, is_update=wanted.update)
+
+    def admit(self, transfer: Transfer | None) -> None:
+        """Tells the imports which accounts and groups stand for the source's people."""
+        if transfer is None:
+            owner = self.naming.owner.lower()
+            self.mover.directory = sources.remembered(
+                self.url, self.caller, self.naming.host, owner
+            )
+            return
+        unread = (move for move in self.moves if move.result not in ("waiting", "skipped"))
+        names = {move.name.lower() + suffix for move in unread for suffix in ("", WIKI_SUFFIX)}
+        with self.reporter.waiting("adding accounts and groups …"):
+            self.mover.directory = transfer.admit(names)
 
     def copy(self) -> None:
         """Wikis come last, because a new wiki is no more visible than its repository."""

@@ -3,6 +3,8 @@
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
+from node.cli.importing.people.marks import Origin
+
 
 @dataclass(frozen=True, slots=True)
 class Directory:
@@ -18,6 +20,18 @@ class Directory:
     misread: Mapping[str, str] = field(default_factory=dict)
     """The mentions, such as ``@bob``, that would not lead to the right account or group. Each has a
     clause that says what to do."""
+
+    @classmethod
+    def of(
+        cls,
+        names: Mapping[Origin, str],
+        teams: Mapping[str, int],
+        owners: Collection[str],
+        misread: Mapping[str, str] = frozendict(),
+    ) -> Directory:
+        accounts = {origin.id: name for origin, name in names.items() if origin.kind == "user"}
+        groups = {origin.id: name for origin, name in names.items() if origin.kind == "team"}
+        return cls(accounts, groups, teams, owners, misread)
 
     def __bool__(self) -> bool:
         return bool(self.accounts or self.groups)

@@ -8,7 +8,7 @@ from node.protocol.model.ids import RepoId
 from node.records.access.mail import account_with
 from node.records.access.records import Group
 from node.records.access.state import AccessState
-from node.records.access.teams import by_slug, created_in
+from node.records.access.teams import by_slug, created_in, slug_of
 from node.records.pulls import people
 from node.records.pulls.owners.ownership import Outline, Problem
 
@@ -33,7 +33,9 @@ class OwnerNames:
         first, _, slug = owner.removeprefix("@").partition("/")
         name = access.present_owner(first)
         if slug:
-            team = by_slug(access, name, slug, self._teams_of(name))
+            # Gitea has a team's name in place of the slug.
+            teams = self._teams_of(name)
+            team = by_slug(access, name, slug, teams) or teams.get(slug_of(slug))
             return team.group if team else None
         return name if access.user(name) or isinstance(access.record(name), Group) else None
 

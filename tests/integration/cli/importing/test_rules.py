@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from node.cli.importing.baseline import _digest
+from node.cli.importing.baseline import digest_of
 from node.cli.importing.protection.rule import spelled_out
 from tests.support.fakes.source_host import migration
 from tests.support.github import Api
@@ -210,7 +210,7 @@ async def test_an_exemption_that_an_earlier_release_has_left_is_found_and_remove
         protect(move, required_approvals=2)
         await move.run()
         left = REVIEWED | {"force": ["root"], "skip_review": ["root"]}
-        digests = {MAIN: _digest(spelled_out(left))}
+        digests = {MAIN: digest_of(spelled_out(left))}
         await move.here.edit({"acme/web": {"protect": {MAIN: left}, "imported": digests}})
         found = (await move.shell.run("doctor --json", code=1)).out
         assert f"has left root exempt from the rule {MAIN} of acme/web" in found

@@ -1,0 +1,69 @@
+"""Finds out who the people of an import are: from the source, or from earlier imports."""
+
+from collections.abc import Sequence
+
+from node.cli.client.errors import CommandError, Exit
+from node.cli.client.records import records
+from node.cli.client.rest import get
+from node.cli.importing.hosts.api import TOKEN_VARIABLE, SourceApi
+from node.cli.importing.hosts.hosted import HostedRepository
+from node.cli.importing.hosts.listing import GITEA, Host
+from node.cli.importing.people import gitea
+from node.cli.importing.people.directory import NOBODY, Directory
+from node.cli.importing.people.marks import Records
+from node.cli.importing.people.roster import Roster
+from node.common.answers.access import WhoAmI
+from node.common.answers.members import UpgradeStatus
+from node.protocol.features import Feature
+
+READERS = {GITEA: gitea.read}
+
+
+def check_ready(url: str, caller: WhoAmI, host: Host, api: SourceApi) -> None:
+    """Raises ``CommandError`` unless people can be imported."""
+    if host.product not in READERS:
+        raise CommandError(
+            f"people can be imported from Gitea and GitHub, but not from {host.product}; "
+            "leave out --people",
+            Exit.USAGE,
+        )
+    if not api.token:
+        raise CommandError(f"--people needs an admin's token in {TOKEN_VARIABLE}", Exit.USAGE)
+    if caller["access"] == "open":
+        raise CommandError("this cluster has no accounts; leave out --people", Exit.USAGE)
+    if not caller["cluster_admin"]:
+        raise CommandError(
+            "--people needs a cluster admin's token that was created with --may all; "
+            "check yours with: gitquorum whoami"
+        )
+    level = get(url, "/-/upgrade").require("nothing was imported", UpgradeStatus)["level"]
+    if refusal := Feature.IMPORTED_PEOPLE.refusal("--people", level):
+        raise CommandError(refusal)
+
+
+def roster_at(api: SourceApi, host: Host, repositories: Sequence[HostedRepository]) -> Roster:
+    try:
+        return READERS[host.product](api, host, repositories)
+    except CommandError as error:
+        raise CommandError(
+            f"nothing was imported, because the people cannot be read: {error}", error.code
+        ) from error
+
+
+def remembered(url: str, caller: WhoAmI, host: Host, owner: str) -> Directory:
+    """Returns those whom earlier imports have brought from this host. Only a cluster admin sees
+    them. Raises ``CommandError`` and ``NodeSilent``."""
+    if host.product not in READERS or caller["access"] == "open" or not caller["cluster_admin"]:
+        return NOBODY
+    found = Records.read(url, host, entries=False)
+    names = {origin: holder.name for origin, holder in found.holders().items()}
+    if not names:
+        return NOBODY
+    teams = {
+        team["name"].lower(): origin.id
+        for origin, name in names.items()
+        if (team := found[name].get("team")) and team["organization"] in (owner, host.owner.lower())
+    }
+    members = records(url, owner).get(owner, {}).get("members", {})
+    admins = {found.present(name) for name, role in members.items() if role == "admin"}
+    return Directory.of(names, teams, owners=admins.intersection(names.values()))
