@@ -95,6 +95,7 @@ class Job:
     skip_invalid_refs: bool = False
     missing_files: bool = False
     missing_rules: bool = False
+    missing_pulls: bool = False
     rules: SourceRules | None = None
     """The source's protection rules, if the caller has read them."""
     head: str | None = None
@@ -124,6 +125,15 @@ class Job:
     """Whether the caller has done that already, for several repositories at once."""
 
 
+@dataclass(frozen=True, slots=True)
+class Imported:
+    """A repository that has just been imported, with the local copy of its source."""
+
+    report: Report
+    source: Remote
+    folder: Workspace
+
+
 class _FilesMissing(CommandError):
     """The source did not send some large files. A rerun has to download only the missing files."""
 
@@ -132,24 +142,35 @@ class _FilesMissing(CommandError):
 def import_repository(url: str, job: Job, reporter: Reporter) -> Report:
     """Raises ``CommandError`` and ``NodeSilent``.
     Diverged refs raise no error; they are reported in ``Report.problem``."""
-    with _prepared(url, job, reporter) as prepared:
-        return prepared.run()
+    with importing(url, job, reporter) as imported:
+        return imported.report
+
+
+@contextmanager
+def importing(url: str, job: Job, reporter: Reporter) -> Iterator[Imported]:
+    """Like ``import_repository``. The local copy lasts until the block ends."""
+    with _opened(job) as (source, folder):
+        report = _Import(url, job, source, folder, reporter).run()
+        try:
+            yield Imported(report, source, folder)
+        except KeyboardInterrupt:
+            folder.keep = True
+            raise
 
 
 @linearizable_reads()
 def pruned_refs(url: str, job: Job, reporter: Reporter) -> list[str]:
     """Describes the refs that ``--prune`` would delete or overwrite.
     Only the local copy of the source changes."""
-    with _prepared(url, job, reporter) as prepared:
-        return prepared.preview()
+    with _opened(job) as (source, folder):
+        return _Import(url, job, source, folder, reporter).preview()
 
 
 @contextmanager
-def _prepared(url: str, job: Job, reporter: Reporter) -> Iterator[_Import]:
+def _opened(job: Job) -> Iterator[tuple[Remote, Workspace]]:
     location = os.path.abspath(job.source) if os.path.exists(job.source) else job.source
     with workspace(shown(location), repository_name(job.name).key, lasting=job.update) as folder:
-        source = Remote(location, job.git_settings, job.quiet, job.retry)
-        yield _Import(url, job, source, folder, reporter)
+        yield Remote(location, job.git_settings, job.quiet, job.retry), folder
 
 
 class _Import:

@@ -46,8 +46,8 @@ class Remote:
     retry: Callable[[int], bool] = lambda failures: False
     """Decides whether to repeat a failed listing or clone. It may wait before it returns."""
 
-    def listing(self) -> str:
-        return self._repeating("ls-remote", "--symref", "--", self.url)
+    def listing(self, *patterns: str) -> str:
+        return self._repeating("ls-remote", "--symref", "--", self.url, *patterns)
 
     def resolved(self) -> str:
         """Returns the URL after git's ``insteadOf`` settings."""

@@ -14,6 +14,7 @@ from node.common.text.wording import counted
 _COMPARED = {
     "refs": "equal refs",
     "large_files": "large files",
+    "pull_requests": "pull requests",
     "releases": "releases",
     "release_files": "release files",
 }
@@ -43,9 +44,15 @@ def as_text(outcome: OwnerOutcome, result: Mapping[str, Any]) -> Group:
     ]
     if outcome.people:
         lines += outcome.people.summary()
-    left = [_left(kind, **total) for kind, total in result["left_behind"].items()]
+    is_gitlab = result["host"] == "gitlab"
+    left = [
+        _left("merge_requests" if is_gitlab and kind == "pull_requests" else kind, **total)
+        for kind, total in result["left_behind"].items()
+    ]
     if left:
         lines.append(f"left at the source: {', '.join(left)}")
+    if is_gitlab:
+        lines.append("merge requests stay behind: only GitHub's and Gitea's can be imported")
     lines.append(f"neither copied nor counted: {'; '.join(result['not_counted'])}")
     lines.append(", ".join(f"{name}: {count:,}" for name, count in result["counts"].items()))
     return Group(table(("repository", "result", *_COMPARED.values()), rows), "\n".join(lines))

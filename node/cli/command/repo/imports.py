@@ -143,6 +143,13 @@ def import_(
             "--missing-rules", description="Succeed even if some protection rules cannot be copied."
         ),
     ] = False,
+    missing_pulls: Annotated[
+        bool,
+        typer.Option(
+            "--missing-pulls",
+            description="With --all: succeed even if some pull requests cannot be copied.",
+        ),
+    ] = False,
     client_url: ClientUrl = "",
     confirm: Confirm = never_ask,
     consent: Consent = never_ask,
@@ -150,8 +157,8 @@ def import_(
     """Copy a repository from another Git server: branches, tags, notes, default branch, large
     files and protection rules.
 
-    A new repository is private. Releases, topics and wikis are copied only with --all. The command
-    needs space for the whole repository in TMPDIR. With --update, it uses
+    A new repository is private. Pull requests, releases, topics and wikis are copied only with
+    --all. The command needs space for the whole repository in TMPDIR. With --update, it uses
     ~/.cache/gitquorum/imports instead. If the command is interrupted, run it again."""
     if prune and not update:
         raise CommandError("--prune needs --update", Exit.USAGE)
@@ -188,6 +195,7 @@ def import_(
         skip_invalid_refs=skip_invalid_refs,
         missing_files=missing_files,
         missing_rules=missing_rules,
+        missing_pulls=missing_pulls,
         public=public or None,
         client_url=client_url,
         confirm=consent,
@@ -229,7 +237,8 @@ def import_(
     if report.created and not os.path.exists(source):
         advice.insert(
             0,
-            "releases, topics and the wiki were not copied; --all with the owner's URL copies them",
+            "pull requests, releases, topics and the wiki were not copied; "
+            "--all with the owner's URL copies them",
         )
     result = report.as_json() | {"not_copied": NOT_COPIED}
     output.result(result, "\n".join([report.summary(), *left_out_lines(report.left_out), *advice]))

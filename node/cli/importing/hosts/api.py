@@ -39,6 +39,7 @@ from node.common.net.tls import shared_context
 TOKEN_VARIABLE = "GITQUORUM_SOURCE_TOKEN"
 TIMEOUT_S = 60.0
 TRIES = 6
+CONNECTIONS_KEPT = 64
 PAGES_MAX = 2000
 WAIT_S_MAX = 3700.0
 """GitHub's limits are reset every hour."""
@@ -95,6 +96,12 @@ class Response:
     def sent_at(self) -> float:
         """The time on the server's clock, if it tells."""
         return _time_of(self.headers.get("Date", "")) or time.time()
+
+    @property
+    def total(self) -> int | None:
+        """The length of the whole list, of which this is a page."""
+        total = self.headers.get("X-Total-Count") or self.headers.get("X-Total") or ""
+        return int(total) if total.isdecimal() else None
 
     @property
     def is_advertisement(self) -> bool:
@@ -160,6 +167,11 @@ class SourceApi:
         self._ca = ca
         self._reporter = reporter
         self._stopping = stopping
+        self._kept: dict[object, PoolManager] = {}
+        """The open connections to the API, by origin."""
+        self._answered = 0
+        self.time_ms = 0
+        """The time of the latest answer, on the source's clock."""
 
     @property
     def authorization(self) -> dict[str, str]:
@@ -171,19 +183,25 @@ class SourceApi:
         encoded = b64encode(f"{user}:{self.token}".encode(errors="surrogateescape")).decode()
         return {"Authorization": f"Basic {encoded}"} if self.token else {}
 
-    def get(self, url: str) -> Response:
-        return self.patiently(
-            lambda: _get_json(url, {"Accept": "application/json", **self.authorization}, self._ca)
-        )
+    def get(self, url: str, is_final: IsFinal | None = None) -> Response:
+        headers = {"Accept": "application/json", **self.authorization}
+        return self.patiently(lambda: _whole(self._ask(url, headers)), is_final)
 
     def query(self, url: str, body: object, is_final: IsFinal | None = None) -> Response:
         """Posts a GraphQL query. It changes nothing, so it is repeated like a GET."""
         headers = {"Content-Type": "application/json", **self.authorization}
         encoded = msgspec.json.encode(body)
         return self.patiently(
-            lambda: _with_status_of_limit(_get(url, headers, ANSWER_BYTES_MAX, encoded, self._ca)),
-            is_final,
+            lambda: _with_status_of_limit(self._ask(url, headers, encoded)), is_final
         )
+
+    def _ask(self, url: str, headers: Mapping[str, str], body: bytes | None = None) -> Response:
+        with _network_errors(url):
+            origin = origin_of(url)
+            pools = self._kept.get(origin) or self._kept.setdefault(origin, _pools(url, self._ca))
+        found = _answer(url, _opened(pools, url, headers, body), ANSWER_BYTES_MAX)
+        self.time_ms = int(found.sent_at * 1000)
+        return found
 
     def get_moved(self, url: str) -> Response:
         """Like ``get``, but follows one redirect within the same origin, as for a renamed
@@ -240,8 +258,11 @@ class SourceApi:
     def patiently(
         self, attempt: Callable[[], Response], is_final: IsFinal | None = None
     ) -> Response:
-        """Repeats ``attempt`` until its response is final, at most ``TRIES`` times."""
-        for tried in range(TRIES):
+        """Repeats ``attempt`` until its response is final, at most ``TRIES`` times. A rate limit
+        counts only if no other thread has got an answer since the last attempt."""
+        tried = 0
+        answered = self._answered
+        while True:
             try:
                 response = attempt()
             except Interrupted as error:
@@ -250,13 +271,17 @@ class SourceApi:
             else:
                 asked_s = wait_for(response, tried)
                 if asked_s is None or (is_final and is_final(response)):
+                    self._answered += 1
                     return response
+                if response.status in (403, 429) and answered != self._answered:
+                    tried = 0
                 problem = str(response.refusal())
                 wait_s = asked_s
-            if tried == TRIES - 1 or wait_s > WAIT_S_MAX:
-                break
+            tried += 1
+            answered = self._answered
+            if tried == TRIES or wait_s > WAIT_S_MAX:
+                raise CommandError(f"{problem}; try again later", Exit.UNAVAILABLE)
             self.pause(problem, wait_s)
-        raise CommandError(f"{problem}; try again later", Exit.UNAVAILABLE)
 
     def pause(self, problem: str, wait_s: float) -> None:
         self._reporter.progress(f"{problem}; trying again in {wait_s:,.0f} s")
@@ -313,8 +338,9 @@ def _time_of(date: str) -> float | None:
         return None
 
 
-def _get_json(url: str, headers: Mapping[str, str], ca: str) -> Response:
-    found = _get(url, headers, ANSWER_BYTES_MAX, ca=ca)
+def _whole(found: Response) -> Response:
+    """Returns an answer in JSON, unless a part of it is missing."""
+    url = found.url
     if len(found.body) == ANSWER_BYTES_MAX:
         raise CommandError(f"the answer of {url} exceeds {ANSWER_BYTES_MAX >> 20} MiB")
     if (
@@ -330,23 +356,30 @@ def _get_json(url: str, headers: Mapping[str, str], ca: str) -> Response:
     return found
 
 
-def _get(
-    url: str, headers: Mapping[str, str], bytes_max: int, body: bytes | None = None, ca: str = ""
-) -> Response:
-    with opened(url, headers, body, ca) as response:
+def _get(url: str, headers: Mapping[str, str], bytes_max: int) -> Response:
+    return _answer(url, opened(url, headers), bytes_max)
+
+
+def _answer(url: str, response: BaseHTTPResponse, bytes_max: int) -> Response:
+    with response:
         return Response(url, response.status, response.headers, read(url, response, bytes_max))
 
 
-def opened(
-    url: str, headers: Mapping[str, str], body: bytes | None = None, ca: str = ""
-) -> BaseHTTPResponse:
-    """Sends one GET, or a POST of ``body``. Like ``read``, it raises ``Interrupted``, or
+def opened(url: str, headers: Mapping[str, str]) -> BaseHTTPResponse:
+    """Sends one GET on a connection of its own. Like ``read``, it raises ``Interrupted``, or
     ``CommandError`` if a repetition cannot help."""
     with _network_errors(url):
-        return _pools(url, ca).urlopen(
+        return _opened(_pools(url, ""), url, {"Connection": "close", **headers}, None)
+
+
+def _opened(
+    pools: PoolManager, url: str, headers: Mapping[str, str], body: bytes | None
+) -> BaseHTTPResponse:
+    with _network_errors(url):
+        return pools.urlopen(
             "GET" if body is None else "POST",
             url,
-            headers={"User-Agent": "gitquorum-import", "Connection": "close", **headers},
+            headers={"User-Agent": "gitquorum-import", **headers},
             body=body,
             timeout=TIMEOUT_S,
             retries=False,
@@ -360,8 +393,13 @@ def _pools(url: str, ca: str) -> PoolManager:
     via = proxy_options(url, plain=True)
     tls = shared_context(ca) if url.startswith("https:") else None
     if not via:
-        return PoolManager(ssl_context=tls)
-    return ProxyManager(via["proxy"], proxy_headers=via.get("proxy_headers"), ssl_context=tls)
+        return PoolManager(ssl_context=tls, maxsize=CONNECTIONS_KEPT)
+    return ProxyManager(
+        via["proxy"],
+        proxy_headers=via.get("proxy_headers"),
+        ssl_context=tls,
+        maxsize=CONNECTIONS_KEPT,
+    )
 
 
 def read(url: str, response: BaseHTTPResponse, bytes_max: int) -> bytes:

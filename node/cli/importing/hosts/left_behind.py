@@ -1,5 +1,5 @@
-"""Counts the issues and pull requests of a repository, open and closed. They have no place here, so
-a failure to count them fails no import. A kind that is switched off at the source counts as 0."""
+"""Counts the issues and pull requests of a repository, open and closed. A failure to count
+them fails no import. A kind that is switched off at the source counts as 0."""
 
 import re
 from urllib.parse import quote
@@ -9,8 +9,10 @@ from msgspec import Struct
 from node.cli.client.errors import CommandError
 from node.cli.client.repositories import next_page
 from node.cli.importing.hosts.api import SourceApi
+from node.cli.importing.hosts.hosted import HostedRepository
 from node.cli.importing.hosts.listing import GITEA, GITLAB, Host
 from node.cli.importing.hosts.plan import Move
+from node.records.pulls.records import NUMBER_MAX
 
 
 class _Search(Struct):
@@ -19,34 +21,42 @@ class _Search(Struct):
 
 
 def count(api: SourceApi, host: Host, move: Move) -> None:
+    """An import of the pull requests has already counted those that it has left."""
     hosted = move.hosted
-    url = host.api_url(move.hosted.path)
-    issues: int | None = 0
-    pulls: int | None = 0
-    if host.product == GITLAB:
-        if hosted.issues_access_level != "disabled":
-            issues = _total(api, f"{url}/issues?per_page=1")
-        if hosted.merge_requests_access_level != "disabled" and not hosted.is_code_off:
-            pulls = _total(api, f"{url}/merge_requests?per_page=1")
-    elif host.product == GITEA:
-        if hosted.has_issues is not False and not hosted.external_tracker:
-            issues = _total(api, f"{url}/issues?state=all&type=issues&limit=1")
-        if hosted.has_pull_requests is not False and not (hosted.empty or hosted.mirror):
-            pulls = _total(api, f"{url}/pulls?state=all&limit=1")
-    else:
-        if hosted.has_pull_requests is not False:
-            pulls = _total(api, f"{url}/pulls?state=all&per_page=1")
-        if hosted.has_issues is not False:
-            # GitHub lists pull requests among the issues.
-            both = _total(api, f"{url}/issues?state=all&per_page=1")
-            issues = (
-                _searched(api, host, move)
-                if both is None or pulls is None
-                else max(both - pulls, 0)
-            )
-    move.left_behind |= {"issues": issues, "pull_requests": pulls}
+    pulls = pull_requests(api, host, hosted)
+    move.left_behind["issues"] = _issues(api, host, move, pulls)
+    move.left_behind.setdefault("pull_requests", pulls)
     if hosted.release_counter and (hosted.is_code_off or hosted.has_releases is False):
         move.left_behind["releases"] = hosted.release_counter
+
+
+def pull_requests(api: SourceApi, host: Host, hosted: HostedRepository) -> int | None:
+    url = host.api_url(hosted.path)
+    if host.product == GITLAB:
+        is_off = hosted.merge_requests_access_level == "disabled" or hosted.is_code_off
+        return 0 if is_off else _total(api, f"{url}/merge_requests?per_page=1")
+    if hosted.has_pull_requests is False:
+        return 0
+    if host.product == GITEA:
+        # Gitea counts them even for a page that is empty, and so cannot fail to show one.
+        beyond = f"{url}/pulls?state=all&limit=1&page={NUMBER_MAX}"
+        return 0 if hosted.empty or hosted.mirror else _total(api, beyond)
+    return _total(api, f"{url}/pulls?state=all&per_page=1")
+
+
+def _issues(api: SourceApi, host: Host, move: Move, pulls: int | None) -> int | None:
+    hosted = move.hosted
+    url = host.api_url(hosted.path)
+    if hosted.has_issues is False or hosted.issues_access_level == "disabled":
+        return 0
+    if host.product == GITLAB:
+        return _total(api, f"{url}/issues?per_page=1")
+    if host.product == GITEA:
+        own = f"{url}/issues?state=all&type=issues&limit=1"
+        return 0 if hosted.external_tracker else _total(api, own)
+    # GitHub lists pull requests among the issues.
+    both = _total(api, f"{url}/issues?state=all&per_page=1")
+    return _searched(api, host, move) if both is None or pulls is None else max(both - pulls, 0)
 
 
 def _total(api: SourceApi, url: str) -> int | None:
@@ -57,9 +67,8 @@ def _total(api: SourceApi, url: str) -> int | None:
         if found.status != 200:
             return None
         links = found.headers.get("Link", "")
-        total = found.headers.get("X-Total-Count") or found.headers.get("X-Total") or ""
-        if total.isdecimal():
-            return int(total)
+        if found.total is not None:
+            return found.total
         if last := re.search(r'[?&]page=(\d{1,12})[^>]*>;\s*rel="last"', links):
             return int(last[1])
         return None if next_page(links) else len(found.decoded(list[object], "a list"))

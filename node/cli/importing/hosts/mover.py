@@ -27,7 +27,8 @@ from node.cli.importing.hosts.releases.copier import Copier
 from node.cli.importing.people.directory import NOBODY, Directory
 from node.cli.importing.protection.reading import rules_on
 from node.cli.importing.protection.source_rules import SourceRules
-from node.cli.importing.repository import Job, import_repository, pruned_refs
+from node.cli.importing.pulls.copier import SOURCES, PullCopier
+from node.cli.importing.repository import Imported, Job, importing, pruned_refs
 from node.cli.importing.selection import Selection, select
 from node.cli.importing.settings import visibility_of
 from node.cli.importing.source import Remote
@@ -54,6 +55,7 @@ class Mover:
     saw_drafts: bool = False
     """Whether the source has shown the token any draft release."""
     _copiers: dict[str, Copier] = field(default_factory=dict)
+    _pull_copiers: dict[str, PullCopier] = field(default_factory=dict)
 
     def run(self, move: Move) -> None:
         if move.wiki_of and move.wiki_of.result == "refused":
@@ -88,12 +90,14 @@ class Mover:
             )
 
         job = replace(job, last_issue=last_issue(self.api, self.host, move))
-        report = import_repository(self.url, job, reporter)
-        move.report = report
-        if report.has_changed or not found.ok:
-            move.result = "imported" if report.created else "updated"
-        else:
-            move.result = "unchanged"
+        with importing(self.url, job, reporter) as imported:
+            report = imported.report
+            move.report = report
+            if report.has_changed or not found.ok:
+                move.result = "imported" if report.created else "updated"
+            else:
+                move.result = "unchanged"
+            self._copy_pulls(move, job, imported, reporter)
 
         move.notes += [*(f"left out: {line}" for line in report.left_out), *report.warnings]
         if was != "private" and job.public is False:
@@ -128,6 +132,14 @@ class Mover:
             if (wrote_releases or wrote_topics) and move.result == "unchanged":
                 move.result = "updated"
             self._copiers[move.name] = copier
+
+    def _copy_pulls(self, move: Move, job: Job, imported: Imported, reporter: Reporter) -> None:
+        if move.wiki_of or self.host.product not in SOURCES or not imported.report.refs:
+            return
+        copier = PullCopier(self.url, self.host, self.api, move, job, self.directory, reporter)
+        if copier.copy(imported) and move.result == "unchanged":
+            move.result = "updated"
+        self._pull_copiers[move.name] = copier
 
     def _note_visibility(self, move: Move) -> None:
         now = visibility_of(self.url, move.name)
@@ -208,7 +220,7 @@ class Mover:
         return False
 
     def compare(self, move: Move) -> None:
-        """Compares refs, topics and releases again.
+        """Compares refs, topics, releases and pull requests again.
         The large files were already checked during the import."""
         assert move.report is not None
         selected = self._selection(move)
@@ -234,6 +246,8 @@ class Mover:
             if self.with_settings:
                 move.comparison["topics"] = topics.compare(self.url, self.host, self.api, move)
             move.comparison |= copier.compare()
+        if pull_copier := self._pull_copiers.pop(move.name, None):
+            move.comparison |= pull_copier.compare()
 
 
 def _some(refs: list[str]) -> str:

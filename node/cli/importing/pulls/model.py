@@ -122,7 +122,8 @@ class SourcePull(Struct, frozen=True, kw_only=True):
     """The short name of the head's branch, which may be gone. It is empty if there was none."""
     is_from_fork: bool = False
     """Whether ``branch`` is, or was, in another repository."""
-    writers_may_push: bool = False
+    fork_path: str = ""
+    """The owner and the name of that repository, if it still exists."""
     head_oid: str
     """What git finds at ``refs/pull/NUMBER/head`` takes precedence."""
     base_oid: str
@@ -130,13 +131,28 @@ class SourcePull(Struct, frozen=True, kw_only=True):
     merge_commit: str = ""
     """The base's tip after the merge, whatever the method was."""
     merged_by: Person | None = None
+    pushers: Sequence[Person] = ()
+    """Who has pushed or written its commits. It may be empty after a merge."""
     reviewers: Sequence[Person] = ()
-    reviewer_teams: Sequence[str] = ()
     """Those who were asked for a review, and have not given it."""
     reviews: Sequence[SourceReview] = ()
     comments: Sequence[SourceComment] = ()
-    attachments: int = 0
-    """How many uploaded files belong to the description and the comments."""
+    attachments: int | None = 0
+    """How many uploaded files belong to its texts. ``None`` means as many as before."""
+
+    @property
+    def people(self) -> set[Person]:
+        named = {self.author, self.merged_by, *self.pushers, *self.reviewers}
+        named.update(each.author for each in (*self.reviews, *self.comments))
+        named.update(each.dismissal.by for each in self.reviews if each.dismissal)
+        named.update(each.resolved_by for each in self.comments)
+        return {each for each in named if each}
+
+    @property
+    def reviewed_heads(self) -> set[str]:
+        heads = {each.head for each in self.reviews}
+        heads.update(each.lines.head for each in self.comments if each.lines)
+        return heads - {""}
 
 
 def ms_of(time: datetime | None) -> int:

@@ -1,0 +1,1 @@
+"""Reads the pull requests of a repository on Gitea."""
