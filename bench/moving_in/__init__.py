@@ -1,0 +1,1 @@
+"""Times an import of pull requests, beside the migration of Gitea."""
