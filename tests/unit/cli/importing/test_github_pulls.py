@@ -75,7 +75,6 @@ def test_a_merged_pull_request_keeps_its_texts_people_times_and_commits(github):
         merge_commit=MERGE,
         merged_by=Person("bob", 2),
         reviewers=[Person("bob", 2)],
-        reviewer_teams=["web"],
         reviews=[],
         comments=[],
     )
