@@ -23,6 +23,7 @@ from api.authorization import (
 )
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, freshness_of
 from api.github import code_search, contents, graphql, refs, releases, repositories, root, statuses
+from api.github.pulls import imports as pull_imports
 from api.github.pulls import routes as pulls
 from api.github.pulls.requests import commit_or_its_requests
 from api.github.pushes import UNKNOWN
@@ -221,7 +222,7 @@ class GitHubApi:
         fresh = freshness_of(
             given(CONSISTENCY_HEADER), given(MIN_VERSION_HEADER), self._backend.config
         )
-        streams = route.answer is releases.upload_asset
+        streams = route.answer in (releases.upload_asset, pull_imports.create)
         async with self._backend.open(request, fresh, streams=streams) as req:
             if req.media == "html":
                 raise problem(

@@ -10,19 +10,18 @@ from msgspec import Meta, Struct
 from api.github.request import ApiRequest
 from api.problems import problem
 from node.records.access.rules import Right
+from node.records.pulls.source_pulls import Time
 from node.service.metadata.records import Origin
 
 _Text = Annotated[str, Meta(min_length=1, max_length=255)]
-_Time = Annotated[int, Meta(ge=1000, lt=253_402_300_800_000)]
-"""Milliseconds since 1970, before the year 10000."""
 
 
 class Imported(Struct, frozen=True, forbid_unknown_fields=True):
     id: _Text
     version: _Text
     author: _Text | None = None
-    created_ms: _Time | None = None
-    published_ms: _Time | None = None
+    created_ms: Time | None = None
+    published_ms: Time | None = None
 
     @property
     def origin(self) -> Origin:

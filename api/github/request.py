@@ -116,7 +116,7 @@ class Backend:
         self.numbers = FIFOCache[str, RepoId](NUMBERS_MAX)
         """A cache from numeric ID to repository.
         It contains the IDs in this node's recent responses."""
-        self._budget = Budget(BODY_BYTES_MAX, waiting_max=128)
+        self.budget = Budget(BODY_BYTES_MAX, waiting_max=128)
 
     @asynccontextmanager
     async def open(
@@ -142,7 +142,7 @@ class Backend:
             size = BODY_BYTES_MAX
         else:
             size = int(request.headers.get("content-length", "0"))
-        with Share(self._budget, BODY_COPIES * size, req.client) as share:
+        with Share(self.budget, BODY_COPIES * size, req.client) as share:
             if streams:
                 pass  # the handler reads the body, which may be large
             elif not req.reads:

@@ -36,6 +36,7 @@ from api.web.pulls import (
     conversation,
     editing,
     files,
+    former_addresses,
     inbox,
     listing,
     muting,
@@ -64,6 +65,10 @@ VISITOR = Needs(Right.NONE, On.SELF)
 _PULL = "/pull/(?P<number>[0-9]{1,10})"
 _COMMENT = _PULL + "/comments/(?P<comment>[0-9]{1,16})"
 _PICKED_COMMIT = "/pull/of/(?P<commit>[0-9a-f]{7,64})"
+_FORMER_PULL = (
+    "/(?:pulls?|issues)/(?P<number>[0-9]{1,10})"
+    "(?:/(?P<tab>files|changes|commits)(?:/(?P<commit>[0-9a-f.]{7,131}))?)?/?"
+)
 _PICK = "/(?P<kind>revert|copy)"
 _KEYED = FormKind(has_key=True)
 _NEW_REF = "/refs/new/(?P<kind>branch|tag)"
@@ -187,6 +192,7 @@ ADDRESSES = (
     _of(f"{_PULL}/mute", READ, muting.change, "POST"),
     _of(_PULL, READ, with_preview(conversation.change), "POST"),
     _of(f"{_PULL}/commits", FETCH, commits.show),
+    _of(_FORMER_PULL, FETCH, former_addresses.follow),
     _of(f"{_PULL}/edit", READ, editing.ask),
     _of(f"{_PULL}/edit", READ, with_preview(editing.save), "POST"),
     _of(_PULL + _PICK, READ, picks.ask),

@@ -32,6 +32,7 @@ class Feature(Enum):
     IMPORTED_PEOPLE = 10, "importing people and teams from another host"
     PROPOSALS = 10, "proposing changes without a branch"
     OWNER_GRANTS = 10, "roles in all repositories of an owner, and the right to create them"
+    IMPORTED_PULLS = 10, "importing pull requests"
     FIRST_ROUND = 10, "creating a repository without claiming a round"
 
     def __init__(self, level: int, description: str) -> None:

@@ -24,6 +24,7 @@ from node.service.pulls.built_commits import BuiltCommits
 from node.service.pulls.cross_references import CrossReferences
 from node.service.pulls.events import PullEvents
 from node.service.pulls.former_history import FormerHistory
+from node.service.pulls.imports import PullImports
 from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.merging import Merges
 from node.service.pulls.proposals import Proposals
@@ -131,4 +132,5 @@ def pull_service(
         abandoned=AbandonedPulls(env, storage, cluster, reads, reader, writer, attention, access),
         inbox=Inbox(cluster, open_pulls, access, reads.limiter),
         keeper=CommitKeeper(env, storage, replicas, reads, git.contents, metadata, store, turns),
+        imports=PullImports(reads, reader, writer, pushes, access),
     )

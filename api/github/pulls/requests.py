@@ -142,13 +142,13 @@ async def show(req: ApiRequest) -> Response:
         diff = await _compared(req, pull, "compare")
         await note_reading(req, await req.target(), pull)
         return req.answer(diff, media_type="text/plain")
-    if not pull.is_open:
-        decision = review_decision(req.access_state, pull)
-        return req.answer(shapes.of(req).full(pull, pull.size) | {"review_decision": decision})
-
     reader = req.service.pulls.reader
     commits = commits_of(req)
     size = await reader.size_of(req.register, pull, commits)
+    if not pull.is_open:
+        decision = review_decision(req.access_state, pull)
+        return req.answer(shapes.of(req).full(pull, size) | {"review_decision": decision})
+
     judged = await reader.judged(req.register, pull, req.who, commits)
     shown = shapes.of(req).full(await _dated(req, pull), size, judged.judgment)
     shown["review_decision"] = review_decision(req.access_state, pull, judged)
@@ -175,10 +175,9 @@ async def _compared(req: ApiRequest, pull: Pull, operation: str, **more: int) ->
     try:
         return await req.run(operation, Rev(pull.head_oid, pull.head_oid), "", base, **more)
     except Problem as absent:
-        if absent.kind.slug != "content-absent" or pull.evidence is None:
+        if absent.kind.slug != "content-absent" or pull.landed is None:
             raise
-    landed = pull.evidence.commit
-    return await req.run(operation, Rev(landed, landed), "", base, **more)
+    return await req.run(operation, Rev(pull.landed, pull.landed), "", base, **more)
 
 
 async def create(req: ApiRequest) -> Response:

@@ -47,12 +47,12 @@ class _Dismissal(Body):
 
 async def index(req: ApiRequest) -> Response:
     stored = await stored_pull(req)
-    return req.answer(await _shown(req, stored, list(req.page_of(stored.pull.reviews))))
+    return req.answer(await _shown(req, stored, list(req.page_of(stored.pull.all_reviews))))
 
 
 async def show(req: ApiRequest) -> Response:
     stored = await stored_pull(req)
-    review = review_of(stored.pull.reviews, number_in(req, "review"))
+    review = review_of(stored.pull.all_reviews, number_in(req, "review"))
     (shown,) = await _shown(req, stored, [review])
     return req.answer(shown)
 
@@ -67,7 +67,7 @@ async def _shown(req: ApiRequest, stored: StoredPull, reviews: list[Review]) -> 
 
 async def comments_of(req: ApiRequest) -> Response:
     stored = await stored_pull(req)
-    review = review_of(stored.pull.reviews, number_in(req, "review"))
+    review = review_of(stored.pull.all_reviews, number_in(req, "review"))
     found = [
         each for each in await comments.all_of(req, stored, "line") if each.review == review.id
     ]

@@ -28,7 +28,7 @@ async def show(req: PageRequest) -> Page:
 
     result = await listed(pull.head_oid)
     is_gone = result.status == HTTPStatus.NOT_FOUND
-    if is_gone and pull.evidence:
-        result = await listed(pull.evidence.commit)
+    if is_gone and pull.landed:
+        result = await listed(pull.landed)
     rows = "" if result.status == HTTPStatus.NOT_FOUND else Markup(result.html.decode())
     return pull_page(req, view, "pull_commits.html", "commits", rows=rows, is_gone=is_gone)

@@ -49,7 +49,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     ids = {entry.id for entry in pull.comments}
     comments = await req.service.pulls.reader.store.comments(req.register, view.stored, ids)
     bodies = {each.id: each.body for each in comments if each.kind != "line"}
-    texts = await rendered(req, {0: pull.body or "", **bodies})
+    texts = await rendered(req, pull, {0: pull.body or "", **bodies})
     happened = await events_of(req, pull)
     written = _entries(pull, comments, await threads_of(req, view, comments))
     later = await _later_mentions(req, pull)
@@ -81,7 +81,9 @@ def _entries(pull: Pull, comments: Sequence[Comment], threads: Sequence[Thread])
     """IDs grow with every write, so they give the order whatever the nodes' clocks say."""
     by_id = {each.id: each for each in comments}
     dismissed = {each.dismissal.comment for each in pull.reviews if each.dismissal}
-    entries = [Entry(each.id, each.at_ms, by_id.get(each.id), review=each) for each in pull.reviews]
+    entries = [
+        Entry(each.id, each.at_ms, by_id.get(each.id), review=each) for each in pull.all_reviews
+    ]
     for review in pull.reviews:
         if done := review.dismissal:
             reason = by_id.get(done.comment)

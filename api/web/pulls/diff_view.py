@@ -101,7 +101,7 @@ def diff_in(fork: str, head: str) -> Diff | None:
 async def present_diff(req: PageRequest, pull: Pull) -> Diff | None:
     """If garbage collection has removed a merged head, returns what has landed.
     Returns ``None`` if the commits are gone."""
-    heads: list[Oid] = [pull.head_oid, *([pull.evidence.commit] if pull.evidence else [])]
+    heads: list[Oid] = [pull.head_oid, *([pull.landed] if pull.landed else [])]
     for head in heads:
         with suppress(EditRefused):
             return Diff(await commits_of(req).fork(req.register, pull.base_oid, head), head)

@@ -104,7 +104,8 @@ async def of_commit(req: PageRequest, page: Page) -> Page:
             fill(found, "commit_pulls.html", pulls=pulls)
         if found := _PICKS.search(page.html):
             commit = Original(Oid(found[1].decode()))
-            picks = await advice.picks_of(req.register, commit, *map(Original.of, pulls))
+            merges = (Original.of(each) for each in pulls if each.evidence)
+            picks = await advice.picks_of(req.register, commit, *merges)
             fill(found, "picks.html", picks=picks)
     return page
 

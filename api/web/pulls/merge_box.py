@@ -127,7 +127,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
     pull = view.pull
     reader = req.service.pulls.reader
     if not pull.is_open:
-        credential = pull.evidence.merged_by if pull.evidence else ""
+        credential = pull.merged_by
         can_delete = view.viewer.may_write and not await req.service.pulls.branches.why_kept(
             req.register, pull, req.who
         )

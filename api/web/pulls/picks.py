@@ -122,6 +122,9 @@ def _kind(req: PageRequest) -> Kind:
 async def _source(req: PageRequest) -> _Source:
     if "number" in req.parts:
         pull = (await req.service.pulls.reader.get(req.register, number_of(req))).pull
+        if pull.state == "merged" and not pull.evidence:
+            reason = f"Pull request #{pull.number} was merged before its import: choose a commit."
+            raise problem("content-absent", reason)
         if not pull.evidence:
             raise problem("content-absent", f"Pull request #{pull.number} has not been merged.")
         return _Source(Original.of(pull), pull)

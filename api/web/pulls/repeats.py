@@ -70,7 +70,7 @@ def _where(pull: Pull, comment: Comment) -> Where:
     if anchor:
         return on_line(anchor.head, anchor.path, anchor.side, anchor.line)
     if comment.kind == "review":
-        return of_review(next(each.head for each in pull.reviews if each.id == comment.id))
+        return of_review(next(each.head for each in pull.all_reviews if each.id == comment.id))
     return CONVERSATION
 
 

@@ -8,6 +8,7 @@ HTML can be many times as long as its text. So a page leaves out its longest tex
 and links to each of them.
 """
 
+import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -21,6 +22,7 @@ from api.web.page_request import PageRequest
 from api.web.pulls.viewed import number_of
 from node.common.lru_cache import LruCache
 from node.common.ports.errors import Busy
+from node.records.pulls.records import Pull
 from node.service.workers.charsets import visible
 from node.service.workers.html.comments_job import CommentsJob
 from node.service.workers.html.references import Autolinks
@@ -31,6 +33,7 @@ PAGE_BYTES_MAX = 1280 * 1024
 """A conversation has so much room for its comments, for those of its threads, and for the threads'
 lines. That keeps it below the limit of any page."""
 _ENTRY_BYTES = 400
+_MENTION = re.compile(r"<!--ref-->(@[^<]*)<!--/ref-->")
 _PLAIN = Markup('<pre class="plain">{}</pre>')
 _LEFT_OUT = Markup(
     '<p class="quiet">This page has no room for this long text. '
@@ -40,9 +43,12 @@ _LEFT_OUT = Markup(
 _rendered = LruCache[tuple[Links, Autolinks, int, str], Markup](CACHE_BYTES_MAX)
 
 
-async def rendered(req: PageRequest, texts: Mapping[int, str]) -> dict[int, Markup]:
+async def rendered(req: PageRequest, pull: Pull, texts: Mapping[int, str]) -> dict[int, Markup]:
     """Returns the HTML of a pull request's texts by their IDs. Its description has the ID 0."""
     found = await _as_markdown(req, texts)
+    if pull.imported:
+        copies = {0, *(each.id for each in pull.imported.copies)}
+        found |= {each: _without_mentions(found[each]) for each in copies & found.keys()}
 
     def html_of(identifier: int) -> Markup:
         html = found.get(identifier)
@@ -62,6 +68,11 @@ async def previewed(req: PageRequest, identifier: int, text: str) -> Markup:
     """Returns the HTML of a text that is not written yet. Raises ``Busy``."""
     html = (await _render(req, {identifier: text})).get(identifier)
     return _plain(text) if html is None else html
+
+
+def _without_mentions(html: Markup) -> Markup:
+    """A name in an imported text is the source's, and may be another person's here."""
+    return Markup(_MENTION.sub(r"\1", str(html)))
 
 
 def _plain(text: str) -> Markup:

@@ -100,7 +100,7 @@ async def threads_of(
 
     places = await _followed(req, view, list(anchors.values()), diff)
     bodies = {each.id: each.body for group in groups.values() for each in group}
-    html = await texts.rendered(req, bodies)
+    html = await texts.rendered(req, view.pull, bodies)
     replaced = {
         each.id: lines
         for thread, group in groups.items()

@@ -96,6 +96,8 @@ class Remark(NamedTuple):
     """It is ``None`` for the description and for a review's text."""
     review: int | None = None
     """The review with which it was sent."""
+    is_imported: bool = False
+    """If so, it tells nobody anything. Its author still hears of answers."""
 
     @property
     def kind(self) -> str:
@@ -111,11 +113,14 @@ class Remark(NamedTuple):
         threads = {"conversation": _CONVERSATION, "line": comment.thread}
         review = comment.id if comment.kind == "review" else comment.review
         thread = threads.get(comment.kind)
-        return cls(comment.id, comment.author, mentions, comment.created_ms, thread, review)
+        at_ms = comment.created_ms
+        return cls(comment.id, comment.author, mentions, at_ms, thread, review, comment.is_imported)
 
     @classmethod
     def of_description(cls, pull: Pull, mentions: tuple[str, ...]) -> Remark:
-        return cls(description_id(pull), pull.author, mentions, pull.created_ms)
+        identifier = description_id(pull)
+        is_imported = pull.imported is not None
+        return cls(identifier, pull.author, mentions, pull.created_ms, is_imported=is_imported)
 
 
 def description_id(pull: Pull) -> int:
@@ -209,7 +214,7 @@ def of_texts(pull: Pull, remarks: Sequence[Remark], only: int | None = None) -> 
 
         identifier = each.review or each.id
         earlier = {} if each.thread is None else writers[each.thread]
-        if only in (None, identifier):
+        if only in (None, identifier) and not each.is_imported:
             if review := dismissed.get(identifier):
                 reason = Reason.WITHDRAWN if is_withdrawn(review) else Reason.DISMISSED
                 yield Notice(pull.author, reason, each.author, identifier, each.kind)

@@ -66,8 +66,20 @@ class Edited:
         self.change(comments=after)
         self.comments.append(comment)
 
+    def rewrite(self, comment: Comment) -> None:
+        """Replaces a text at its author's wish."""
+        self.put(comment)
+        self._keep_from_import(comment.id)
+
     def remove(self, identifier: int) -> None:
         self.change(comments=tuple(each for each in self.pull.comments if each.id != identifier))
+        self._keep_from_import(identifier)
+
+    def _keep_from_import(self, identifier: int) -> None:
+        imported = self.pull.imported
+        if imported and any(each.id == identifier for each in imported.copies):
+            edited = tuple(sorted({*imported.edited, identifier}))
+            self.change(imported=replace(imported, edited=edited))
 
     def add_review(self, review: Review) -> None:
         reserved = VERDICTS_RESERVED if review.verdict == "commented" else 0

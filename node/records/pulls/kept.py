@@ -6,10 +6,11 @@ from node.records.pulls.records import Pull
 
 def latest_commits(pull: Pull) -> set[Oid]:
     """Returns the commits that the pull request's diff needs, and the one that has landed."""
-    landed = [pull.evidence.commit] if pull.evidence else []
+    landed = [pull.landed] if pull.landed else []
     return {pull.head_oid, pull.base_oid, *landed}
 
 
 def named_commits(pull: Pull) -> set[Oid]:
     """Adds the heads that were reviewed, which a force-push may have replaced since."""
-    return latest_commits(pull) | {review.head for review in pull.reviews}
+    imported = pull.imported.commits if pull.imported else ()
+    return {*latest_commits(pull), *(review.head for review in pull.reviews), *imported}

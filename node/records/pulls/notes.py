@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid
+from node.protocol.model.names import IMPORTED_PUSH_KEY_PREFIX
 from node.protocol.model.proposal_refs import UnstoredUpdate
 from node.records.access.hooks.hook_events import RequestEventName
 from node.records.pulls.edits import Edited
@@ -131,6 +132,11 @@ def actors_of(request: Request) -> Sequence[str]:
     if request.note and request.note.startswith(_COMBINED):
         return msgspec.json.decode(request.note, type=_Combined).actors
     return [request.actor]
+
+
+def is_import(request: Request) -> bool:
+    """Whether a push says that it is an import's. Any writer can say so."""
+    return (request.key or "").startswith(IMPORTED_PUSH_KEY_PREFIX)
 
 
 def combining(actors: Sequence[str]) -> str:
@@ -273,7 +279,7 @@ def _of_reviews(before: Pull, pull: Pull) -> Iterator[Act]:
 def _of_texts(
     before: Pull, written: Sequence[Comment], removed: Sequence[Comment]
 ) -> Iterator[Act]:
-    known = {each.id for each in before.comments} | {each.id for each in before.reviews}
+    known = {each.id for each in before.comments} | {each.id for each in before.all_reviews}
     for comment in (*written, *removed):
         if comment.kind == "review":
             if comment.id in known:

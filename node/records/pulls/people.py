@@ -10,6 +10,7 @@ from node.records.access.protection.protect import Rule, lists_client
 from node.records.access.protection.ref_patterns import lookup
 from node.records.access.rules import CLUSTER, Right, Who, client_of, is_guest, right_of
 from node.records.access.state import AccessState
+from node.records.pulls.former_names import is_former, namesake_of
 from node.records.pulls.records import Head, Pull, branch_ref
 
 NEAREST_ADMINS_MAX = 5
@@ -123,7 +124,11 @@ def disqualification(
         if not made_by.is_complete and right_now(access, login, repository) >= Right.ADMIN:
             return f"is an admin, and may have made {what}"
     if is_among(access, login, pull.pushers):
-        return f"has pushed to {pull.head}, or has added commits by changing the base"
+        imported = ", has imported it" if pull.imported else ""
+        return f"has pushed to {pull.head}{imported}, or has added commits by changing the base"
+    namesakes = (namesake_of(each) for each in (pull.author, *pull.pushers) if is_former(each))
+    if is_among(access, login, namesakes):
+        return "has the name of somebody who wrote this change before it was imported"
     if not may_write(access, login, repository):
         return "is not an account that may write to the repository"
     return ""

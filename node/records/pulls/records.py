@@ -5,6 +5,7 @@ a proposal. Whether an approval counts is computed when somebody asks. Accounts 
 their names of that time.
 """
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Literal
 
 from msgspec import Struct
@@ -148,6 +149,9 @@ class Review(_Record, frozen=True):
     """The merge base, or an empty string if there was none."""
     at_ms: int
     dismissal: Dismissal | None = None
+    is_imported: bool = False
+    was_dismissed: bool = False
+    """Whether the source of an import has dismissed it."""
 
 
 class Reading(Struct, frozen=True, array_like=True):
@@ -193,6 +197,7 @@ class Comment(_Record, frozen=True):
     """The review with which a line's comment was sent."""
     reply_to: int | None = None
     anchor: Anchor | None = None
+    is_imported: bool = False
 
     @property
     def thread(self) -> int:
@@ -206,6 +211,7 @@ class Resolution(_Record, frozen=True):
     thread: int
     is_resolved: bool
     by: str
+    is_imported: bool = False
 
 
 class Done(_Record, frozen=True):
@@ -374,6 +380,51 @@ class Departure(_Record, frozen=True):
     """The link of the status that has failed, or that was still pending."""
 
 
+class Standing(Struct, frozen=True, array_like=True):
+    """What decides whether a pull request can be merged, and what it would bring."""
+
+    state: State
+    base: str
+    proposed: Oid | None
+    """The head of a proposal."""
+
+    @classmethod
+    def of(cls, pull: Pull) -> Standing:
+        return cls(pull.state, pull.base, pull.head_oid if pull.proposal else None)
+
+
+class Copy(Struct, frozen=True, array_like=True):
+    """Connects a review or a comment at an import's source with its ID here."""
+
+    key: str
+    id: int
+    author: str = ""
+    fingerprint: str = ""
+    """These two describe the text that the import has stored."""
+
+
+class Imported(_Record, frozen=True):
+    """What an import has said about a pull request. None of it is evidence (``imports.py``)."""
+
+    source: str
+    version: str
+    at_ms: int
+    """When it first arrived."""
+    standing: Standing
+    fingerprints: dict[str, str] = {}
+    """These two are as the import has last stored them. The keys are fields of ``Pull``."""
+    merge_commit: Oid | None = None
+    merged_by: str = ""
+    reviews: tuple[Review, ...] = ()
+    copies: tuple[Copy, ...] = ()
+    edited: tuple[int, ...] = ()
+    """The IDs of the copies whose texts were edited or deleted here."""
+    commits: tuple[Oid, ...] = ()
+    """The heads on which the reviews and comments were written."""
+    is_cut: bool = False
+    """Whether texts were shortened or left out."""
+
+
 class Pull(_Record, WithHead, frozen=True):
     number: int
     author: str
@@ -410,6 +461,7 @@ class Pull(_Record, WithHead, frozen=True):
     told_admins: tuple[str, ...] = ()
     """The admins who have been told that it waits for them, because its author is gone."""
     reviews: tuple[Review, ...] = ()
+    """Those that were given here. ``all_reviews`` adds the imported ones."""
     readings: tuple[Reading, ...] = ()
     comments: tuple[CommentEntry, ...] = ()
     resolutions: tuple[Resolution, ...] = ()
@@ -427,6 +479,7 @@ class Pull(_Record, WithHead, frozen=True):
     departures: tuple[Departure, ...] = ()
     last_wish: Wish | None = None
     """That of the automatic merge that has ended last. It is offered to whoever asks again."""
+    imported: Imported | None = None
 
     @property
     def is_open(self) -> bool:
@@ -435,6 +488,27 @@ class Pull(_Record, WithHead, frozen=True):
     @property
     def base_ref(self) -> RefName:
         return branch_ref(self.base)
+
+    @property
+    def landed(self) -> Oid | None:
+        """The commit to which its merge has moved the base, here or at an import's source."""
+        if self.evidence:
+            return self.evidence.commit
+        return self.imported.merge_commit if self.imported else None
+
+    @property
+    def merged_by(self) -> str:
+        """The credential, or the login that an import has named."""
+        if self.evidence:
+            return self.evidence.merged_by
+        return self.imported.merged_by if self.imported else ""
+
+    @property
+    def all_reviews(self) -> Sequence[Review]:
+        """For showing. No imported review may count for anything."""
+        if not self.imported:
+            return self.reviews
+        return sorted((*self.imported.reviews, *self.reviews), key=lambda each: each.id)
 
     def resolution(self, thread: int) -> Resolution | None:
         return next((each for each in self.resolutions if each.thread == thread), None)
@@ -452,10 +526,11 @@ class Summary(Struct, WithHead, frozen=True, array_like=True, omit_defaults=True
     commit: Oid | None
     """The commit that a merge has landed."""
     visibility: Visibility = "private"
+    imported: str = ""
+    """``Imported.version``."""
 
     @classmethod
     def of(cls, pull: Pull) -> Summary:
-        landed = pull.evidence.commit if pull.evidence else None
         return cls(
             pull.number,
             pull.state,
@@ -463,8 +538,9 @@ class Summary(Struct, WithHead, frozen=True, array_like=True, omit_defaults=True
             pull.base,
             pull.head_oid,
             pull.updated_ms,
-            landed,
+            pull.landed,
             pull.visibility,
+            pull.imported.version if pull.imported else "",
         )
 
 
@@ -476,6 +552,9 @@ class Counter(_Record, frozen=True):
     therefore conflict, and cannot both take the same pair."""
     skipped: int = 0
     """How many numbers an import has left unused."""
+    source: str = ""
+    cursor: int = 0
+    """How far an import from ``source`` has come."""
 
 
 class Slot(Struct, frozen=True, array_like=True):

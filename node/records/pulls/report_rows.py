@@ -61,6 +61,8 @@ def evidence(row: ReviewRow) -> str:
         more.append(f"released for building by {releaser}")
     if tested := row.get("tested"):
         more.append(f"tested commit: {tested[:12]}")
+    if row["detail"]:
+        more.append(row["detail"])
     rest = "".join(f"; {each}" for each in more)
     return (
         f"by {row['author']}; pushers: {pushers}; "

@@ -128,7 +128,7 @@ class PullSearch:
         """Leaves out the owner, the repository and the branches, which select the candidates."""
         involved = (
             (self.author, [pull.author]),
-            (self.reviewed_by, {each.author for each in pull.reviews}),
+            (self.reviewed_by, {each.author for each in pull.all_reviews}),
         )
         return (
             pull.state in self.states
@@ -147,7 +147,7 @@ class PullSearch:
             return True
         texts = {"title": pull.title, "body": pull.body or ""}
         text = "\n".join(texts[place] for place in self.places or texts).casefold()
-        commits = [pull.head_oid, pull.evidence.commit] if pull.evidence else [pull.head_oid]
+        commits = [pull.head_oid, pull.landed] if pull.landed else [pull.head_oid]
 
         def is_name(word: str) -> bool:
             if _COMMIT.fullmatch(word):

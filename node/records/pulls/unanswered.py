@@ -314,7 +314,7 @@ def _last_words(access: AccessState, facts: Facts) -> dict[str, int]:
     """Returns the ID up to which each name has dealt with the texts."""
     pull = facts.pull
     words = [(review.id, review.author) for review in pull.reviews]
-    words += [(remark.id, remark.author) for remark in facts.remarks]
+    words += [(remark.id, remark.author) for remark in facts.remarks if not remark.is_imported]
     words += [(done.last_id, done.login) for done in pull.done]
     by_login = {login: identifier for identifier, login in sorted(words)}
     latest_last = sorted(by_login, key=by_login.__getitem__)

@@ -64,7 +64,7 @@ def body(
 
 def _subject(event: RequestEvent, present: Present) -> Subject | None:
     act = event.act
-    review = next((each for each in present.pull.reviews if each.id == act.id), None)
+    review = next((each for each in present.pull.all_reviews if each.id == act.id), None)
     if review and act.action == "submitted":
         review = replace(review, dismissal=None)
     if act.id and act.action != "deleted" and not (review or present.text):
@@ -133,7 +133,7 @@ def _data(identifier: str, shapes: PullShapes, subject: Subject, event: RequestE
             "head": str(pull.head),
             "base": pull.base,
             "head_commit": pull.head_oid,
-            "merge_commit": pull.evidence.commit if pull.evidence else None,
+            "merge_commit": pull.landed if pull.state == "merged" else None,
         },
     }
     if pull.proposal:

@@ -74,6 +74,8 @@ class RequestHistory:
         self._bases: dict[RefName, dict[int, str]] = {}
         """For each branch, the numbers and the bases of its pull requests that are open at
         ``end``."""
+        self._imported: set[int] = set()
+        """Those among them that an import has brought. Its pushes to them are not announced."""
         self.known_until = start
         """``_bases`` has all branches that are pushed up to this version."""
 
@@ -88,7 +90,9 @@ class RequestHistory:
                 if note := notes.of(request):
                     base = note.former_base[0] if note.former_base else note.base
                     first.setdefault(note.number, (note.head_ref, base, note.was_open))
-        present = {each.number: (each.head_ref, each.base, True) for each in await open_on(pushed)}
+        opened = await open_on(pushed)
+        present = {each.number: (each.head_ref, each.base, True) for each in opened}
+        self._imported = {each.number for each in opened if each.imported}
         self._bases = {}
         self.known_until = version
         for number, (head, base, is_open) in (present | first).items():
@@ -145,7 +149,8 @@ class RequestHistory:
                 break
             if update.ref in self._bases and update.new not in (update.old, ZERO_OID):
                 for number, base in sorted(self._bases[update.ref].items()):
-                    yield number, 0, _SYNCHRONIZE, Pushed(base, update.old, update.new)
+                    if not (number in self._imported and notes.is_import(request)):
+                        yield number, 0, _SYNCHRONIZE, Pushed(base, update.old, update.new)
 
     def _set(self, number: int, head: RefName, base: str, *, is_open: bool) -> None:
         bases = self._bases.setdefault(head, {})

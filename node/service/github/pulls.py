@@ -28,7 +28,7 @@ _WITHOUT_RESULT = (Requirement.BRANCH, Requirement.NOTHING_TO_MERGE, Requirement
 _ISSUE_FIELDS = """
     id node_id number title body state locked draft user author_association labels assignee
     assignees milestone active_lock_reason created_at updated_at closed_at html_url comments_url
-    comments
+    comments imported
 """
 
 
@@ -81,12 +81,12 @@ class PullShapes:
             "title": pull.title,
             "body": pull.body,
             "draft": pull.draft,
-            **self._by(pull.author),
+            **self._by(pull.author, is_imported=pull.imported is not None),
             "created_at": _time(pull.created_ms),
             "updated_at": _time(pull.updated_ms),
             "closed_at": None if pull.is_open else _time(pull.closed_ms),
-            "merged_at": _time(pull.closed_ms) if pull.evidence else None,
-            "merge_commit_sha": pull.evidence.commit if pull.evidence else None,
+            "merged_at": _time(pull.closed_ms) if pull.state == "merged" else None,
+            "merge_commit_sha": pull.landed,
             "requested_teams": requested["teams"],
             "requested_reviewers": requested["users"],
             **{name: [] for name in ("labels", "assignees")},
@@ -141,7 +141,7 @@ class PullShapes:
     def full(self, pull: Pull, size: Size, judgment: Judgment | None = None) -> Json:
         """Without a judgment, ``mergeable`` is null, as on GitHub while it is being computed."""
         kinds = [each.kind for each in pull.comments]
-        merger = pull.evidence.merged_by if pull.evidence else None
+        merger = pull.merged_by or None
         return self.summary(pull) | {
             "merged": pull.state == "merged",
             "merged_by": merger and self.user(client_of(merger) or merger),
@@ -187,9 +187,9 @@ class PullShapes:
         return {
             "id": shown.id,
             "node_id": f"PRR_{number_of(self.key)}_{shown.id}",
-            **self._by(shown.author),
+            **self._by(shown.author, is_imported=shown.is_imported),
             "body": body,
-            "state": "DISMISSED" if shown.dismissal else shown.verdict.upper(),
+            **_states(pull, shown),
             "commit_id": shown.head,
             "submitted_at": _time(shown.at_ms),
             "html_url": html_url,
@@ -245,7 +245,7 @@ class PullShapes:
         return {
             "id": comment.id,
             "node_id": f"{prefix}_{number_of(self.key)}_{comment.id}",
-            **self._by(comment.author),
+            **self._by(comment.author, is_imported=comment.is_imported),
             "body": comment.body,
             "created_at": _time(comment.created_ms),
             "updated_at": _time(comment.updated_ms),
@@ -254,15 +254,29 @@ class PullShapes:
     def user(self, login: str) -> Json:
         return repositories.user(self.config, people.present(self.access, login))
 
-    def _by(self, login: str) -> Json:
-        """``author_association`` tells only who may write, so that bots know whom to obey."""
-        is_account = not Actor.parse(login).label
+    def _by(self, login: str, *, is_imported: bool) -> Json:
+        """``author_association`` tells only who may write, so that bots know whom to obey.
+        They must not obey an imported text, whose author is only the importer's word."""
+        is_account = not (is_imported or Actor.parse(login).label)
         right = people.right_now(self.access, login, self.key) if is_account else Right.NONE
         association = "COLLABORATOR" if right >= Right.WRITE else "NONE"
-        return {"user": self.user(login), "author_association": association}
+        return {
+            "user": self.user(login),
+            "author_association": association,
+            "imported": is_imported,
+        }
 
     def page(self, pull: Pull) -> str:
         return f"{self.web_url}/pull/{pull.number}"
+
+
+def _states(pull: Pull, review: Review) -> Json:
+    """A program that counts verdicts must not count an imported one for a merge here."""
+    state = "DISMISSED" if review.dismissal or review.was_dismissed else review.verdict.upper()
+    if not review.is_imported:
+        return {"state": state}
+    is_void = review.verdict != "commented" and bool(pull.is_open or pull.evidence)
+    return {"state": "DISMISSED" if is_void else state, "imported_state": state}
 
 
 def _mergeability(judgment: Judgment | None) -> Json:

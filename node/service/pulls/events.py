@@ -71,8 +71,9 @@ class PullEvents:
         )
         search = self._searches.get(key)
         if search is None or (not search.era and search.version > register.position.version):
+            began_ms = pull.imported.at_ms if pull.imported else pull.created_ms
             try:
-                search = await self._start(register, eras, pull.created_ms - CLOCK_MARGIN_MS)
+                search = await self._start(register, eras, began_ms - CLOCK_MARGIN_MS)
             except HistorySkipped:
                 return Events((), lacks_earlier=False, lacks_later=True)
 
@@ -86,8 +87,13 @@ class PullEvents:
         timeline = search.timeline
         self._searches.put(key, search, 1 + len(timeline.events))
         is_covered = search.covers(register, pull)
-        lacks_earlier = timeline.is_cut or (is_covered and not timeline.has_opening)
-        return Events(timeline.shown(pull), lacks_earlier, lacks_later=not is_covered)
+        events = timeline.shown(pull)
+        has_opening = timeline.has_opening
+        if pull.imported:
+            events = tuple(each for each in events if each.at_ms >= pull.imported.at_ms)
+            has_opening = True
+        lacks_earlier = timeline.is_cut or (is_covered and not has_opening)
+        return Events(events, lacks_earlier, lacks_later=not is_covered)
 
     async def _start(self, register: Register, eras: Sequence[EraReader], at_ms: int) -> _Search:
         for number, era in reversed(list(enumerate(eras, 1))):

@@ -155,8 +155,8 @@ class CommitKeeper:
                 commits = named_commits(pull)
                 named |= commits
                 unkept |= commits.difference(stored.kept)
-                if pull.evidence:
-                    merges.append(_Merge(pull.base_oid, pull.head_oid, pull.evidence.commit))
+                if pull.landed:
+                    merges.append(_Merge(pull.base_oid, pull.head_oid, pull.landed))
         plan = Plan(
             register.marked,
             keeps_replaced=not now,

@@ -272,7 +272,7 @@ class PullReader:
         numbers = filter(None, map(_number_in, prefixes))
         for number in list(numbers)[:NUMBERS_LISTED_MAX]:
             entry = await self.store.entry(register, number)
-            if entry is None or entry.summary.is_removed:
+            if entry is None or entry.summary.is_removed or not entry.summary.head_oid.strip("0"):
                 continue
             if is_anonymous and entry.summary.proposal and entry.summary.state != "merged":
                 raise sign_in_needed(f"#{number} is an unmerged proposal")
@@ -312,7 +312,8 @@ class PullReader:
 
     async def size_of(self, register: Register, pull: Pull, commits: Commits) -> Size:
         """Falls back on the last known size if the commits are gone, or too many to compare."""
-        if self.has_branches(register, pull):
+        is_unmeasured = pull.imported is not None and pull.size == Size()
+        if is_unmeasured or self.has_branches(register, pull):
             with suppress(EditRefused):
                 return (await commits.compare(register, pull.base_oid, pull.head_oid)).size
         return pull.size

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from node.common.ports.errors import EditRefused
 from node.records.access.rules import Right
 from node.records.pulls.edits import Edited
-from node.records.pulls.records import Proposal, Pull
+from node.records.pulls.records import Imported, Proposal, Pull
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 
 TITLE = "Removed proposal"
@@ -40,6 +40,8 @@ class Removals:
 
 
 def _emptied(pull: Pull, attempt: Attempt) -> Pull:
+    """An import must still recognize it, so as not to bring it again."""
+    imported = pull.imported
     return Pull(
         number=pull.number,
         author=pull.author,
@@ -53,4 +55,6 @@ def _emptied(pull: Pull, attempt: Attempt) -> Pull:
         state="closed",
         closed_ms=attempt.now_ms if pull.is_open else pull.closed_ms,
         last_id=pull.last_id,
+        imported=imported
+        and Imported(imported.source, imported.version, imported.at_ms, imported.standing),
     )

@@ -231,7 +231,7 @@ class _EraReport:
         rows = [
             _merge(pull)
             for pull in pulls
-            if pull.closed_ms < created_ms and pull.closed_ms in asked.period
+            if pull.evidence and pull.closed_ms < created_ms and pull.closed_ms in asked.period
         ]
         number = pulls[-1].number if len(entries) > len(pulls) else None
         return Page(rows, structs.replace(cursor, number=number))
@@ -345,10 +345,12 @@ class _EraReport:
             if (entry.summary.base, entry.summary.commit) == (asked.branch, update.new)
         ]
         stored = await self._store.load(asked.register, entries)
-        pulls = (each.pull for each in stored if each.pull.base_oid == update.old)
+        merged_here = (each.pull for each in stored if each.pull.evidence)
+        pulls = (pull for pull in merged_here if pull.base_oid == update.old)
         return min(pulls, key=lambda pull: abs(pull.closed_ms - at_ms), default=None)
 
 
+_IMPORTED = "imported while open: only the importer vouches for its author and earlier pushers"
 _LAPSES = {
     Cover.ELSEWHERE: (Finding.UNKNOWN, "the name led to another repository"),
     Cover.NONE: (Finding.NO_RULE, "no rule required an approval"),
@@ -375,4 +377,5 @@ def _merge(pull: Pull) -> Row:
         new=evidence.commit,
         by=evidence.merged_by,
         pull=pull,
+        detail=_IMPORTED if pull.imported else "",
     )

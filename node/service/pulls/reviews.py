@@ -190,8 +190,10 @@ class Reviews:
             )
 
         async def change(attempt: Attempt, stored: StoredPull, edited: Edited) -> Reviewed:
-            review = review_of(edited.pull.reviews, identifier)
+            review = review_of(edited.pull.all_reviews, identifier)
             self._require_dismisser(attempt, edited.pull, review)
+            if review.is_imported:
+                raise EditRefused("an imported review does not count, so it needs no dismissal")
             if edited.pull.state == "merged":
                 check_open(edited.pull, "its reviews cannot be dismissed")
             if review.verdict == "commented":
@@ -227,7 +229,7 @@ class Reviews:
         ``seen`` is the fingerprint of the text that the caller means to replace."""
 
         async def change(attempt: Attempt, stored: StoredPull, edited: Edited) -> Reviewed:
-            review = review_of(edited.pull.reviews, identifier)
+            review = review_of(edited.pull.all_reviews, identifier)
             self._require_author(attempt, review.author, or_admin=not body.strip())
             if review.verdict != "commented":
                 attempt.require_branch(review.base)
@@ -235,7 +237,9 @@ class Reviews:
             check_text_seen(seen, texts[0].body if texts else "", body)
             if body.strip():
                 comment = _comment(attempt, identifier, body, kind="review")
-                edited.put(replace(comment, created_ms=review.at_ms))
+                edited.rewrite(
+                    replace(comment, created_ms=review.at_ms, is_imported=review.is_imported)
+                )
             else:
                 edited.remove(identifier)
             return Reviewed(edited.pull, review, body)
@@ -314,7 +318,7 @@ class Reviews:
             check_text_seen(seen, comment.body, body)
             if body != comment.body:
                 comment = replace(comment, body=body, updated_ms=attempt.now_ms)
-                edited.put(comment)
+                edited.rewrite(comment)
             return Commented(edited.pull, comment)
 
         return await self.writer.edit(caller, Right.READ, number_of_id(identifier), change)

@@ -19,6 +19,7 @@ from node.service.pulls.build_releases import BuildReleases
 from node.service.pulls.built_commits import BuiltCommits
 from node.service.pulls.cross_references import CrossReferences
 from node.service.pulls.events import PullEvents
+from node.service.pulls.imports import PullImports
 from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.merging import Merges
 from node.service.pulls.proposals import Proposals
@@ -66,3 +67,4 @@ class PullService:
     abandoned: AbandonedPulls
     inbox: Inbox
     keeper: CommitKeeper
+    imports: PullImports

@@ -80,6 +80,14 @@ class Record(NamedTuple):
     kept: Set[Oid]
 
 
+class Replacement(NamedTuple):
+    """One of the records that ``PullStore.prepare_many`` writes."""
+
+    before: StoredPull | None
+    edited: Edited
+    kept: Set[Oid]
+
+
 class Prepared(NamedTuple):
     """A write that is ready to be submitted."""
 
@@ -96,7 +104,7 @@ def closed_ref(number: int) -> RefName:
     return CLOSED_REFS[number // BLOCK % CLOSED_INDEXES]
 
 
-def _ref_of(pull: Pull) -> RefName:
+def index_of(pull: Pull) -> RefName:
     return open_ref(pull.number) if pull.is_open else closed_ref(pull.number)
 
 
@@ -106,9 +114,9 @@ def written_refs(
     """Returns the refs that ``PullStore.prepare`` moves."""
     refs = {COUNTER_REF} if counter else set()
     if edited:
-        refs.add(_ref_of(edited.pull))
+        refs.add(index_of(edited.pull))
     if edited and before:
-        refs.add(_ref_of(before.pull))
+        refs.add(index_of(before.pull))
     if edited and before and intents.slot_of(before.pull) != intents.slot_of(edited.pull):
         refs.add(INTENTS_REF)
     return refs
@@ -238,7 +246,7 @@ class PullStore:
             tips[INTENTS_REF] = writer.commit(listed, ())
         elif slots and not listed:
             deletions.append(RefUpdate(INTENTS_REF, register.refs[INTENTS_REF].oid, ZERO_OID))
-        former = [_ref_of(before.pull)] if before else []
+        former = [index_of(before.pull)] if before else []
         return await self._prepared(register, writer, tips, [record], former, deletions)
 
     async def prepare_records(
@@ -247,6 +255,20 @@ class PullStore:
         """Builds the updates that replace records, each of which stays open or closed."""
         writer = _Writer(PackBuilder(register.object_format, now_ms))
         return await self._prepared(register, writer, {}, records, ())
+
+    async def prepare_many(
+        self, register: Register, now_ms: int, changes: Sequence[Replacement], counter: Counter
+    ) -> Prepared:
+        """Builds the updates that add or replace records. None of them may change an intent."""
+        writer = _Writer(PackBuilder(register.object_format, now_ms))
+        tips = {COUNTER_REF: writer.commit(counter, ())}
+
+        def record(each: Replacement) -> Record:
+            return Record(each.edited.pull, writer.comments(each.before, each.edited), each.kept)
+
+        records = await asyncio.to_thread(lambda: list(map(record, changes)))
+        former = [index_of(each.before.pull) for each in changes if each.before]
+        return await self._prepared(register, writer, tips, records, former)
 
     def kept(self, register: Register, before: StoredPull | None, pull: Pull) -> set[Oid]:
         """Returns the commits that a new version of a record keeps. A garbage collection may be
@@ -282,11 +304,19 @@ class PullStore:
         if not Feature.LAST_WISH.allowed_at(self._access.state.level):
             records = [each._replace(pull=replace(each.pull, last_wish=None)) for each in records]
         numbers = {record.pull.number for record in records}
+
+        def indexed() -> dict[RefName, list[Entry]]:
+            added: dict[RefName, list[Entry]] = {ref: [] for ref in former}
+            for each in records:
+                added.setdefault(index_of(each.pull), []).append(writer.entry(each))
+            return added
+
         emptied = []
-        for ref in {*former, *(_ref_of(record.pull) for record in records)}:
+        by_index = indexed() if len(records) <= 1 else await asyncio.to_thread(indexed)
+        for ref, added in by_index.items():
             present = await self.entries(register, [ref])
             entries = [each for each in present if each.summary.number not in numbers]
-            entries += [writer.entry(each) for each in records if _ref_of(each.pull) == ref]
+            entries += added
             if entries or ref in CLOSED_REFS:
                 tips[ref] = writer.index(entries)
             else:

@@ -26,6 +26,7 @@ from node.protocol.model.ids import RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
+from node.records.access.protection import exemptions
 from node.records.access.records import SYSTEM
 from node.records.access.rules import (
     AccessRefused,
@@ -258,12 +259,18 @@ class PullWriter:
         if who.may < Right.PROPOSE:
             reason = f"the {who.noun} {who.name} allows only read: use another one"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
-        if self._access.state.repository(repository).archived:
+        if self._is_archived(repository, who, right):
             await self._access.try_refresh()  # the repository may have just been unarchived
-        if self._access.state.repository(repository).archived:
+        if self._is_archived(repository, who, right):
             reason = "the repository is archived, so its pull requests cannot change"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         return who
+
+    def _is_archived(self, repository: RepoId, who: Who, right: Right) -> bool:
+        """An import's exemption covers only the writes that need an admin."""
+        settings = self._access.state.repository(repository)
+        is_exempt = exemptions.is_exempt(settings, exemptions.ARCHIVED, who.exemption)
+        return settings.archived and not (is_exempt and right is Right.ADMIN)
 
     async def read(
         self, attempt: Attempt, number: int, *, even_if_removed: bool = False
@@ -350,7 +357,6 @@ class PullWriter:
         staged: Staged | None = None,
     ) -> Written[Value] | None:
         """``staged`` has the objects of a proposal's new commit."""
-        caller = attempt.caller
         register = attempt.register
         who = attempt.who
         mentions = NewMentions()
@@ -358,26 +364,41 @@ class PullWriter:
             mentions = await self._mentions.admit(register, who, attempt.now_ms, before, edited)
         prepared = await self.prepare(attempt, before, edited, counter)
         note = await note_for(self._reader.store, register, before, edited, mentions.names)
-        size_bytes = size_of(prepared.built.pack) if _adds_text(before, edited) else 0
+        is_free = not _adds_text(before, edited)
+        outcome = await self.commit(attempt, prepared, note=note, staged=staged, is_free=is_free)
+        if outcome is None:
+            return None
+        self._mentions.charge(who, attempt.now_ms, mentions)
+        if outcome.kind is OutcomeKind.COMMITTED:
+            prepared.remember()
+        return Written(value, register, outcome)
+
+    async def commit(
+        self,
+        attempt: Attempt,
+        prepared: Prepared,
+        *,
+        note: str = "",
+        staged: Staged | None = None,
+        is_free: bool = False,
+    ) -> Outcome | None:
+        """Returns ``None`` after a lost race. With ``is_free``, no quota counts the records."""
+        caller = attempt.caller
+        size_bytes = 0 if is_free else size_of(prepared.built.pack)
         size_bytes += sum(map(size_of, staged.packs)) if staged else 0
         with await self._quotas.reserve(caller.name.key, size_bytes):
             admit = partial(self.admit, caller, attempt.right)
             outcome = await self._metadata.submit(
                 caller.name,
                 admit,
-                register,
+                attempt.register,
                 prepared.built,
                 atomic=True,
                 note=note,
                 staged=staged,
                 search=caller.search,
             )
-        if outcome.kind is OutcomeKind.REJECTED:
-            return None
-        self._mentions.charge(who, attempt.now_ms, mentions)
-        if outcome.kind is OutcomeKind.COMMITTED:
-            prepared.remember()
-        return Written(value, register, outcome)
+        return None if outcome.kind is OutcomeKind.REJECTED else outcome
 
     async def prepare(
         self,
@@ -390,9 +411,7 @@ class PullWriter:
         if before and edited:
             by = "" if intents.contradiction(before.pull) else attempt.login
             edited.pull = intents.settled(edited.pull, by, attempt.now_ms)
-        refs = written_refs(before, edited, counter)
-        if await attempt.turns.take_hidden(refs):
-            self._check_unmoved(attempt.register, refs)
+        await self.take_hidden(attempt, written_refs(before, edited, counter))
         if edited:
             edited.pull = without_ended_requests(edited.pull)
             edited.change(updated_ms=max(attempt.now_ms, edited.pull.updated_ms + 1))
@@ -402,6 +421,10 @@ class PullWriter:
             )
         store = self._reader.store
         return await store.prepare(attempt.register, attempt.now_ms, before, edited, counter)
+
+    async def take_hidden(self, attempt: Attempt, refs: Collection[RefName]) -> None:
+        if await attempt.turns.take_hidden(refs):
+            self._check_unmoved(attempt.register, refs)
 
     async def take_branch(self, attempt: Attempt, ref: RefName) -> None:
         """Waits for the other merges into a branch, each of which would void this one's result."""

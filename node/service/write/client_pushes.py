@@ -37,7 +37,7 @@ from node.records.catalog.repositories import Resolved
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Arrival, Command, CopySearch, PushRequest, Refusals
-from node.service.write.proposal_pushes import ProposalPusher
+from node.service.write.proposal_pushes import ImportPusher, ProposalPusher
 from node.service.write.protection import ProtectionVerdict, Protector, StatusRequirement
 from node.service.write.push import Pushes, Received
 from node.service.write.pusher import ClientPusher, Pusher
@@ -157,6 +157,15 @@ class ClientPushes:
         """``request`` has one command, whose ref is a proposal's. Raises ``PushRefused`` too."""
         who = await self._access.require(by, Right.PROPOSE, Proposing(request.name.key))
         pusher = ProposalPusher(self._access, self._protector, request, by, who)
+        async with self._pushes.receive(request, pusher) as received:
+            yield received
+
+    @asynccontextmanager
+    async def receive_import(self, request: PushRequest, by: Credential) -> AsyncIterator[Received]:
+        """Like ``receive_proposal``, for the commits of many pull requests."""
+        who = await self._access.require(by, Right.ADMIN, request.name.key)
+        pusher = ImportPusher(self._access, self._protector, request, by, who)
+        pusher.may_lack_files = True
         async with self._pushes.receive(request, pusher) as received:
             yield received
 

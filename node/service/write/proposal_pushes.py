@@ -32,3 +32,13 @@ class ProposalPusher(ClientPusher):
             self._name, self._who, self._say, updates, quarantine, revalidation, self._options
         )
         return ProtectionVerdict({each.ref: reason for each in updates if reason}, None, None)
+
+
+class ImportPusher(ProposalPusher):
+    """An admin who sends the commits of imported pull requests (``pulls/imports.py``). The source
+    may have lost some of them, and some of their large files."""
+
+    may_lack_commits = True
+
+    async def admit(self) -> None:
+        await self._access.require(self.by, Right.ADMIN, self._name.key)

@@ -182,7 +182,7 @@ class Pushes:
 
     @asynccontextmanager
     async def receive(self, request: PushRequest, pusher: Pusher) -> AsyncIterator[Received]:
-        """Receives and examines a push of one command, but submits nothing.
+        """Receives and examines a push, but submits nothing.
         Raises what ``run`` raises, and ``PushRefused``."""
         push = await self._begin(request, pusher)
         if isinstance(push, Outcome):
@@ -340,6 +340,10 @@ class Pushes:
         # With a note, the reason is uncertain, and loses its code.
         note = push.revalidation.lag_note
         refusals = {ref: reason + note if note else reason for ref, reason in faults.items()}
+        if refusals and push.pusher.may_lack_commits:
+            if note:
+                raise ReadUnavailable(f"some commits seem to be missing{note}")
+            refusals = {}
 
         await self._note_locks(push, fitting)
         if fitting or push.request.stores:
@@ -604,6 +608,10 @@ class Received:
     @property
     def size_bytes(self) -> int:
         return sum(map(size_of, self.quarantine.packs))
+
+    @property
+    def commits(self) -> Set[Oid]:
+        return {update.new for update in self._push.updates}
 
     async def fork_of(self, old: Oid, new: Oid) -> Oid | None:
         if (old, new) not in self._forks:

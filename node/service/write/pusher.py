@@ -37,6 +37,8 @@ class Pusher:
     """Whether the first push may choose the repository's object format."""
     may_lack_files = False
     """Whether the push may point to large files that the repository lacks (L4)."""
+    may_lack_commits = False
+    """Whether ``Pushes.receive`` drops a command whose commit is missing, instead of failing."""
     is_self_contained = False
     """Whether the pack has every object that the push needs, so that a garbage collection cannot
     remove any of them (K3)."""

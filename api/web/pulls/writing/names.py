@@ -16,6 +16,7 @@ from api.web.page_request import PageRequest
 from api.web.pulls.viewed import Viewer
 from node.records.access.roles import accounts_of, granted_groups
 from node.records.access.rules import Right
+from node.records.pulls.former_names import is_former
 from node.records.pulls.records import NUMBER_MAX
 from node.records.pulls.review_requests import as_guests_see, may_be_asked
 from node.service.pulls.store import StoredPull
@@ -53,7 +54,7 @@ async def complete(req: PageRequest) -> Response:
 
 
 async def _involved(req: PageRequest, viewer: Viewer, stored: StoredPull) -> list[str]:
-    """A repository's token cannot be mentioned."""
+    """Neither a repository's token nor a former name can be mentioned."""
     pull = stored.pull
     if viewer.is_guest:
         pull = as_guests_see(req.service.access.state, pull)
@@ -62,7 +63,7 @@ async def _involved(req: PageRequest, viewer: Viewer, stored: StoredPull) -> lis
     writers = [each.author for each in reversed(comments)]
     writers += (each.author for each in reversed(pull.reviews))
     logins = dict.fromkeys((pull.author, *writers, *pull.reviewers, *pull.reviewer_groups))
-    return [viewer.present(each) for each in logins if "/" not in each]
+    return [viewer.present(each) for each in logins if "/" not in each and not is_former(each)]
 
 
 def _with_roles(req: PageRequest, typed: str) -> Iterator[str]:

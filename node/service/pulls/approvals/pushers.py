@@ -20,7 +20,6 @@ from cachetools import FIFOCache
 from node.cluster.replica.history import HistoryReader
 from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
-from node.protocol.model.names import IMPORTED_PUSH_KEY_PREFIX
 from node.protocol.model.register import Register
 from node.records.access.rules import client_of
 from node.records.pulls import notes
@@ -138,8 +137,7 @@ def _push(request: Request, update: RefUpdate) -> _Push:
     note = notes.of(request)
     logins = tuple(client_of(actor) or actor for actor in notes.actors_of(request))
     merged = note.number if note and note.state == "merged" else 0
-    is_import = (request.key or "").startswith(IMPORTED_PUSH_KEY_PREFIX)
-    return _Push(logins, request.at_ms, update.new, merged, is_import)
+    return _Push(logins, request.at_ms, update.new, merged, notes.is_import(request))
 
 
 def _with(earlier: Mapping[str, PusherFacts], later: Iterable[_Push]) -> dict[str, PusherFacts]:

@@ -3,6 +3,8 @@
 That usually follows from a change of rights, whereas mail follows a repository's history. So the
 cluster writes into the record whom it waits for, and that write's note causes the mail. Every voter
 looks, and all but the first find nothing to write.
+
+An imported pull request is only listed, because a move must not send a mail for each old one.
 """
 
 import asyncio
@@ -123,6 +125,8 @@ class AbandonedPulls:
         are_all_writers = True
         for each in await store.load(register, await store.entries(register, OPEN_REFS)):
             pull = each.pull
+            if pull.imported:
+                continue
             if not pull.told_admins and people.may_write(self._access.state, pull.author, name.key):
                 authors.add(pull.author)
                 continue

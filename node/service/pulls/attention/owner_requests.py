@@ -50,9 +50,15 @@ class _Batch(NamedTuple):
     delay_s: float
 
 
+class _Branch(NamedTuple):
+    ref: RefName
+    is_import: bool
+    """An import's push asks nobody to review a pull request that was imported too."""
+
+
 @dataclass(slots=True)
 class _Pushed:
-    branches: set[RefName] = field(default_factory=set)
+    branches: set[_Branch] = field(default_factory=set)
     version: int = 0
 
 
@@ -110,7 +116,7 @@ class OwnerRequests:
         if not (has_pulls and self._me in register.voters.nodes and not self._access.open):
             return
         branches = [
-            update.ref
+            _Branch(update.ref, notes.is_import(request))
             for request in effect.change.requests
             if not copied_by(register, request)
             for update in notes.moves(request)[:BRANCHES_MAX]
@@ -141,8 +147,8 @@ class OwnerRequests:
             del self._pushed[batch]
 
     async def _ask_all(
-        self, repository: RepoId, version: int, branches: set[RefName]
-    ) -> set[RefName]:
+        self, repository: RepoId, version: int, branches: set[_Branch]
+    ) -> set[_Branch]:
         """Returns the branches that need another attempt."""
         name = RepositoryName.parse(repository)
         try:
@@ -153,11 +159,16 @@ class OwnerRequests:
         except NodeError:
             return branches
         failed = set()
-        for each in (each for each in summaries if each.head_ref in branches):
+        for each in summaries:
+            pushes = {_Branch(each.head_ref, is_import=False)}
+            if not each.imported:
+                pushes.add(_Branch(each.head_ref, is_import=True))
+            if pushes.isdisjoint(branches):
+                continue
             try:
                 await self._ask(name, register, each.number)
             except NodeError:
-                failed.add(each.head_ref)
+                failed |= pushes & branches
         return failed
 
     async def _ask(self, name: RepositoryName, register: Register, number: int) -> None:

@@ -41,6 +41,8 @@ ROWS = (
     (WRITERS, "PUT", f"{PULL}/release"),
     (WRITERS, "DELETE", f"{PULL}/auto_merge"),
     (ADMINS, "PUT", "~/pulls/last_number"),
+    (ADMINS, "GET", "~/pulls/imported"),
+    (ADMINS, "POST", "~/pulls/imported"),
     (ADMINS, "DELETE", PULL),
     (EVERYBODY, "GET", "/ /meta /rate_limit /repositories/{id}"),
     (ANYBODY, "POST", "/graphql"),
