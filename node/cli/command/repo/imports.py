@@ -166,6 +166,8 @@ def import_(
         raise CommandError("--dry-run needs --update --prune, or --people", Exit.USAGE)
     if people and not all_:
         raise CommandError("--people needs --all, with the URL of the owner", Exit.USAGE)
+    if people and str(people).startswith("-"):
+        raise CommandError("--people needs the name of a file, such as people.txt", Exit.USAGE)
     if allow_unrelated and all_:
         raise CommandError(
             "--allow-unrelated-histories cannot be used with --all; "

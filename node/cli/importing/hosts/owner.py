@@ -26,7 +26,6 @@ from urllib.parse import urlsplit
 
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Reporter
-from node.cli.client.records import owned_by
 from node.cli.client.rest import NodeSilent, get, linearizable_reads
 from node.cli.client.store import clean_token
 from node.cli.importing.events import Events, review_events
@@ -201,15 +200,16 @@ class _Run:
         with self.reporter.waiting("reading people and teams …"):
             repositories = [move.hosted for move in waiting if not move.wiki_of]
             roster = sources.roster_at(self.api, host, repositories)
+        unread = (move for move in self.moves if move.result not in ("waiting", "skipped"))
         target = Target(
             owner=self.naming.owner.lower(),
             is_chosen=bool(wanted.name),
-            repositories={move.name.lower() for move in self.moves},
+            read={move.hosted.path: move.name.lower() for move in waiting},
+            unread={move.name.lower() + suffix for move in unread for suffix in ("", WIKI_SUFFIX)},
             caller=self.caller["account"],
-            owned_by=partial(owned_by, self.url),
+            owned_by=partial(sources.repositories_below, self.url),
         )
-        names = {move.hosted.path: move.name.lower() for move in waiting}
-        return Transfer(self.url, host, roster, target, plan, names, is_update=wanted.update)
+        return Transfer(self.url, host, roster, target, plan, is_update=wanted.update)
 
     def admit(self, transfer: Transfer | None) -> None:
         """Tells the imports which accounts and groups stand for the source's people."""
@@ -219,10 +219,8 @@ class _Run:
                 self.url, self.caller, self.naming.host, owner
             )
             return
-        unread = (move for move in self.moves if move.result not in ("waiting", "skipped"))
-        names = {move.name.lower() + suffix for move in unread for suffix in ("", WIKI_SUFFIX)}
         with self.reporter.waiting("adding accounts and groups …"):
-            self.mover.directory = transfer.admit(names)
+            self.mover.directory = transfer.admit()
 
     def copy(self) -> None:
         """Wikis come last, because a new wiki is no more visible than its repository."""

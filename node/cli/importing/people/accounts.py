@@ -1,6 +1,6 @@
 """The edits that create and link accounts and groups, and that let people sign in."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 
 from node.cli.client.records import Patch
@@ -8,18 +8,20 @@ from node.cli.client.tokens import ACCOUNT_DAYS, FIRST
 from node.cli.importing.baseline import digest_of
 from node.cli.importing.people.decisions import Decision
 from node.cli.importing.people.edits import Edit
-from node.cli.importing.people.marks import Records
+from node.cli.importing.people.marks import Holder, Origin, Records
 from node.cli.importing.people.proposals import is_valid
 from node.cli.importing.people.roster import Person
 from node.records.access.addresses import is_address
 from node.records.access.credentials.tokens import sha256_of
 
-LOCKED = "locked"
+_LOCKED = "locked"
 _TOKEN = "token"
 _SET = digest_of(True)
 
 
-def creations(decisions: Sequence[Decision], records: Records) -> Iterator[Edit]:
+def creations(
+    decisions: Sequence[Decision], records: Records, former: Mapping[str, str]
+) -> Iterator[Edit]:
     """An account gets no mail until its holder turns that on. An address that another account has
     is left out, because it would then identify neither."""
     addresses = {each.get("email", "").lower() for each in records.all.values()}
@@ -32,23 +34,27 @@ def creations(decisions: Sequence[Decision], records: Records) -> Iterator[Edit]
         if person and is_address(person.email) and person.email.lower() not in addresses:
             addresses.add(person.email.lower())
             record |= {"email": person.email, "mail_off": True}
-        yield Edit({decision.entry.name: record}, f"{decision.entry.name} was not created")
+        patch = {decision.entry.name: record} | _tombstone(decision, former)
+        yield Edit(patch, f"{decision.entry.name} was not created")
 
 
-def links(decisions: Sequence[Decision], records: Records) -> Iterator[Edit]:
+def links(
+    decisions: Sequence[Decision], records: Records, former: Mapping[str, str]
+) -> Iterator[Edit]:
     """The mark leaves the account or group that has had it."""
-    before = records.holders()
     for decision in decisions:
-        if decision.result == "linked" and decision.holder:
+        if decision.result == "linked" and decision.planned:
+            name, way = decision.planned
             key = records.key_of(decision.origin)
-            former = before.get(decision.origin)
-            patch: Patch = {former.name: {"imported": {key: None}}} if former else {}
-            patch[decision.holder.name] = {"imported": {key: digest_of(decision.holder.way)}}
-            yield Edit(patch, f"{decision.holder.name} was not linked")
+            patch: Patch = (
+                {decision.known.name: {"imported": {key: None}}} if decision.known else {}
+            )
+            patch[name] = {"imported": {key: digest_of(way)}}
+            yield Edit(patch | _tombstone(decision, former), f"{name} was not linked")
 
 
 def former_names(
-    decisions: Sequence[Decision], records: Records, is_used: Callable[[str], object]
+    decisions: Collection[Decision], records: Records, is_used: Callable[[str], object]
 ) -> dict[str, str]:
     """Returns the logins that will lead to accounts with other names, as after a rename.
     ``CODEOWNERS`` and mentions then stay right, and no later account inherits them."""
@@ -63,21 +69,17 @@ def former_names(
     return found
 
 
-def with_former_names(edits: Iterator[Edit], names: Mapping[str, str]) -> Iterator[Edit]:
-    """Adds each former name to the first edit of its account."""
-    remaining = dict(names)
-    for edit in edits:
-        *_, account = edit.patch
-        own = [login for login, name in remaining.items() if name == account]
-        tombstones = {each: {"kind": "removed", "renamed_to": remaining.pop(each)} for each in own}
-        yield edit._replace(patch=edit.patch | tombstones)
+def _tombstone(decision: Decision, former: Mapping[str, str]) -> Patch:
+    login = decision.subject.source_name.lower()
+    is_own = decision.subject.person and login in former
+    return {login: {"kind": "removed", "renamed_to": former[login]}} if is_own else {}
 
 
 def is_locked(decision: Decision, records: Records) -> bool:
     """If the token cannot see that, the earlier answer stays."""
     person = decision.subject.person
     if person and person.is_locked is None and decision.holder:
-        return records.has_mark(decision.holder.name, decision.origin, LOCKED)
+        return records.has_mark(decision.holder.name, decision.origin, _LOCKED)
     return bool(person and person.is_locked)
 
 
@@ -89,7 +91,7 @@ def lockouts(decisions: Sequence[Decision], records: Records, caller: str) -> It
         if not (decision.holder and decision.subject.person):
             continue
         name, way = decision.holder
-        key = records.key_of(decision.origin, LOCKED)
+        key = records.key_of(decision.origin, _LOCKED)
         mark = records[name].get("imported", {}).get(key)
         patch: Patch = {}
         if is_locked(decision, records) and not mark:
@@ -103,27 +105,31 @@ def lockouts(decisions: Sequence[Decision], records: Records, caller: str) -> It
             yield Edit({name: patch}, f"{name} was not enabled or disabled like the person")
 
 
-def lacking_tokens(decisions: Sequence[Decision], records: Records) -> dict[str, Decision]:
-    """Returns the imported accounts that may sign in, and have never had a token."""
-    return {
-        each.holder.name: each
-        for each in decisions
-        if each.holder and each.holder.way == "create" and each.subject.person
-        if not records.has_mark(each.holder.name, each.origin, _TOKEN)
-        if not (records[each.holder.name].get("disabled") or is_locked(each, records))
-        if FIRST not in records[each.holder.name].get("tokens", {})
-    }
-
-
 def first_tokens(
-    decisions: Mapping[str, Decision],
+    decisions: Sequence[Decision],
     records: Records,
     save: Callable[[Mapping[str, Person]], Mapping[str, str]],
 ) -> Iterator[Edit]:
     """``save`` returns the secrets once they are on the disk."""
-    people = {name: each.subject.person for name, each in decisions.items() if each.subject.person}
+    people = {
+        each.holder.name: each.subject.person
+        for each in decisions
+        if each.holder and each.subject.person and _lacks_token(each, each.holder, records)
+    }
+    if not people:
+        return
     ends = datetime.now(UTC).date() + timedelta(days=ACCOUNT_DAYS)
-    for name, secret in save(people).items() if people else ():
+    for name, secret in save(people).items():
         token = {"sha256": sha256_of(secret), "may": "all", "ends": ends.isoformat()}
-        marks = {records.key_of(decisions[name].origin, _TOKEN): _SET}
+        marks = {records.key_of(Origin("user", people[name].id), _TOKEN): _SET}
         yield Edit({name: {"tokens": {FIRST: token}, "imported": marks}}, f"{name} has no token")
+
+
+def _lacks_token(decision: Decision, holder: Holder, records: Records) -> bool:
+    """Whether this is an imported account that may sign in, and has never had a first token."""
+    record = records[holder.name]
+    has_had = records.has_mark(holder.name, decision.origin, _TOKEN)
+    is_barred = record.get("disabled") or is_locked(decision, records)
+    return holder.way == "create" and not (
+        has_had or is_barred or FIRST in record.get("tokens", {})
+    )

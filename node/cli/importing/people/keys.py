@@ -2,9 +2,10 @@
 A key that was removed here stays removed, and one that was added here is left alone."""
 
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import chain, count
-from typing import NamedTuple
+from itertools import chain
+from typing import Any, NamedTuple
 from unicodedata import normalize
 
 from node.cli.client.records import Patch
@@ -59,6 +60,7 @@ def additions(
         for origin, marks in records.given().items()
         for mark in marks
     }
+    counts = Counter(holders.values())
     labels: dict[str, set[str]] = {}
     edits = []
     notes = []
@@ -69,10 +71,11 @@ def additions(
             stored = _stored(key)
             if (ring, digest_of(stored)) in given or holders.get(stored["key"]) == holder:
                 continue
-            if reason := _obstacle(stored, holders, holder):
+            if reason := _obstacle(stored, holders.get(stored["key"]), counts[holder]):
                 notes.append(f"the key {key.title!r} of {holder} was left out: {reason}")
                 continue
             holders[stored["key"]] = holder
+            counts[holder] += 1
             label = _label(key.title, used)
             used.add(label)
             marks = {records.key_of(ring.origin, f"keys {label}"): digest_of(stored)}
@@ -83,16 +86,15 @@ def additions(
     return edits, notes
 
 
-def _obstacle(key: ShownKey, holders: Mapping[str, str], holder: str) -> str:
-    if other := holders.get(key["key"]):
+def _obstacle(key: ShownKey, other: str | None, count: int) -> str:
+    """``other`` holds the key already, and ``count`` is the number of the new holder's keys."""
+    if other:
         return f"it belongs to {other} here, and a key can have only one holder; create another"
     try:
         public_key(key["key"])
     except ValueError as error:
         return str(error)
-    if sum(each == holder for each in holders.values()) >= KEYS_MAX:
-        return f"{holder} has {KEYS_MAX} keys already"
-    return ""
+    return f"the limit is {KEYS_MAX} keys" if count >= KEYS_MAX else ""
 
 
 def _stored(key: SshKey) -> ShownKey:
@@ -110,15 +112,15 @@ def _line(text: str) -> str:
 
 def _labels(records: Records, holder: str) -> set[str]:
     """Returns the labels of all credentials, and those that marks still have."""
-    record = records[holder]
+    record: Mapping[str, Any] = records[holder]
     marks = (key.split(" ") for key in record.get("imported", {}))
     marked = (words[1] for words in marks if words[0] == "keys" and len(words) > 1)
     credentials = (record.get(field, {}) for field in ("keys", "tokens", "links", "jobs"))
-    return {FIRST, *marked, *chain.from_iterable(credentials)}  # type: ignore[arg-type]
+    return {FIRST, *marked, *chain.from_iterable(credentials)}
 
 
 def _label(title: str, used: set[str]) -> str:
     plain = normalize("NFKD", title.lower()).encode("ascii", "ignore").decode().replace("'", "")
     stem = re.sub(r"[^a-z0-9]+", "-", plain)[:LABEL_LENGTH_MAX].strip("-") or "ssh"
-    candidates = chain([stem], (f"{stem}-{number}" for number in count(2)))
+    candidates = chain([stem], (f"{stem}-{number}" for number in range(2, len(used) + 2)))
     return next(each for each in candidates if each not in used)

@@ -18,6 +18,7 @@ from typing import Literal, NamedTuple, cast, get_args
 from node.cli.client.records import Patch, records, renames_in
 from node.cli.importing.baseline import digest_of
 from node.cli.importing.hosts.listing import Host
+from node.cli.importing.people.roster import Roster
 from node.common.answers.records import ShownRecord
 from node.records.access.edit import merged
 from node.records.access.former_names import with_names
@@ -37,6 +38,11 @@ class Origin(NamedTuple):
     @property
     def record_kind(self) -> Literal["user", "group"]:
         return "user" if self.kind == "user" else "group"
+
+
+def origin_of(roster: Roster) -> Origin:
+    """Returns the owner, who is the origin of all roles and deploy keys."""
+    return Origin("org" if roster.is_organization else "user", roster.owner_id)
 
 
 class Holder(NamedTuple):

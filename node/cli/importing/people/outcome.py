@@ -37,6 +37,13 @@ class PeopleOutcome:
         path = tokens_file_of(self.plan)
         return path if path.exists() else None
 
+    def revise(self, decisions: Sequence[Decision]) -> None:
+        """A repeated attempt finds those unchanged whom an earlier one has created or linked."""
+        new = {each.origin: each for each in self.decisions if each.is_new}
+        self.decisions = [
+            new.get(each.origin, each) if each.result == "unchanged" else each for each in decisions
+        ]
+
     def statement(self) -> Iterator[str]:
         """Describes what the plan would change."""
         pending = [each for each in self.decisions if each.is_new or each.result == "undecided"]

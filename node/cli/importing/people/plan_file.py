@@ -85,8 +85,9 @@ class PlanFile:
         before = self.text or _HEADER.format(source=self.source)
         self.text = "\n".join([before.removesuffix("\n"), *lines, ""])
         try:
-            write_private_text(self.path, self.text)
-            fsync(self.path.parent)
+            path = self.path.resolve()
+            write_private_text(path, self.text)
+            fsync(path.parent)
         except OSError as error:
             raise CommandError(f"the plan cannot be written: {error}") from error
 

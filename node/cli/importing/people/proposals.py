@@ -6,7 +6,7 @@ holds a token of both accounts, or has chosen the owner.
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 
 from node.cli.importing.hosts.listing import Host
@@ -26,16 +26,19 @@ TEAMS_SHOWN_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The owner of the imported repositories here, and the caller."""
+    """Where the repositories go, and who imports them. Names are in lower case."""
 
     owner: str
     is_chosen: bool
     """Whether the command line names the owner."""
-    repositories: Collection[str]
-    """The names that the source's repositories get, in lower case."""
+    read: Mapping[str, str]
+    """The names of the repositories whose roles were read, by their paths at the source."""
+    unread: Collection[str]
+    """The names of the source's other repositories, which stay as they are."""
     caller: str
     owned_by: Callable[[str], list[str]]
-    """Lists the repositories below a name, which need not be an account's or a group's."""
+    """Lists the repositories below a name, which need not be an account's or a group's.
+    Those in the trash count."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,4 +166,5 @@ class Proposer:
 
     def _has_other_repositories(self) -> bool:
         owned = self._target.owned_by(self._target.owner)
-        return any(name.lower() not in self._target.repositories for name in owned)
+        own = {*self._target.read.values(), *self._target.unread}
+        return any(name.lower() not in own for name in owned)

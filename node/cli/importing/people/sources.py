@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 
 from node.cli.client.errors import CommandError, Exit
-from node.cli.client.records import records
+from node.cli.client.records import owned_by, records
+from node.cli.client.repositories import trashed
 from node.cli.client.rest import get
 from node.cli.importing.hosts.api import TOKEN_VARIABLE, SourceApi
 from node.cli.importing.hosts.hosted import HostedRepository
@@ -48,6 +49,10 @@ def roster_at(api: SourceApi, host: Host, repositories: Sequence[HostedRepositor
         raise CommandError(
             f"nothing was imported, because the people cannot be read: {error}", error.code
         ) from error
+
+
+def repositories_below(url: str, name: str) -> list[str]:
+    return [*owned_by(url, name), *(each["repo_id"] for each in trashed(url, name))]
 
 
 def remembered(url: str, caller: WhoAmI, host: Host, owner: str) -> Directory:

@@ -37,7 +37,10 @@ def saved_tokens(path: Path, people: Mapping[str, Person]) -> dict[str, str]:
         ignore_file(path)
         with open(path, "a+b", opener=_open_private) as file:
             file.seek(0)
-            text = decode(read_limited(file, path, BYTES_MAX), path, errors="replace")
+            content = read_limited(file, path, BYTES_MAX)
+            if b"\0" in content:
+                raise InvalidFile(f"{path} is not in UTF-8; move it away")
+            text = decode(content, path, errors="replace")
             known = {(name, number): token for name, token, number in _ROW.findall(text)}
             tokens = {}
             rows = [] if text.endswith("\n") else ["\n" if text else _HEADER]
