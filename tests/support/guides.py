@@ -43,6 +43,7 @@ SKIPPED = {
     ("merge-queue.md", ""): "tests/cluster/clients/test_ci.py and test_gh_pr.py run its commands",
     ("mirrors.md", "gitquorum push-mirror"): "It needs a mirror on GitHub",
     ("mirrors.md", "git pull"): "It needs a mirror on GitHub",
+    ("migrate.md", "gitquorum repo import --all"): "It needs an organization on Gitea",
     ("migrate.md", "export GITQUORUM_SOURCE_TOKEN"): "It needs an organization on GitHub",
 }
 """Why a block is not run, by its page and the beginning of its first command."""

@@ -42,10 +42,6 @@ class Given(NamedTuple):
     """The key of the mark. It may have a former name."""
 
 
-def highest(*roles: Role | None) -> Role | None:
-    return max(roles, key=_RANKS.index, default=None)
-
-
 def is_below(one: Role | None, other: Role | None) -> bool:
     return _RANKS.index(one) < _RANKS.index(other)
 
@@ -60,7 +56,7 @@ def wanted_roles(
         holder = names.get(origin)
         if record and holder and role and holder != record.partition("/")[0]:
             slot = Slot(record, field, holder)
-            found[slot] = highest(found.get(slot), role) or role
+            found[slot] = max(found.get(slot, role), role, key=ROLES.index)
 
     owner = names.get(Origin("org", roster.owner_id))
     for person, role in roster.members.items():
