@@ -122,9 +122,9 @@ GRACE_HEARTBEATS = 3
 """How many heartbeat intervals a node waits for proof of earlier membership before it founds a
 cluster or serves alone."""
 
-COLLECTED_OBJECTS = 20_000
-"""How many new objects start a garbage collection. With Python's default, a batch of repositories
-is scanned many times before it ends."""
+GC_THRESHOLDS = 20_000, 2, 3
+"""With Python's first threshold, a batch of repositories is scanned many times before it ends. The
+others keep full collections as frequent as by default, because only those free evicted replicas."""
 
 M_ARENA_MAX = -8
 """The ``mallopt`` parameter from malloc.h."""
@@ -135,7 +135,7 @@ def serve(config_path: Path, log_file: Path | None = None) -> None:
     one_heap()
     faulthandler.enable(2)  # if the interpreter crashes, log a traceback
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    gc.set_threshold(COLLECTED_OBJECTS)
+    gc.set_threshold(*GC_THRESHOLDS)
     try:
         check_environment()
         opened = migrate_settings(config_path)
