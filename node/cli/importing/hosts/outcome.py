@@ -11,9 +11,10 @@ from node.cli.importing.pointers import some_of
 from node.common.text.wording import counted
 
 _EVERYWHERE = ["permissions", "webhooks", "CI results", "packages", "switched-off wikis and issues"]
+_OF_PULLS = "labels, reactions and pending reviews"
 NOT_COUNTED = {
-    GITHUB: [*_EVERYWHERE, "projects", "discussions", "gists"],
-    GITEA: [*_EVERYWHERE, "projects"],
+    GITHUB: [*_EVERYWHERE, _OF_PULLS, "projects", "discussions", "gists"],
+    GITEA: [*_EVERYWHERE, _OF_PULLS, "projects"],
     GITLAB: [*_EVERYWHERE, "snippets", "epics", "group wikis", "projects shared from other groups"],
 }
 

@@ -37,6 +37,8 @@ class Span:
     merge: str | None
     forks: Mapping[str, str | None]
     """The merge base of ``base`` and each head, present or former, that the source still has."""
+    is_unfetched: bool
+    """Whether the source has a ref for the head, and yet does not send the commit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +117,7 @@ class Commits:
             base=base,
             merge=merge if _OID.fullmatch(merge) else None,
             forks=forks | ({head: fork} if head in commits else {}),
+            is_unfetched=pull.number in self._heads and head not in commits,
         )
 
     def _before_merge(

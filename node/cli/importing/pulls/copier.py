@@ -201,7 +201,12 @@ class PullCopier:
             self._heads_listed_ms = self._api.time_ms
             commits.list_heads()
         outgoing = [
-            Outgoing(translated(pull, span, self._directory, str(version)), version, pull.fork_path)
+            Outgoing(
+                translated(pull, span, self._directory, str(version)),
+                version,
+                pull.fork_path,
+                problem="git cannot fetch its commits" if span.is_unfetched else "",
+            )
             for (pull, version), span in zip(batch, commits.spans(pulls), strict=True)
         ]
         with despite_archived(self._url, self._move.name):

@@ -59,7 +59,8 @@ class Writer:
     def write(self, batch: Sequence[Outgoing]) -> None:
         """Records in each what has become of it."""
         for each in batch:
-            each.problem = TOO_LONG if each.pull.is_cut else ""
+            if each.pull.is_cut:
+                each.problem = TOO_LONG
         self._upload([each for each in batch if each.pull.state == "open"])
         for part in _parts(batch):
             self._send(part)

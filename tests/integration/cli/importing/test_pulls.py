@@ -1,0 +1,214 @@
+"""Tests how ``repo import --all`` brings pull requests, with a real node and a mock of Gitea."""
+
+import hashlib
+
+import pytest
+
+from node.cli.importing.hosts.mover import Mover
+from node.cli.importing.people.directory import Directory
+from node.cli.importing.pulls import copier
+from node.cli.importing.pulls.cluster import ClusterPulls
+from node.records.pulls.records import BODY_LENGTH_MAX
+from tests.support.cluster.harness import git
+from tests.support.fakes.gitea_pulls import ADA, GiteaPulls
+from tests.support.fakes.source_host import migration
+
+pytestmark = pytest.mark.slow
+
+ROOT = "/api/v3/repos/acme/web"
+UUID = "0a1b2c3d-0000-4000-8000-000000000001"
+
+
+@pytest.fixture
+def moving(tmp_path, capsys, monkeypatch):
+    return lambda **settings: migration(tmp_path, capsys, monkeypatch, **settings)
+
+
+async def read(move, path):
+    answer = await move.shell.rest("GET", f"{ROOT}/{path}")
+    assert answer.ok, answer
+    return answer.body
+
+
+async def bodies(move, path):
+    return [each["body"] for each in await read(move, path)]
+
+
+async def numbers(move):
+    return sorted(each["number"] for each in await read(move, "pulls?state=all&per_page=100"))
+
+
+async def version(move):
+    return (await move.shell.rest("GET", "/repos/acme/web")).body["version"]
+
+
+async def test_an_update_reads_only_what_may_have_changed(moving):
+    async with moving() as move:
+        old = GiteaPulls(move, archived=True)
+        head = old.add(1, state="open", assets=[{"uuid": UUID}])
+        for number in (2, 3, 4):
+            old.add(number)
+        on_line = old.review(1, "REQUEST_CHANGES", f"![](/attachments/{UUID})", line=1)
+        comment = old.comment(2, "Frist")
+        old.comment(3, "Stays")
+        old.comment(4, "Latest")
+        assert await move.run() == {"web": "imported"}
+        assert move.found["web"]["left_behind"] == {
+            "attachments": 1,
+            "issues": 0,
+            "pull_requests": 0,
+        }
+        first = await read(move, "pulls/1")
+        assert (first["state"], first["head"]["sha"]) == ("open", head)
+        assert first["user"]["login"] == "ada[imported]"
+
+        before = await version(move)
+        old.take_read()
+        assert await move.run("--update") == {"web": "unchanged"}
+        assert old.take_read() == {1}
+        assert await version(move) == before
+
+        old.edit(comment, body="First")
+        old.edit(on_line, body="How?")
+        old.add(5)
+        assert await move.run("--update") == {"web": "updated"}
+        assert old.take_read() == {1, 2, 5}
+        assert await bodies(move, "issues/2/comments") == ["First"]
+        assert await bodies(move, "pulls/1/comments") == ["How?"]
+        assert move.found["web"]["comparison"]["pull_requests"]["equal"] == 5
+        assert move.found["web"]["left_behind"]["attachments"] == 1
+
+
+async def test_a_bad_pull_request_holds_up_only_itself_and_is_tried_again(moving):
+    async with moving() as move:
+        old = GiteaPulls(move)
+        for number in (1, 2, 4):
+            old.add(number)
+        entry = f"100644 blob {old.work.tip('HEAD:file')}\t.git\n"
+        tree = git("mktree", cwd=old.work.path, stdin=entry.encode()).out.strip()
+        bad = old.work.git("commit-tree", "-mBad", tree).out.strip()
+        old.add(3, head=bad)
+        old.comment(4, "Latest")
+        old.before = lambda path, _: (500, {}, {}) if path == "issues/2/timeline" else None
+
+        assert await move.run(code=1) == {"web": "failed"}
+        assert await numbers(move) == [1, 3, 4]
+        assert move.found["web"]["comparison"]["pull_requests"]["differing"] == ["#2", "#3"]
+        assert "#3: its commits were refused" in move.found["web"]["problem"]
+
+        old.before = lambda *_: None
+        assert await move.run("--update", code=1) == {"web": "failed"}
+        assert await numbers(move) == [1, 2, 3, 4]
+        assert move.found["web"]["comparison"]["pull_requests"]["differing"] == ["#3"]
+        assert await move.run("--update --missing-pulls") == {"web": "unchanged"}
+
+
+@pytest.mark.long
+async def test_a_pull_request_that_gitea_cannot_list_does_not_hide_its_page(moving):
+    async with moving() as move:
+        old = GiteaPulls(move)
+        old.add(1, is_damaged=True)
+        old.add(2)
+        assert await move.run(code=1) == {"web": "failed"}
+        assert await numbers(move) == [2]
+        assert move.found["web"]["left_behind"]["pull_requests"] == 1
+
+
+async def test_an_interrupted_import_reads_only_the_rest(moving, monkeypatch):
+    monkeypatch.setattr(copier, "BATCH_PULLS", 2)
+    async with moving() as move:
+        old = GiteaPulls(move)
+        for number in range(1, 6):
+            old.add(number)
+        send = ClusterPulls.send
+
+        def interrupted(cluster, pulls, **options):
+            send(cluster, pulls, **options)
+            raise KeyboardInterrupt
+
+        with monkeypatch.context() as patched:
+            patched.setattr(ClusterPulls, "send", interrupted)
+            await move.shell.run(f"repo import --all {move.host.url}/acme", code=130)
+        assert await numbers(move) == [1, 2]
+
+        old.take_read()
+        assert await move.run() == {"web": "updated"}
+        assert old.take_read() == {3, 4, 5}
+        assert await numbers(move) == [1, 2, 3, 4, 5]
+
+
+@pytest.mark.long
+async def test_a_change_during_the_import_is_reported_and_then_brought(moving):
+    async with moving() as move:
+        old = GiteaPulls(move)
+        old.add(1)
+
+        def retitle(path, _):
+            if path == "issues/1/timeline":
+                old.before = lambda *_: None
+                old.change(1, title="Later")
+
+        old.before = retitle
+        assert await move.run(code=1) == {"web": "differs"}
+        assert "(#1) changed during the import" in move.found["web"]["problem"]
+        assert await move.run("--update") == {"web": "updated"}
+        assert (await read(move, "pulls/1"))["title"] == "Later"
+
+
+@pytest.mark.long
+async def test_a_person_who_gets_an_account_later_is_credited(moving, monkeypatch):
+    async with moving() as move:
+        old = GiteaPulls(move)
+        old.add(1)
+        old.add(2, user={"id": 9, "login": "zoe"})
+        await move.run()
+        await move.here.account("lovelace")
+        run = Mover.run
+
+        def with_ada(mover, each):
+            mover.directory = Directory({ADA["id"]: "lovelace"})
+            run(mover, each)
+
+        monkeypatch.setattr(Mover, "run", with_ada)
+        old.take_read()
+        assert await move.run("--update") == {"web": "updated"}
+        assert old.take_read() == {1}
+        assert (await read(move, "pulls/1"))["user"]["login"] == "lovelace"
+
+
+@pytest.mark.long
+async def test_a_text_above_the_limit_continues_in_a_comment(moving):
+    async with moving() as move:
+        old = GiteaPulls(move)
+        old.add(1, body="a" * BODY_LENGTH_MAX + "b")
+        old.comment(1, "c" * BODY_LENGTH_MAX + "d")
+        assert await move.run() == {"web": "imported"}
+        assert (await read(move, "pulls/1"))["body"] == "a" * BODY_LENGTH_MAX
+        assert await bodies(move, "issues/1/comments") == ["b", "c" * BODY_LENGTH_MAX, "d"]
+
+
+@pytest.mark.long
+async def test_an_open_pull_request_needs_the_large_files_of_its_fork(moving):
+    async with moving() as move:
+        old = GiteaPulls(move)
+        content = b"A picture"
+        sha256 = hashlib.sha256(content).hexdigest()
+        old.work.git("checkout", "--quiet", "--detach")
+        (old.work.path / "logo.psd").write_text(
+            f"version https://git-lfs.github.com/spec/v1\noid sha256:{sha256}\nsize 9\n"
+        )
+        old.work.git("add", "logo.psd")
+        old.add(1, state="open", head=old.work.commit())
+        old.pulls[1]["head"]["repo"] = old.repository | {"id": 2, "full_name": "ada/web"}
+        old.work.git("checkout", "--quiet", "main")
+        assert await move.run(code=1) == {"web": "failed"}
+        assert "#1: 1 large file cannot be read" in move.found["web"]["problem"]
+
+        download = {"download": {"href": f"{move.host.url}/picture"}}
+        batch = {"objects": [{"oid": sha256, "size": 9, "actions": download}]}
+        media_type = {"Content-Type": "application/vnd.git-lfs+json"}
+        move.host.answer("POST /ada/web.git/info/lfs/objects/batch", 200, batch, **media_type)
+        move.host.answer("GET /picture", 200, content)
+        assert await move.run("--update") == {"web": "updated"}
+        answer = await move.shell.rest("GET", f"/acme/web.git/info/lfs/objects/{sha256}")
+        assert answer.ok
