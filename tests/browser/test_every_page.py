@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, Page
 from api.web import addresses
 from api.web.account import sign_in
 from api.web.browse import contents, diffs, downloads, releases
-from api.web.pulls import inbox
+from api.web.pulls import former_addresses, inbox
 from api.web.pulls.writing import names, quotes
 from api.web.settings import report
 from tests.browser.chromium import tab
@@ -163,10 +163,8 @@ def test_the_tests_visit_every_page_route() -> None:
     visited = {addresses.find("GET", unquote(urlsplit(each).path))[0] for each in paths}
     # test_company_login.py visits these routes.
     need_an_issuer = {sign_in.go_to_issuer, sign_in.return_from_issuer}
-    # A redirect, not a page.
-    assert {each.answer for each in showing - visited} - need_an_issuer == {
-        contents.of_other_servers
-    }
+    redirects = {contents.of_other_servers, former_addresses.follow}
+    assert {each.answer for each in showing - visited} - need_an_issuer == redirects
 
 
 @pytest.mark.long

@@ -44,6 +44,7 @@ class Pull:
     proposed: str | None = None
     """The ID of a proposal's head."""
     released: str | None = None
+    is_imported: bool = False
     tip: Commit | None = field(default=None, compare=False)
     """The last head, which must stay whatever happens to the branch."""
     bases: set[Commit] = field(default_factory=set, compare=False)

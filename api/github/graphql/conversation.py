@@ -8,7 +8,7 @@ from api.github.graphql.objects import PAGE_MAX, Resolvers, page_of, renamed
 from api.github.graphql.work import Work
 from node.service.github.values import Json
 
-_TEXT = "id:node_id databaseId:id body url:html_url authorAssociation:author_association"
+_TEXT = "id:node_id databaseId:id body url:html_url authorAssociation:author_association imported"
 
 
 def comment(work: Work, shown: Json) -> Json:
@@ -55,7 +55,8 @@ async def _latest_reviews(work: Work, pull: Json, **page: Any) -> Json:
     """As on GitHub, the author and those who were asked to review again are left out."""
     found = await _whole(work, f"{pull['pullPath']}/reviews")
     omitted = {pull["author"]["login"], *(each["login"] for each in pull["reviewers"])}
-    latest = {each["user"]["login"]: each for each in found}
+    native_last = sorted(found, key=lambda each: not each["imported"])
+    latest = {each["user"]["login"]: each for each in native_last}
     kept = [each for login, each in latest.items() if login not in omitted]
     return _page_of_reviews(work, pull, kept, page)
 

@@ -20,7 +20,7 @@ from node.service.github.values import Json
 _PULL = (
     "id:node_id databaseId:id number title url:html_url isDraft:draft createdAt:created_at "
     "updatedAt:updated_at closedAt:closed_at mergedAt:merged_at "
-    "authorAssociation:author_association"
+    "authorAssociation:author_association imported"
 )
 _SIZE = "additions deletions changedFiles:changed_files"
 _MERGEABLE = {True: "MERGEABLE", False: "CONFLICTING", None: "UNKNOWN"}

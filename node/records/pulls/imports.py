@@ -1,7 +1,7 @@
 """Turns the pull requests of an import's batch into records.
 
 All that a batch says is the importing admin's word. So its verdicts are kept apart from
-``Pull.reviews``, its merges have no ``Evidence``, and that admin counts as a pusher.
+``Pull.reviews``, its merges have no ``Evidence``, and that admin cannot approve on their own word.
 
 ``Imported`` remembers what the import has stored. An update replaces only what still has that
 value, and so never undoes what people have done here.
@@ -19,6 +19,7 @@ from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.names import NameRefused, check_ref_format
 from node.protocol.model.register import Register
+from node.records.access.actors import Actor
 from node.records.access.state import AccessState
 from node.records.pulls import people
 from node.records.pulls.destinations import ToTopic, check_topic
@@ -356,10 +357,15 @@ class _Conversion:
         authors = (self._given.author, *self._given.pushers[:PUSHERS_MAX])
         others = (each for each in map(importer.login_of, authors) if each != pull.author)
         self._edited.change(pushers=joined(pull.pushers, others))
-        if not self._before or Standing.of(pull) != Standing.of(self._before):
-            pushers = joined(self._edited.pull.pushers, [importer.login])
-            pushed_oid = pull.head_oid if pull.proposal else pull.pushed_oid or ZERO_OID
-            self._edited.change(pushers=pushers, pushed_oid=pushed_oid)
+        if self._before and Standing.of(pull) == Standing.of(self._before):
+            return
+        self._edited.change(
+            pushed_oid=pull.head_oid if pull.proposal else pull.pushed_oid or ZERO_OID
+        )
+        if Actor.parse(importer.login).is_repository_token:  # its makers answer for a pusher
+            self._edited.change(pushers=joined(self._edited.pull.pushers, [importer.login]))
+        else:
+            self._remember(importers=joined(pull.importers, [importer.login]))
 
     def _take_texts(self) -> None:
         importer = self._importer

@@ -124,8 +124,11 @@ def disqualification(
         if not made_by.is_complete and right_now(access, login, repository) >= Right.ADMIN:
             return f"is an admin, and may have made {what}"
     if is_among(access, login, pull.pushers):
-        imported = ", has imported it" if pull.imported else ""
-        return f"has pushed to {pull.head}{imported}, or has added commits by changing the base"
+        return f"has pushed to {pull.head}, or has added commits by changing the base"
+    if is_among(access, login, pull.importers):
+        if is_former(pull.author):
+            return "has imported this pull request"
+        return f"has imported it, so {present(access, pull.author)} must first ask for a review"
     namesakes = (namesake_of(each) for each in (pull.author, *pull.pushers) if is_former(each))
     if is_among(access, login, namesakes):
         return "has the name of somebody who wrote this change before it was imported"

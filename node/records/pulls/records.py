@@ -413,6 +413,9 @@ class Imported(_Record, frozen=True):
     standing: Standing
     fingerprints: dict[str, str] = {}
     """These two are as the import has last stored them. The keys are fields of ``Pull``."""
+    importers: tuple[str, ...] = ()
+    """They could have made the change up, so they cannot approve it until its author has asked for
+    a review here."""
     merge_commit: Oid | None = None
     merged_by: str = ""
     reviews: tuple[Review, ...] = ()
@@ -502,6 +505,10 @@ class Pull(_Record, WithHead, frozen=True):
         if self.evidence:
             return self.evidence.merged_by
         return self.imported.merged_by if self.imported else ""
+
+    @property
+    def importers(self) -> tuple[str, ...]:
+        return self.imported.importers if self.imported else ()
 
     @property
     def all_reviews(self) -> Sequence[Review]:

@@ -395,7 +395,8 @@ def _owners(access: AccessState, facts: MergeFacts, merger: str) -> Owners:
 def _sole_author(access: AccessState, facts: MergeFacts, merger: str) -> str | None:
     """Returns the author, unless somebody else may have brought a commit into the pull request."""
     pull = facts.pull
-    if not all(people.is_among(access, each, [pull.author]) for each in pull.pushers):
+    contributors = (*pull.pushers, *pull.importers)
+    if not all(people.is_among(access, each, [pull.author]) for each in contributors):
         return None
     if pull.is_base_unconfirmed and not people.is_among(access, merger, [pull.author]):
         return None

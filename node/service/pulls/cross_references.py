@@ -45,6 +45,7 @@ class CrossReference(NamedTuple):
     comment: int
     """It is 0 for the title and the description."""
     kind: str
+    is_imported: bool
 
     @property
     def is_open(self) -> bool:
@@ -144,16 +145,16 @@ class CrossReferences:
             return known
         (stored,) = await self._store.load(register, [entry])
         pull = stored.pull
-        texts = [(_own_text(stored), pull.author, pull.created_ms, 0, "")]
+        texts = [(_own_text(stored), pull.author, pull.created_ms, 0, "", bool(pull.imported))]
         texts += [
-            (each.body, each.author, each.created_ms, each.id, each.kind)
+            (each.body, each.author, each.created_ms, each.id, each.kind, each.is_imported)
             for each in await self._store.comments_at(register, stored.comment_oids)
         ]
         found: tuple[CrossReference, ...] = ()
-        for text, author, at_ms, comment, kind in texts:
+        for text, author, at_ms, comment, kind, is_imported in texts:
             if str(number) in text and await self._mentions(register, number, text):
                 facts = pull.number, pull.title, pull.state, pull.draft
-                found = (CrossReference(*facts, author, at_ms, comment, kind),)
+                found = (CrossReference(*facts, author, at_ms, comment, kind, is_imported),)
                 break
         return self._confirmed.put(key, found, CONFIRMED_WEIGHT)
 

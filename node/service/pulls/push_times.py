@@ -14,6 +14,7 @@ from node.common.lru_cache import LruCache
 from node.common.ports.errors import HistorySkipped
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.register import Register
+from node.records.pulls import notes
 from node.records.pulls.records import Summary
 from node.service.pulls.copies import copied_by
 
@@ -28,6 +29,7 @@ SKEW_MS = 60_000
 class _Push(NamedTuple):
     tip: Oid
     at_ms: int
+    is_import: bool
 
 
 class _Search(NamedTuple):
@@ -59,6 +61,8 @@ class PushTimes:
             ref = summary.head_ref
             push = search.pushes.get(ref)
             tip = register.refs.get(ref)
+            if push and push.is_import and summary.imported:  # it has the source's time
+                continue
             # The search may have gone beyond this version.
             if push and tip and push.tip == tip.oid and push.at_ms > summary.updated_ms:
                 times[summary.number] = push.at_ms
@@ -81,7 +85,8 @@ class PushTimes:
                             continue
                         for update in request.updates:
                             if update.ref in heads and update.old != update.new:
-                                found.setdefault(update.ref, _Push(update.new, request.at_ms))
+                                push = _Push(update.new, request.at_ms, notes.is_import(request))
+                                found.setdefault(update.ref, push)
                     if all(0 < each.at_ms < since_ms for each in requests):
                         break
         kept = {ref: push for ref, push in earlier.pushes.items() if ref in heads}

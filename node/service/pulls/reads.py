@@ -292,9 +292,14 @@ class PullReader:
         is_known = found.is_complete or people.is_among(
             self._access.state, pull.author, found.pushers
         )
+        pushers = dict(found.pushers)
+        if pull.pushed_oid == ZERO_OID:  # the branch has come with the pull request
+            for login in pull.importers:
+                if login in pushers and pushers[login].is_imported:
+                    del pushers[login]
         return replace(
             pull,
-            pushers=joined(pull.pushers, await self.with_makers(register, found.pushers)),
+            pushers=joined(pull.pushers, await self.with_makers(register, pushers)),
             pushed_oid=pull.head_oid if is_known else pull.pushed_oid,
         )
 

@@ -252,6 +252,12 @@ class Requests:
         if people.is_among(self.access.state, attempt.login, [edited.pull.author]):
             edited.change(is_base_unconfirmed=False)
 
+    def _confirm_import(self, attempt: Attempt, edited: Edited) -> None:
+        """The author thereby proposes the change that an import has attributed to them."""
+        pull = edited.pull
+        if pull.imported and people.is_among(self.access.state, attempt.login, [pull.author]):
+            edited.change(imported=replace(pull.imported, importers=()))
+
     async def ask(self, caller: Caller, number: int, logins: Collection[str]) -> Written[Edited]:
         """Requests reviews from these accounts, groups or ``ORGANIZATION/TEAM``."""
 
@@ -261,6 +267,7 @@ class Requests:
             repository = attempt.register.repository
             edited.pull = with_asked(self.access.state, repository, edited.pull, logins)
             self._confirm_base(attempt, edited)
+            self._confirm_import(attempt, edited)
             return edited
 
         if len(logins) > REVIEWERS_MAX:

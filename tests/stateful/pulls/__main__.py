@@ -39,7 +39,7 @@ def main():
     )
     parser.add_argument(
         "--favor",
-        choices=[*STEPS, marks.FAVOR, proposals.STEP, suggestions.STEP],
+        choices=[*STEPS, marks.FAVOR, proposals.STEP, proposals.IMPORT, suggestions.STEP],
         default="",
         metavar="STEP",
         help="Take this step much more often.",

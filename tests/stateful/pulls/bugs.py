@@ -102,7 +102,7 @@ _BUGS = (
             reads.PullReader,
             "with_pushers",
             (
-                "joined(pull.pushers, await self.with_makers(register, found.pushers))",
+                "joined(pull.pushers, await self.with_makers(register, pushers))",
                 "pull.pushers",
             ),
         ),
@@ -315,6 +315,24 @@ _BUGS = (
         "offer_a_proposal",
         "A release for building does not carry over to a later push.",
         replaced(reads, "is_held", lambda pull: bool(pull.proposal and not pull.proposal.released)),
+    ),
+    _bug(
+        "imported-verdict",
+        "import_a_proposal",
+        "No imported verdict counts.",
+        rewritten(requirements, "standing_verdicts", ("in pull.reviews", "in pull.all_reviews")),
+    ),
+    _bug(
+        "importer-approves",
+        "import_a_proposal",
+        "Whoever has imported a pull request cannot approve it.",
+        rewritten(people, "disqualification", ("pull.importers", "()")),
+    ),
+    _bug(
+        "namesake-approves",
+        "import_a_proposal",
+        "An account with the name of an unmapped pusher cannot approve.",
+        replaced(people, "is_former", lambda _: False),
     ),
     _bug(
         "form-writes-twice",

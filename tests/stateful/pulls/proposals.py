@@ -3,22 +3,29 @@
 For the model, a proposal is a request whose branch the server must never show. So the oracle's
 promise must hold as for any other request. Each proposal is merged or closed within its step,
 because the other steps expect a branch. The first two seeds leave this step out.
+
+Some proposals come from an import, whose verdicts the model ignores.
 """
 
 import random
 
+from node.records.pulls.source_pulls import Person
 from tests.stateful.pulls.model import MAIN
 from tests.stateful.pulls.oracle import require
 from tests.stateful.pulls.steps.actions import METHODS, edited, get_approvals, give_verdict
 from tests.stateful.pulls.steps.teamwork import approve_as_owner
 from tests.support.github import WEB
+from tests.support.imported_pulls import body_of, review, source_pull
 
 STEP = "offer_a_proposal"
+IMPORT = "import_a_proposal"
 SHARE = 0.04
+IMPORTED_SHARE = 0.3
 FAVORED_SHARE = 0.7
 ACTIONS = 7
 PASSED = {"context": "ci", "state": "success"}
 SITUATIONS = (
+    "proposal: imported",
     "proposal: landed",
     "proposal: released",
     "proposal: pushed after its release",
@@ -31,7 +38,9 @@ class Proposals:
     def __init__(self, scenario, seed, favored):
         self.s = scenario
         self.random = random.Random(f"proposals {seed}")
-        self.share = FAVORED_SHARE if favored == STEP else SHARE if seed > 2 else 0
+        self.share = FAVORED_SHARE if favored in (STEP, IMPORT) else SHARE if seed > 2 else 0
+        self.imports = random.Random(f"imports {seed}")
+        self.imported_share = {IMPORT: 1, STEP: 0}.get(favored, IMPORTED_SHARE)
         self.count = 0
         self.request = None
         self.commits = []
@@ -74,11 +83,53 @@ class Proposals:
         author = self.random.choice([each for each in s.model.people if not each.is_disabled])
         self.commits = []
         self.released = None
+        if self.imports.random() < self.imported_share:
+            await self._import(author)
+            return
         await self._offer(author, s.model.tips[MAIN])
         newest, *_ = await s.team.ada.get("pulls")
         self.request = s.request = s.model.open(newest["number"], author, self._name, MAIN)
         self.request.is_held = True
         await self._check()
+
+    async def _import(self, author):
+        """The source says that everybody has approved, or has vetoed. Somebody else has pushed
+        there, and may not be mapped."""
+        s = self.s
+        people = s.model.people
+        base = s.model.tips[MAIN]
+        commit = s.git.commit([edited(s, [base])], files={"proposed": f"{len(s.trace)}\n"})
+        helper = self.imports.choice(people)
+        verdict = self.imports.choice(("approved", "approved", "changes_requested"))
+        newest = await s.team.ada.get("pulls?state=all&per_page=1")
+        pull = source_pull(
+            newest[0]["number"] + 1 if newest else 1,
+            base,
+            commit,
+            head=f"topic-{self.count}",
+            author=Person("author", author.login),
+            pushers=(Person(helper.login, self.imports.choice((helper.login, None))),),
+            reviews=tuple(
+                review(key, verdict, Person("reviewer", each.login))
+                for key, each in enumerate(people)
+            ),
+        )
+        revisions = f"{commit}\n^{base}\n".encode()
+        pack = s.git.run("pack-objects", "-q", "--revs", "--stdout", stdin=revisions).stdout
+        s.trace.append(f"  import {commit} by {author.login} and {helper.login}, {verdict}")
+        await s.team.ada("POST", "pulls/imported", body_of([pull], pack))
+
+        s.model.move(self._name, commit, author)
+        self.commits.append(commit)
+        self.request = s.request = s.model.open(pull.number, author, self._name, MAIN)
+        self.request.is_held = True
+        self.request.contributors |= {helper, s.admin}
+        s.counts["proposal: imported"] += 1
+        await self._check()
+        for person in (helper, s.admin):
+            if not person.is_disabled:
+                await give_verdict(s, person, approves=True)
+                await self._check()
 
     @property
     def _name(self):

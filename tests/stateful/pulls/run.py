@@ -77,7 +77,11 @@ SITUATIONS = (
 async def run(folder, seed, count, favored=""):
     """Returns how often each step and situation has occurred. Raises ``Violation``.
     ``favored`` names a step that is taken much more often."""
-    with_queue = (proposals.STEP, *(each.__name__ for each in steps.teamwork.WEIGHTS))
+    with_queue = (
+        proposals.STEP,
+        proposals.IMPORT,
+        *(each.__name__ for each in steps.teamwork.WEIGHTS),
+    )
     is_teamwork = seed % 2 == 0 or favored in with_queue
     async with AsyncExitStack() as stack:
         queue_steps = stack.enter_context(stopped_runner()) if is_teamwork else []

@@ -29,6 +29,13 @@ async def test_a_proposal_needs_a_second_person_and_is_built_only_after_its_rele
         assert counts[situation], counts
 
 
+@pytest.mark.long
+async def test_an_imported_proposal_needs_a_new_approval_by_a_second_person(tmp_path):
+    counts = await run(tmp_path, seed=3, count=5, favored="import_a_proposal")
+    for situation in ("proposal: imported", "proposal: landed"):
+        assert counts[situation], counts
+
+
 def test_every_planted_bug_still_fits_the_code():
     for bug in BUGS.values():
         with bug.planted():

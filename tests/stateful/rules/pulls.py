@@ -106,6 +106,7 @@ def check_pulls(s, name, repository):
             {comment["id"]: comment["body"] for comment in comments},
             each["proposal"] and each["head"]["sha"],
             each["proposal"] and each["proposal"]["released_sha"],
+            each["imported"],
         )
     require_equal(shown, repository.pulls, f"the pull requests of {name}")
     tips = [pull.tip for pull in repository.pulls.values() if s.is_unverified(name, pull.tip.oid)]

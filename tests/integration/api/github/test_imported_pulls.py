@@ -159,6 +159,7 @@ async def test_an_open_one_needs_a_new_approval_by_somebody_uninvolved(t, old, h
 
     shown = await t.bob.get("pulls/3")
     assert [each["kind"] for each in shown["unmet_requirements"]][:1] == ["approvals"]
+    assert shown["updated_at"].startswith("2017")
     assert has_branch or shown["proposal"]["awaits_release"]
     states = [
         (each["state"], each["imported_state"]) for each in await t.bob.get("pulls/3/reviews")
@@ -178,6 +179,29 @@ async def test_an_open_one_needs_a_new_approval_by_somebody_uninvolved(t, old, h
     assert "imported" in row["detail"]
     assert await old.send(changed(pull, state="closed")) == ["updated changed-here"]
     assert (await t.bob.get("pulls/3"))["merged"]
+
+
+@pytest.mark.parametrize("has_branch", [False, True])
+async def test_the_importer_can_approve_once_the_author_has_asked_for_a_review(t, old, has_branch):
+    async def send(pull):
+        if has_branch:
+            tips = {"topic-1": pull.head_commit}
+            known = await old.clone.branches(t.ada)
+            assert await old.clone.push(t.ada, tips, known, options=["imported-refs"]) == ""
+        await old.send(pull)
+        await t.review(1, by=t.ada, commit_id=pull.head_commit)
+
+    async def decision():
+        return (await t.bob.get("pulls/1"))["review_decision"]
+
+    pull = old.pull(1, has_branch=has_branch)
+    await send(pull)
+    await t.ada("POST", "pulls/1/requested_reviewers", {"reviewers": ["dave"]})
+    assert "so bob must first ask for a review" in await t.refusal(1)
+    await t.bob("POST", "pulls/1/requested_reviewers", {"reviewers": ["carol"]})
+    assert await decision() == "approved"
+    await send(changed(pull, head_commit=old.commit(content="more\n")))
+    assert await decision() == "review_required"
 
 
 async def test_a_later_account_inherits_nothing_from_a_former_name(t, old):
@@ -288,14 +312,18 @@ async def test_each_flaw_holds_up_only_its_pull_request(t, old, monkeypatch):
 
     bob = await browser(t, "bob")
     assert "shortened or left out" in await bob.reads(f"/{WEB}/pull/2")
+    await t.site.edit({WEB: {"public": True}})
     for number in (3, 4, 5):
         await t.bob.get(f"pulls/{number}")
         await t.bob.get(f"pulls/{number}/comments")
         for tab in ("", "/files", "/commits"):
             await bob.reads(f"/{WEB}/pull/{number}{tab}")
+            await t.site.stranger().reads(f"/{WEB}/pull/{number}{tab}")
     await bob.reads(f"/{WEB}/pulls?state=all")
     await t.bob("PATCH", "pulls/5", {"base": "main"})
     await t.bob("PATCH", "pulls/9", {"state": "open"})
+    await Api(t.site)("GET", f"commits/{pulls[4].head_commit}", status=422)
+    await t.bob("GET", "commits/refs/pull/4/head", status=422)
 
     monkeypatch.setattr(service_imports, "INDEXED_MAX", 3)
     closed = (old.pull(number, state="closed") for number in (12, 40))
@@ -310,7 +338,9 @@ async def test_a_guest_sees_nothing_of_an_unmerged_proposal_s_commits(t, old):
     await guest("GET", f"commits/{pulls[0].head_commit}", status=422)
     await guest("GET", f"commits/{pulls[1].head_commit}")
     await guest("GET", "pulls/imported", status=401)
-    assert "+1" not in (await t.site.stranger().get(f"/{WEB}/pull/1")).body.decode()
+    excerpt = b'<pre class="diff"'
+    assert excerpt in (await (await browser(t, "rita")).get(f"/{WEB}/pull/1")).body
+    assert excerpt not in (await t.site.stranger().get(f"/{WEB}/pull/1")).body
 
 
 async def test_a_bad_batch_writes_nothing(t, old, monkeypatch):
