@@ -104,6 +104,8 @@ class GiteaPeople:
         match path:
             case ["user"]:
                 return self.caller
+            case ["settings", "api"]:
+                return {"max_response_items": self.page}
             case ["orgs", "acme"]:
                 return self.organization
             case ["orgs", "acme", "teams"]:
@@ -115,7 +117,7 @@ class GiteaPeople:
             case ["users", login]:
                 return self.users.get(login)
             case ["users", holder, "keys"] | ["repos", "acme", holder, "keys"]:
-                return self.keys.get(holder, [])
+                return [{"id": n, **key} for n, key in enumerate(self.keys.get(holder, []))]
             case ["repos", "acme", name, "teams"]:
                 return [t for t in teams if t["repositories"] is None or name in t["repositories"]]
             case ["repos", "acme", name, "collaborators"]:

@@ -16,7 +16,7 @@ from msgspec import Struct
 from node.cli.client.errors import CommandError
 from node.cli.client.threads import in_threads
 from node.cli.importing.hosts.api import TOKEN_VARIABLE, SourceApi
-from node.cli.importing.hosts.gitea_lists import whole_list
+from node.cli.importing.hosts.gitea_pages import Pages
 from node.cli.importing.hosts.hosted import HostedRepository
 from node.cli.importing.hosts.listing import Host
 from node.cli.importing.people.roles import is_below
@@ -89,6 +89,7 @@ class _Team(Struct):
 
 
 class _Key(Struct):
+    id: int
     key: str
     title: str = ""
     read_only: bool = False
@@ -119,6 +120,7 @@ class _Reader:
     def __init__(self, api: SourceApi, host: Host) -> None:
         self._api = api
         self._host = host
+        self._pages = Pages(api, host.api)
         self._organization = f"{host.api}/orgs/{quote(host.owner, safe='')}"
         self._caller = api.get(f"{host.api}/user").require(_User, "a user")
         self._teams: list[_Team] = []
@@ -130,13 +132,13 @@ class _Reader:
         if answer.status == 404:
             return self._of_user(repositories)
         organization = answer.require(_Organization, "an organization")
-        self._teams = whole_list(self._api, f"{self._organization}/teams", _Team, "teams")
+        self._teams = self._list(f"{self._organization}/teams", _Team, "teams")
         lists = in_threads(self._members_of, self._teams, READERS)
         self._members = {team.id: each for team, each in zip(self._teams, lists, strict=True)}
         owners = self._members_with("owner")
         self._require(is_owner=self._caller.id in owners)
 
-        members = whole_list(self._api, f"{self._organization}/members", _User, "members")
+        members = self._list(f"{self._organization}/members", _User, "members")
         members += (user for each in lists for user in each)
         accesses = in_threads(self._access, repositories, READERS)
         users = _by_id([*members, *_collaborators(accesses)])
@@ -172,6 +174,12 @@ class _Reader:
             warnings=self._warnings(),
         )
 
+    def _list[Item: (_User, _Team, _Key)](
+        self, url: str, shape: type[Item], what: str
+    ) -> list[Item]:
+        found = {each.id: each for each in self._pages.items(f"{url}?", shape, what)}
+        return list(found.values())
+
     def _require(self, *, is_owner: bool) -> None:
         """Other people are shown only a part of the lists."""
         if not (is_owner or self._caller.is_admin):
@@ -187,7 +195,7 @@ class _Reader:
         return [] if self._caller.is_admin else [hidden]
 
     def _members_of(self, team: _Team) -> list[_User]:
-        return whole_list(self._api, f"{self._host.api}/teams/{team.id}/members", _User, "members")
+        return self._list(f"{self._host.api}/teams/{team.id}/members", _User, "members")
 
     def _members_with(self, permission: str) -> set[int]:
         teams = (team for team in self._teams if team.permission == permission)
@@ -219,8 +227,8 @@ class _Reader:
         teams = []
         if self._teams:
             teams = self._api.get(f"{url}/teams").require(list[_Team], "a list of teams")
-        users = whole_list(self._api, f"{url}/collaborators", _User, "collaborators")
-        keys = whole_list(self._api, f"{url}/keys", _Key, "deploy keys")
+        users = self._list(f"{url}/collaborators", _User, "collaborators")
+        keys = self._list(f"{url}/keys", _Key, "deploy keys")
         role_of = partial(self._collaborators_role, url, teams)
         return _Access(teams, [(user, role_of(user)) for user in users], [k.ssh_key for k in keys])
 
@@ -254,7 +262,7 @@ class _Reader:
 
     def _person(self, user: _User) -> Person:
         url = f"{self._host.api}/users/{quote(user.login, safe='')}/keys"
-        keys = [each.ssh_key for each in whole_list(self._api, url, _Key, "SSH keys")]
+        keys = [each.ssh_key for each in self._list(url, _Key, "SSH keys")]
         is_visible = self._caller.is_admin or user.id == self._caller.id
         return Person(
             user.id,

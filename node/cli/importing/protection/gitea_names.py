@@ -8,7 +8,7 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from node.cli.importing.hosts.api import SourceApi
-from node.cli.importing.hosts.gitea_lists import whole_list
+from node.cli.importing.hosts.gitea_pages import Pages
 from node.cli.importing.people.directory import Directory
 
 
@@ -27,8 +27,8 @@ class GiteaNames:
     def __init__(self, api: SourceApi, repository: str, directory: Directory) -> None:
         self._api = api
         self._repository = repository
-        self._root, self._owner, _ = repository.rsplit("/", 2)
-        self._root = self._root.removesuffix("/repos")
+        self._root, _, self._owner, _ = repository.rsplit("/", 3)
+        self._pages = Pages(api, self._root)
         self._directory = directory
         self._person = cache(self._look_up)
 
@@ -41,12 +41,12 @@ class GiteaNames:
 
     @cached_property
     def has_writing_keys(self) -> bool:
-        keys = whole_list(self._api, f"{self._repository}/keys", _Key, "deploy keys")
+        keys = self._pages.items(f"{self._repository}/keys?", _Key, "deploy keys")
         return not all(each.read_only for each in keys)
 
     @cached_property
     def _teams(self) -> dict[str, int]:
-        teams = whole_list(self._api, f"{self._root}/orgs/{self._owner}/teams", _Named, "teams")
+        teams = self._pages.items(f"{self._root}/orgs/{self._owner}/teams?", _Named, "teams")
         return {each.name.lower(): each.id for each in teams}
 
     def _look_up(self, login: str) -> int | None:

@@ -10,9 +10,9 @@ import pytest
 from node.cli.client.errors import CommandError
 from node.cli.client.progress import Silent
 from node.cli.importing.hosts.api import TRIES, SourceApi
+from node.cli.importing.hosts.gitea_pages import Pages
 from node.cli.importing.pulls.gitea.answers import Event, LineComment, Review, User, person
 from node.cli.importing.pulls.gitea.discussion import Discussion
-from node.cli.importing.pulls.gitea.pages import Pages
 from tests.support.fakes.canned_server import Server, answering
 
 ADA = User(2, "ada")

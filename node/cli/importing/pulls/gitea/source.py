@@ -15,11 +15,11 @@ from itertools import islice, takewhile
 import msgspec
 
 from node.cli.importing.hosts.api import SourceApi
+from node.cli.importing.hosts.gitea_pages import Pages
 from node.cli.importing.hosts.listing import Host
 from node.cli.importing.pulls.gitea import answers
 from node.cli.importing.pulls.gitea.answers import User, person
 from node.cli.importing.pulls.gitea.discussion import Discussion, verdict_of
-from node.cli.importing.pulls.gitea.pages import Pages
 from node.cli.importing.pulls.model import Listed, Person, SourcePull, ms_of
 
 UNKNOWN = Person("unknown")
