@@ -134,14 +134,16 @@ async def test_the_command_shows_what_applies_and_fails_if_the_owner_overrides_i
         assert "the owner's settings override it" in overridden.err
 
 
-async def test_a_transfer_names_the_rules_and_merge_settings_of_both_owners(t):
+async def test_a_transfer_names_the_grants_rules_and_merge_settings_of_both_owners(t):
     group = {"kind": "group", "members": {"ada": "admin"}}
     acme = {"protect": {"refs/heads/qa": {}}, "forbidden_methods": ["merge"]}
     other = {"protect": {"HEAD": {"approvals": 2}}, "delete_merged_branches": True}
+    other["grants"] = {"acme": "read"}
     await t.site.edit({"acme": group | acme, "other": group | other})
     page = await visit(t, "ada", SETTINGS)
     page.type("name", "other/web")
     question = await page.press("Rename")
+    assert "apply the role read that other grants to acme" in question.words
     assert "stop applying the rule of acme for qa" in question.words
     assert "apply the rule of other for the default branch" in question.words
     assert "allow the merge methods merge, squash, rebase" in question.words

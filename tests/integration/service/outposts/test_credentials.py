@@ -136,6 +136,18 @@ async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(
         assert await arrived(w) == (set(good), set(bad))
 
 
+async def test_an_owners_grant_counts_at_an_outpost_until_it_is_withdrawn(tmp_path):
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+        accounts = {name: {"kind": "user"} for name in ("eve", "fay")}
+        await w.site.edit({**accounts, "acme": {"grants": dict.fromkeys(accounts, "write")}})
+        tokens = {name: await token(w, "laptop", name) for name in accounts}
+        with w.paused():
+            await push_branches(w, tokens)
+            await w.site.edit({"acme": {"grants": {"fay": None}}})
+        assert await arrived(w) == ({"eve"}, {"fay"})
+
+
 async def test_a_revoked_credential_cannot_write_after_its_name_is_reused(tmp_path):
     """The outpost is partitioned, so it accepts the old credentials even after new credentials have
     reused their names."""
