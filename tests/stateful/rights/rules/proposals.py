@@ -14,9 +14,10 @@ from tests.stateful.rights.decisions import (
     caller_of,
     may_propose,
     rank_of,
+    rules_of,
 )
 from tests.stateful.rights.edits import perform
-from tests.stateful.rights.model import GUEST, OPERATOR
+from tests.stateful.rights.model import ADA, GUEST, OPERATOR
 from tests.stateful.rights.rules import rule, situation
 from tests.stateful.scenario import NoEffect, require
 from tests.support.values.access import tokens
@@ -81,6 +82,8 @@ def _setting(s, number, proposals):
 def _push(s, number, secret, refs):
     """Pushes a new commit to these refs, and returns whether that has opened a proposal.
     The proposal is closed again."""
+    if any(ADA in each.reporters for _, _, each in rules_of(s.model, number)):
+        raise NoEffect  # the test's own token then counts as CI, which sees no proposal
     name = s.model.name_of(number)
     tips = s.model[number].refs
     commit = Commit(next(s.numbers), tips[MAIN], b"proposed", False, "")
