@@ -6,13 +6,14 @@ force the role that is still stored for ``bob``.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, Literal, get_args
 
 from node.records.access.protection.fields import NAME_LISTS
 from node.records.access.records import ROLES
 from node.records.access.state import AccessState
 
-ROLE_FIELDS = ("members", "grants", "creators")
+RoleField = Literal["members", "grants", "creators"]
+ROLE_FIELDS: tuple[RoleField, ...] = get_args(RoleField)
 """The fields of a record that map accounts and groups to roles."""
 
 

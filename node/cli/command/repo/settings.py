@@ -5,6 +5,7 @@ from contextlib import suppress
 from typing import Annotated, Literal
 
 import typer
+from rich.table import Table
 
 from node.cli.client.errors import CommandError, Exit
 from node.cli.client.records import (
@@ -113,7 +114,7 @@ def _owners_roles(found: ShownRecord, owner: str) -> list[answers.Role]:
     ]
 
 
-def _table_of(listed: Iterable[answers.Role]) -> str:
+def _table_of(listed: Iterable[answers.Role]) -> Table:
     rows = [(each["who"], each["may"], each["because"]) for each in listed]
     return table(("who", "role", "reason"), rows)
 
