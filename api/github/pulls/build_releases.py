@@ -26,6 +26,7 @@ def check_not_hidden(req: ApiRequest, pull: Pull) -> None:
     if pull.is_open and req.service.pulls.reader.hidden_from(req.register, req.by)(pull):
         why = (
             f"#{pull.number} is a proposal that no writer has released for building, so CI cannot "
-            "get it. To review it, use a token of your account that is not limited"
+            "get it. Review it in the browser, or with the unlimited token of an account that no "
+            "rule names as a reporter"
         )
         raise AccessRefused(Decision(Ruling.FORBIDDEN, req.who, why))
