@@ -8,8 +8,8 @@ from node.cli.client.repositories import trashed
 from node.cli.client.rest import get
 from node.cli.importing.hosts.api import TOKEN_VARIABLE, SourceApi
 from node.cli.importing.hosts.hosted import HostedRepository
-from node.cli.importing.hosts.listing import GITEA, Host
-from node.cli.importing.people import gitea
+from node.cli.importing.hosts.listing import GITEA, GITHUB, Host
+from node.cli.importing.people import gitea, github
 from node.cli.importing.people.directory import NOBODY, Directory
 from node.cli.importing.people.marks import Records
 from node.cli.importing.people.roster import Roster
@@ -17,7 +17,7 @@ from node.common.answers.access import WhoAmI
 from node.common.answers.members import UpgradeStatus
 from node.protocol.features import Feature
 
-READERS = {GITEA: gitea.read}
+READERS = {GITEA: gitea.read, GITHUB: github.read}
 
 
 def check_ready(url: str, caller: WhoAmI, host: Host, api: SourceApi) -> None:

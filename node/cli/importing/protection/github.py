@@ -7,7 +7,7 @@ which it comes, and its merge queue.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import Any, ClassVar
+from typing import ClassVar
 from urllib.parse import quote
 
 from msgspec import Struct
@@ -15,9 +15,11 @@ from msgspec import Struct
 from node.cli.client.errors import CommandError
 from node.cli.importing.hosts.api import SourceApi
 from node.cli.importing.hosts.listing import Host
+from node.cli.importing.people.directory import NOBODY, Directory
 from node.cli.importing.protection import harmless_settings, rulesets
 from node.cli.importing.protection.fields import Fields, Json, parsed
 from node.cli.importing.protection.github_graphql import ClassicRule, RuleQueries
+from node.cli.importing.protection.github_names import ADMINS, NO_ONE, WRITERS, GithubNames, Listed
 from node.cli.importing.protection.globs import BRANCHES, Glob
 from node.cli.importing.protection.merge_settings import (
     MergeSettings,
@@ -25,8 +27,9 @@ from node.cli.importing.protection.merge_settings import (
     settings_at,
     with_settings,
 )
-from node.cli.importing.protection.rule import UNRESTRICTED, Allowed, Rule
+from node.cli.importing.protection.rule import Allowed, Rule
 from node.cli.importing.protection.source_rules import (
+    APPS,
     CONVERSATIONS,
     LINEAR_HISTORY,
     ONE_APP,
@@ -99,13 +102,20 @@ class _Checks(Fields, frozen=True):
         return frozenset((*self.contexts, *(each.context for each in self.checks)))
 
 
-class _People(Fields, frozen=True):
-    users: Sequence[Any] = ()
-    teams: Sequence[Any] = ()
-    apps: Sequence[Any] = ()
+class _Actor(Struct, frozen=True):
+    id: int | None = None
 
-    def __bool__(self) -> bool:
-        return bool(self.users or self.teams or self.apps)
+
+class _People(Fields, frozen=True):
+    users: Sequence[_Actor] = ()
+    teams: Sequence[_Actor] = ()
+    apps: Sequence[_Actor] = ()
+
+    def here(self, names: GithubNames) -> Listed:
+        return names.of([each.id for each in self.users], [each.id for each in self.teams])
+
+
+_UNKNOWN_PEOPLE = _People(users=[_Actor()])
 
 
 class _Reviews(Fields, frozen=True):
@@ -147,10 +157,13 @@ class _Branch(Struct):
     """The part of the classic protection that every reader sees."""
 
 
-def read(api: SourceApi, host: Host, path: str, head: str | None) -> SourceRules:
+def read(
+    api: SourceApi, host: Host, path: str, head: str | None, directory: Directory = NOBODY
+) -> SourceRules:
     """``head`` is the name of the default branch. Raises ``CommandError``."""
     repository = host.api_url(path)
-    found = SourceRules(list(rulesets.read(api, repository)), host="github")
+    names = GithubNames(api, host, path, directory)
+    found = SourceRules(list(rulesets.read(api, repository, names)), host="github")
     branches = _protected_branches(api, repository)
     refs = [BRANCHES + each.name for each in branches]
     head_ref = head and BRANCHES + head
@@ -168,11 +181,11 @@ def read(api: SourceApi, host: Host, path: str, head: str | None) -> SourceRules
 
     graphql = RuleQueries(api, host, path)
     try:
-        found.rules += list(_by_pattern(graphql, classic))
+        found.rules += list(_by_pattern(graphql, classic, names))
     except CommandError as error:
         found.warnings.append(f"classic rules for future branches cannot be read: {error}")
         lack = f"its merge queue and required deployments cannot be read ({error})"
-        found.rules += (_with_lack(_translated(*each), lack) for each in classic.items())
+        found.rules += (_with_lack(_translated(*each, names), lack) for each in classic.items())
 
     settings = settings_at(api, repository)
     if settings and "allow_merge_commit" not in settings:  # REST shows it only to writers
@@ -190,28 +203,36 @@ def _protected_branches(api: SourceApi, repository: str) -> list[_Branch]:
     return [each for each in api.items_if_any(first, _Branch, "branches") if each.protected]
 
 
-def _translated(branch: str, given: Json, *, has_queue: bool = False) -> SourceRule:
+def _translated(
+    branch: str,
+    given: Json,
+    names: GithubNames,
+    *,
+    has_queue: bool = False,
+    force_pushers: _People | None = None,
+) -> SourceRule:
     """Without ``enforce_admins``, admins are exempt from everything but the ban on force pushes
     and deletions."""
     found, unknown = parsed(given, _Protection)
-    exempt = Allowed.NOBODY if found.enforce_admins.enabled else Allowed.ADMINS
+    exempt = NO_ONE if found.enforce_admins.enabled else ADMINS
     checks = found.required_status_checks or _Checks()
     reviews = found.required_pull_request_reviews
-    pushers = Allowed.WRITERS if found.restrictions is None else Allowed.ADMINS
-    may_rewrite = found.allow_force_pushes.enabled and found.allow_deletions.enabled
+    allowances = (reviews and reviews.bypass_pull_request_allowances) or _People()
+    skippers = exempt | allowances.here(names)
+    pushers = exempt if found.lock_branch.enabled else _pushers(found.restrictions, names)
+    rewriters = _rewriters(found, force_pushers, names)
     without_reviews = 0 if has_queue else None
     rule = Rule(
-        push=exempt if found.lock_branch.enabled else pushers,
-        force=UNRESTRICTED.force if may_rewrite else Allowed.NOBODY,
         statuses=checks.statuses,
         strict=has_queue or (checks.strict and bool(checks.statuses)),
-        bypass=exempt,
         approvals=reviews.approvals if reviews else without_reviews,
-        skip_review=exempt,
         code_owners=bool(reviews and reviews.require_code_owner_reviews),
+    ).naming(
+        push=pushers.names, force=rewriters.names, bypass=exempt.names, skip_review=skippers.names
     )
     lacks = {
-        PEOPLE: found.restrictions or (reviews and reviews.bypass_pull_request_allowances),
+        PEOPLE: any(each.has_strangers for each in (pushers, skippers, rewriters)),
+        APPS: any(each and each.apps for each in (found.restrictions, allowances, force_pushers)),
         ONE_APP: any((each.app_id or 0) > 0 for each in checks.checks),
         SIGNATURES: found.required_signatures.enabled,
         LINEAR_HISTORY: found.required_linear_history.enabled,
@@ -220,34 +241,65 @@ def _translated(branch: str, given: Json, *, has_queue: bool = False) -> SourceR
     return SourceRule(branch, [BRANCHES + branch], rule, lacking(lacks) + unknown)
 
 
-def _by_pattern(graphql: RuleQueries, classic: dict[str, Json]) -> Iterator[SourceRule]:
+def _pushers(restrictions: _People | None, names: GithubNames) -> Listed:
+    """Admins and maintainers may push without being listed."""
+    if restrictions is None:
+        return WRITERS
+    return ADMINS | restrictions.here(names) | (names.maintainers() if names else NO_ONE)
+
+
+def _rewriters(found: _Protection, force_pushers: _People | None, names: GithubNames) -> Listed:
+    """Returns those who may both force-push and delete, which is one right here."""
+    may_rewrite = found.allow_force_pushes.enabled and found.allow_deletions.enabled
+    if force_pushers is None:
+        return WRITERS if may_rewrite else NO_ONE
+    listed = force_pushers.here(names)
+    if not found.allow_deletions.enabled:
+        return listed._replace(names=NO_ONE.names)
+    return listed | (ADMINS if may_rewrite else NO_ONE)
+
+
+def _by_pattern(
+    graphql: RuleQueries, classic: dict[str, Json], names: GithubNames
+) -> Iterator[SourceRule]:
     """``classic`` has the protection of each branch."""
     remaining = dict(classic)
     for each in graphql.classic_rules():
         known = [remaining.pop(name) for name in each.branches if name in remaining]
         refs = [Glob(BRANCHES + each.pattern)]
         if known:
-            yield replace(_completed(graphql, each, known[0]), refs=refs)
+            yield replace(_completed(graphql, each, known[0], names), refs=refs)
         elif not each.branches:
             lack = "it matches no branch yet, so only admins may create one here"
             yield SourceRule(
                 each.pattern, refs, Rule(push=Allowed.ADMINS), [lack], is_stand_in=True
             )
-    yield from (_translated(*each) for each in remaining.items())
+    yield from (_translated(*each, names) for each in remaining.items())
 
 
-def _completed(graphql: RuleQueries, shown: ClassicRule, given: Json) -> SourceRule:
+def _completed(
+    graphql: RuleQueries, shown: ClassicRule, given: Json, names: GithubNames
+) -> SourceRule:
     """Adds what only GraphQL shows. A pattern with wildcards cannot have a queue."""
     queue = graphql.queue_of(shown.pattern) if shown.pattern in shown.branches else None
-    found = _translated(shown.pattern, given, has_queue=queue is not None)
+    force_pushers = None
+    if shown.names_force_pushers:
+        force_pushers = _force_pushers(graphql, shown.pattern) if names else _UNKNOWN_PEOPLE
+    found = _translated(
+        shown.pattern, given, names, has_queue=queue is not None, force_pushers=force_pushers
+    )
     if queue:
         found = replace(found, methods=queue.methods)
     if shown.requires_deployments:
         found = _with_lack(found, "it requires successful deployments")
-    if shown.names_force_pushers:
-        force = min(found.rule.force, Allowed.ADMINS)
-        found = _with_lack(replace(found, rule=replace(found.rule, force=force)), PEOPLE)
     return found
+
+
+def _force_pushers(graphql: RuleQueries, pattern: str) -> _People:
+    try:
+        return parsed(graphql.force_pushers(pattern), _People)[0]
+    except CommandError:
+        return _UNKNOWN_PEOPLE
 
 
 def _with_lack(rule: SourceRule, lack: str) -> SourceRule:

@@ -26,6 +26,23 @@ query($owner: String!, $name: String!) {
   }
 }
 """
+_FORCE_PUSHERS = """
+query($owner: String!, $name: String!) {
+  repository(owner: $owner, name: $name) {
+    branchProtectionRules(first: 100) {
+      nodes {
+        pattern
+        bypassForcePushAllowances(first: 100) {
+          nodes {
+            actor { __typename ... on User { id: databaseId } ... on Team { id: databaseId } }
+          }
+        }
+      }
+    }
+  }
+}
+"""
+"""It is a query of its own, because a token needs another scope to see teams."""
 _QUEUE = """
 query($owner: String!, $name: String!, $branch: String!) {
   repository(owner: $owner, name: $name) {
@@ -69,6 +86,19 @@ class RuleQueries:
                 raise CommandError("there are more than 100")
             return list(map(_classic_rule, rules["nodes"]))
         except (KeyError, TypeError) as error:
+            raise CommandError(HIDDEN) from error
+
+    def force_pushers(self, pattern: str) -> Json:
+        """Returns them in the form in which REST lists those who may push."""
+        try:
+            rules = self._repository(_FORCE_PUSHERS)["branchProtectionRules"]["nodes"]
+            (rule,) = (each for each in rules if each["pattern"] == pattern)
+            actors = [each["actor"] for each in rule["bypassForcePushAllowances"]["nodes"]]
+            return {
+                f"{kind.lower()}s": [each for each in actors if each and each["__typename"] == kind]
+                for kind in ("User", "Team", "App")
+            }
+        except (KeyError, TypeError, ValueError) as error:
             raise CommandError(HIDDEN) from error
 
     def queue_of(self, branch: str) -> MergeQueue | None:

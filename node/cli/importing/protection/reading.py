@@ -47,8 +47,8 @@ def _read(
         return gitea.read(api, url, directory)
     if host.product == GITLAB:
         return gitlab.read(api, url)
-    own = _of_gitquorum(api, host, hosted.path)
-    return own or github.read(api, host, hosted.path, hosted.default_branch)
+    own = of_gitquorum(api, host, hosted.path)
+    return own or github.read(api, host, hosted.path, hosted.default_branch, directory)
 
 
 def rules_at(source: Remote, reporter: Reporter) -> SourceRules:
@@ -72,7 +72,7 @@ def _over_http(source: Remote, url: str, reporter: Reporter) -> SourceRules:
     for api in _clients(source, url, reporter) if hosts else ():
         for host in hosts:
             path = f"{host.owner}/{unquote(name)}"
-            own = _of_gitquorum(api, host, path)
+            own = of_gitquorum(api, host, path)
             if own:
                 return own
             answer = api.get_moved(host.api_url(path))
@@ -88,7 +88,7 @@ def _over_http(source: Remote, url: str, reporter: Reporter) -> SourceRules:
     return SourceRules(warnings=["the source has no known API, so no protection rules were copied"])
 
 
-def _of_gitquorum(api: SourceApi, host: Host, path: str) -> SourceRules | None:
+def of_gitquorum(api: SourceApi, host: Host, path: str) -> SourceRules | None:
     """Gitquorum serves GitHub's API too, but that shows only some of its rules."""
     if host.api != f"{host.web}/api/v3":
         return None

@@ -5,12 +5,21 @@ from typing import Any, ClassVar
 
 from node.cli.importing.hosts.api import SourceApi
 from node.cli.importing.protection.fields import Fields, Json, parsed
+from node.cli.importing.protection.github_names import (
+    ADMINS,
+    STRANGERS,
+    WRITERS,
+    GithubNames,
+    Listed,
+)
 from node.cli.importing.protection.globs import BRANCHES, TAGS, Glob
 from node.cli.importing.protection.merge_queue import MergeQueue
-from node.cli.importing.protection.rule import Allowed, Rule
+from node.cli.importing.protection.rule import Rule
 from node.cli.importing.protection.source_rules import (
     ALL_METHODS,
+    APPS,
     CONVERSATIONS,
+    DEPLOY_KEYS,
     HEAD,
     ONE_APP,
     PEOPLE,
@@ -18,7 +27,6 @@ from node.cli.importing.protection.source_rules import (
     lacking,
 )
 
-ADMIN_ROLE_ID = 5
 _HARMLESS_TYPE = "copilot_code_review"
 """It asks for a review, and blocks nothing."""
 
@@ -84,9 +92,8 @@ class _Actor(Fields, frozen=True):
     bypass_mode: str = "always"
 
     @property
-    def is_admin_role(self) -> bool:
-        is_role = (self.actor_type, self.actor_id) == ("RepositoryRole", ADMIN_ROLE_ID)
-        return is_role and self.bypass_mode in ("always", "exempt")
+    def is_unlimited(self) -> bool:
+        return self.bypass_mode in ("always", "exempt")
 
 
 class _RefNames(Fields, frozen=True):
@@ -121,7 +128,7 @@ class _Ruleset(Fields, frozen=True):
     HARMLESS: ClassVar = {"current_user_can_bypass", "source", "source_type"}
 
 
-def read(api: SourceApi, repository: str) -> Iterator[SourceRule]:
+def read(api: SourceApi, repository: str, names: GithubNames) -> Iterator[SourceRule]:
     """``repository`` is its URL in the API. Raises ``CommandError``."""
     first = api.get(f"{repository}/rulesets?includes_parents=true&per_page=100")
     if first.status == 403:  # every reader may list them, unless the owner's plan has none
@@ -131,12 +138,12 @@ def read(api: SourceApi, repository: str) -> Iterator[SourceRule]:
             continue
         answer = api.get(f"{repository}/rulesets/{listed.id}?includes_parents=true")
         if answer.status == 200:
-            yield _translated(answer.decoded(Json, "a ruleset"))
+            yield _translated(answer.decoded(Json, "a ruleset"), names)
         else:
             yield SourceRule(listed.name, [], Rule(), [f"it cannot be read ({answer.reason})"])
 
 
-def _translated(given: Json) -> SourceRule:
+def _translated(given: Json, names: GithubNames) -> SourceRule:
     found, unknown = parsed(given, _Ruleset)
     types = {each.type for each in found.rules} - {_HARMLESS_TYPE}
     if found.target not in ("branch", "tag"):
@@ -148,46 +155,67 @@ def _translated(given: Json) -> SourceRule:
             rules[each.type], more = parsed(each.parameters or {}, shape, f"{each.type}.")
             unknown += more
 
-    names = (found.conditions and found.conditions.ref_name) or _RefNames()
+    ref_names = (found.conditions and found.conditions.ref_name) or _RefNames()
     prefix = TAGS if found.target == "tag" else BRANCHES
-    refs = [_glob(prefix, each) for each in names.include]
+    refs = [_glob(prefix, each) for each in ref_names.include]
     actors = found.bypass_actors or ()
-    exempt = Allowed.ADMINS if any(each.is_admin_role for each in actors) else Allowed.NOBODY
+    exempt = _exempt([each for each in actors if each.is_unlimited], names)
 
     # To update a tag is to move it, which needs ``force`` here.
     restricts_pushes = ("creation" if prefix == TAGS else "update") in rules
     keeps_history = not rules.keys().isdisjoint({"deletion", "non_fast_forward", "update"})
     # A rule for these refs replaces the default rule, which reserves ``force`` for admins.
-    otherwise = Allowed.ADMINS if prefix == TAGS or HEAD in refs else Allowed.WRITERS
+    otherwise = ADMINS if prefix == TAGS or HEAD in refs else WRITERS
     reviews: _Reviews | None = rules.get("pull_request")
     checks: _Checks = rules.get("required_status_checks") or _Checks()
     queue: MergeQueue | None = rules.get("merge_queue")
     without_reviews = 0 if queue else None
     rule = Rule(
-        push=exempt if restricts_pushes else Allowed.WRITERS,
-        force=exempt if keeps_history else otherwise,
         statuses=frozenset(each.context for each in checks.required_status_checks),
         strict=checks.strict_required_status_checks_policy or queue is not None,
-        bypass=exempt,
         approvals=reviews.approvals if reviews else without_reviews,
-        skip_review=exempt,
         code_owners=bool(reviews and reviews.require_code_owner_review),
+    ).naming(
+        push=(exempt if restricts_pushes else WRITERS).names,
+        force=(exempt if keeps_history else otherwise).names,
+        bypass=exempt.names,
+        skip_review=exempt.names,
     )
 
     methods = queue.methods if queue else ALL_METHODS
     if reviews and reviews.allowed_merge_methods is not None:
         methods = methods.intersection(reviews.allowed_merge_methods)
     others = sorted(types - rules.keys())
-    names_actors = not all(each.is_admin_role for each in actors)
+    kinds = {each.actor_type for each in actors}
+    is_limited = not all(each.is_unlimited for each in actors)
     lacks = {
-        PEOPLE: names_actors or (reviews and reviews.required_reviewers),
+        PEOPLE: exempt.has_strangers,
+        APPS: "Integration" in kinds,
+        DEPLOY_KEYS: "DeployKey" in kinds,
+        "it lets some people bypass it only in pull requests": is_limited,
+        "it asks chosen teams to review some files": reviews and reviews.required_reviewers,
         "it restricts only the creation of branches": "creation" in rules and not restricts_pushes,
         ONE_APP: any(each.integration_id for each in checks.required_status_checks),
         CONVERSATIONS: reviews and reviews.required_review_thread_resolution,
         f"it has {', '.join(others)}": others,
     }
-    exceptions = [_glob(prefix, each) for each in names.exclude]
+    exceptions = [_glob(prefix, each) for each in ref_names.exclude]
     return SourceRule(found.name, refs, rule, lacking(lacks) + unknown, exceptions, methods=methods)
+
+
+def _exempt(actors: Sequence[_Actor], names: GithubNames) -> Listed:
+    def ids(kind: str) -> list[int | None]:
+        return [each.actor_id for each in actors if each.actor_type == kind]
+
+    found = names.of(ids("User"), ids("Team"))
+    for each in actors:
+        if each.actor_type == "RepositoryRole":
+            found |= names.with_role(each.actor_id)
+        elif each.actor_type == "OrganizationAdmin":
+            found |= names.owners()
+        elif each.actor_type not in ("User", "Team", "Integration", "DeployKey"):
+            found |= STRANGERS
+    return found
 
 
 def _glob(prefix: str, text: str) -> Glob | str:

@@ -23,6 +23,7 @@ SIGNATURES = "it requires signed commits"
 LINEAR_HISTORY = "it requires a linear history"
 CONVERSATIONS = "it requires resolved conversations"
 DEPLOY_KEYS = "it lets deploy keys push, which a rule here cannot name"
+APPS = "it makes an exception for apps, which a rule here cannot name"
 ONE_APP = "it accepts a status only from one app, and here any writer may report it"
 
 

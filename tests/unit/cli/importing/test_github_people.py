@@ -24,7 +24,7 @@ def acme():
     return FakeOrganization()
 
 
-def roster_of(organization, token="secret", **answers):
+def roster_of(organization, visibility="private", **answers):
     """``answers`` replace those for the paths that end in their names."""
 
     def answer(asked):
@@ -32,38 +32,54 @@ def roster_of(organization, token="secret", **answers):
         return answers.get(name) or organization.answer(asked) or NOT_FOUND
 
     owner = organization.name
-    hosted = [
-        HostedRepository(f"{owner}/{each}", has_wiki=True) for each in organization.repositories
-    ]
+    fields = {"has_wiki": True, "private": visibility != "public", "visibility": visibility}
+    hosted = [HostedRepository(f"{owner}/{each}", **fields) for each in organization.repositories]
     with answering(Server(otherwise=answer)) as server:
         host = Host(GITHUB, server.url, f"{server.url}/api/v3", owner)
-        return github.read(SourceApi(token, Recorder(), Waits()), host, hosted)
+        return github.read(SourceApi("secret", Recorder(), Waits()), host, hosted)
 
 
 def teams_of(roster):
     return {each.slug: each for each in roster.teams}
 
 
-@pytest.mark.parametrize(("base", "role"), [("none", None), ("read", "read"), ("write", "write")])
-def test_members_have_the_base_permission_and_outside_collaborators_do_not(base, role):
+@pytest.mark.parametrize("base", ["none", "read", "write", "admin"])
+def test_members_have_the_base_permission_and_outside_collaborators_do_not(base):
     acme = FakeOrganization(base=base)
     bob = acme.add("bob")
     eve = acme.add("eve", is_member=False)
     acme.add_repository("web", people={"eve": "write"})
     roster = roster_of(acme)
-    assert [roster.members.get(each) for each in (ADA, bob, eve)] == ["admin", role, None]
+    everybody = teams_of(roster)["everybody"]
+    assert everybody.members == {ADA: "read", bob: "read"}
+    assert (everybody.role_everywhere or "none") == base
+    assert roster.members == {ADA: "admin"}
     assert roster.repositories[WEB].people == {eve: "write"}
     assert [each.login for each in roster.people] == ["ada", "bob", "eve"]
 
 
-def test_the_base_permission_admin_makes_nobody_an_owner():
-    acme = FakeOrganization(base="admin")
+@pytest.mark.parametrize(("private", "may_create"), [(True, True), (False, False), (None, True)])
+def test_members_may_create_repositories_if_they_may_create_private_ones(acme, private, may_create):
+    acme.settings["members_can_create_repositories"] = True
+    acme.settings["members_can_create_private_repositories"] = private
+    acme.add_team("everybody")
+    assert teams_of(roster_of(acme))["everybody-else"].may_create is may_create
+
+
+@pytest.mark.parametrize("visibility", ["public", "internal", "private"])
+def test_members_go_on_reading_what_is_not_private(acme, visibility):
+    acme.add_repository("web")
+    roles = roster_of(acme, visibility=visibility).repositories[WEB].teams
+    assert list(roles.values()) == ["read"] * (visibility != "private")
+
+
+def test_an_admin_of_all_repositories_does_not_become_an_owner(acme):
     bob = acme.add("bob")
-    acme.add_team("repository-admins")
+    acme.add_repository("web")
+    acme.roles = [("admin", ["bob"], [])]
     roster = roster_of(acme)
-    admins = teams_of(roster)["all-repository-admins"]
-    assert roster.members == {ADA: "admin"}
-    assert (admins.members, admins.role_everywhere) == ({bob: "read"}, "admin")
+    assert roster.members[bob] == "write"
+    assert roster.repositories[WEB].people == {bob: "admin"}
 
 
 @pytest.mark.parametrize(
@@ -117,7 +133,7 @@ def test_an_organization_role_applies_to_all_repositories(acme):
     acme.roles = [("maintain", ["bob"], []), ("read", ["bob"], ["security"]), (None, ["eve"], [])]
     roster = roster_of(acme)
     assert roster.members == {ADA: "admin", bob: "write"}
-    assert [each.role_everywhere for each in roster.teams] == ["read", "read"]
+    assert [each.role_everywhere for each in roster.teams] == ["read", "read", None]
 
 
 def test_organization_roles_that_cannot_be_read_are_named(acme):
@@ -175,8 +191,6 @@ def test_a_token_that_sees_only_a_part_is_refused(acme):
         roster_of(acme)
     with pytest.raises(CommandError, match="an owner's token"):
         roster_of(FakeOrganization(base=None))
-    with pytest.raises(CommandError, match="only to a token"):
-        roster_of(FakeOrganization(), token="")
 
 
 def test_an_apps_token_has_no_caller(acme):

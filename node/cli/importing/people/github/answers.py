@@ -1,7 +1,5 @@
 """People, teams and roles as GitHub's REST API describes them."""
 
-from collections.abc import Iterable
-
 from msgspec import UNSET, Struct, UnsetType
 
 from node.cli.importing.hosts.api import SourceApi
@@ -19,7 +17,7 @@ ROLE_HERE: dict[str, Role] = {
 }
 
 
-def highest(roles: Iterable[Role | None]) -> Role | None:
+def highest(*roles: Role | None) -> Role | None:
     return max((each for each in roles if each), key=ROLES.index, default=None)
 
 
@@ -50,6 +48,13 @@ class Organization(Struct, frozen=True):
     members_can_create_repositories: bool | None = None
     members_can_create_private_repositories: bool | None = None
 
+    @property
+    def lets_members_create(self) -> bool:
+        """Here, the right to create a repository includes private ones."""
+        if self.members_can_create_private_repositories is None:
+            return bool(self.members_can_create_repositories)
+        return self.members_can_create_private_repositories
+
 
 class _Parent(Struct, frozen=True):
     id: int
@@ -77,16 +82,22 @@ class Holder(Struct, frozen=True):
     @property
     def role(self) -> Role | None:
         included = [name for name, is_set in (self.permissions or {}).items() if is_set]
-        return highest(ROLE_HERE.get(name) for name in included or [self.permission or ""])
+        return highest(*map(ROLE_HERE.get, included or [self.permission or ""]))
+
+    @property
+    def role_there(self) -> str | None:
+        return self.role_name or self.permission
 
     @property
     def is_maintainer(self) -> bool:
-        return bool((self.permissions or {}).get("maintain")) or self.permission == "maintain"
+        """Whether the role is ``maintain``, or extends that."""
+        includes = (self.permissions or {}).get("maintain") or self.permission == "maintain"
+        return includes and self.role != "admin"
 
     @property
     def remark(self) -> str | None:
         """Names a role that does not exist here."""
-        name = self.role_name or self.permission
+        name = self.role_there
         if name in (None, "pull", "push", *ROLES):
             return None
         return f"the role {name} becomes {self.role or 'none'}"

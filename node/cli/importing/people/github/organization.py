@@ -11,32 +11,33 @@ from node.cli.importing.people.github.answers import ROLE_HERE, Account, highest
 from node.cli.importing.people.roster import Team
 from node.records.access.records import Role
 
-ADMINS_ID = 0
-"""The ID of the team that is made up for those who administer all repositories without owning the
-organization. No team on GitHub has it."""
+EVERYBODY_ID = 0
+"""The ID of the team that stands for all members. No team on GitHub has it."""
 
 
 @dataclass(slots=True)
 class Organization:
-    """For a user's repositories, it stays empty."""
+    """A user counts as an organization without members, who is the admin of each repository."""
 
     logins: dict[int, str] = field(default_factory=dict)
     members: dict[int, Role] = field(default_factory=dict)
     """As in ``Roster``."""
+    admins: set[int] = field(default_factory=set)
+    """Those who administer all repositories without being owners. They get a grant in each."""
     teams: dict[int, Team] = field(default_factory=dict)
     parents: dict[int, int] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
 
     def inherited(self, roles: Mapping[int, Role]) -> dict[int, Role]:
         """Takes roles by team, and passes them on to the child teams."""
-        found = {team: highest(map(roles.get, self._lineage(team))) for team in self.teams}
+        found = {team: highest(*map(roles.get, self._lineage(team))) for team in self.teams}
         return {team: role for team, role in found.items() if role}
 
     def role_of(self, person: int, team_roles: Mapping[int, Role]) -> Role | None:
         """Returns the role in a repository that does not come from a grant to the person."""
         teams = [each for each in self.teams.values() if person in each.members]
         roles = [role for each in teams for role in (each.role_everywhere, team_roles.get(each.id))]
-        return highest([self.members.get(person), *roles])
+        return highest(self.members.get(person), *roles)
 
     def _lineage(self, team: int) -> list[int]:
         found = [team]
@@ -51,34 +52,44 @@ def read(
     """``url`` is the organization's in the API. To anybody but an owner, GitHub shows shorter lists
     without saying so."""
     owners = {each.id for each in listed(api, f"{url}/members?role=admin", Account, "owners")}
-    base = settings.default_repository_permission
-    if base is None or (caller_id is not None and caller_id not in owners):
+    is_owner = caller_id is None or caller_id in owners
+    if settings.default_repository_permission is None or not is_owner:
         raise CommandError(
             "GitHub hides some of the organization's people and settings from this token; "
             f"put an owner's token into {TOKEN_VARIABLE}, with the scopes repo and admin:org, "
             "or with read access to the organization's members and administration"
         )
-    found = Organization()
-    found.logins = {
-        each.id: each.login for each in listed(api, f"{url}/members", Account, "members")
-    }
+    members = listed(api, f"{url}/members", Account, "members")
+    found = Organization({each.id: each.login for each in members})
     _read_teams(api, url, found)
+    slugs = {each.slug for each in found.teams.values()}
+    found.teams[EVERYBODY_ID] = _everybody(members, settings, slugs)
 
     people: dict[int, Role] = {}
     teams: dict[int, Role] = {}
-    if base in ROLE_HERE:
-        people = dict.fromkeys(found.logins, ROLE_HERE[base])
     for role_url, role in _repository_roles(api, url, found.warnings):
         _raise_to(role, people, listed(api, f"{role_url}/users", answers.RoleHolder, "members"))
         _raise_to(role, teams, listed(api, f"{role_url}/teams", answers.RoleHolder, "teams"))
-
     for team, role in found.inherited(teams).items():
         found.teams[team] = replace(found.teams[team], role_everywhere=role)
-    found.members = {each: role for each, role in people.items() if role != "admin"}
-    found.members |= dict.fromkeys(owners, "admin")
-    if admins := people.keys() - found.members.keys():
-        found.teams[ADMINS_ID] = _team_of_admins(admins, found)
+    found.admins = {each for each, role in people.items() if role == "admin"} - owners
+    found.members = people | dict.fromkeys(found.admins, "write") | dict.fromkeys(owners, "admin")
     return found
+
+
+def _everybody(members: list[Account], settings: answers.Organization, slugs: set[str]) -> Team:
+    slug = "everybody"
+    while slug in slugs:
+        slug += "-else"
+    return Team(
+        EVERYBODY_ID,
+        slug,
+        {each.id: "read" for each in members},
+        "All members of the organization",
+        role_everywhere=ROLE_HERE.get(settings.default_repository_permission or ""),
+        may_create=settings.lets_members_create,
+        remarks=["stands for all members"],
+    )
 
 
 def _read_teams(api: SourceApi, url: str, found: Organization) -> None:
@@ -99,9 +110,7 @@ def _read_teams(api: SourceApi, url: str, found: Organization) -> None:
             is_inherited = each.id in below if each.inherited is None else each.inherited
             members[each.id] = "read" if is_inherited else "admin"
         found.logins |= {each.id: each.login for each in (*everybody, *maintainers[team.id])}
-        remarks = ["it includes the members of its child teams"] * (
-            team.id in found.parents.values()
-        )
+        remarks = ["includes the members of its child teams"] * (team.id in found.parents.values())
         found.teams[team.id] = Team(
             team.id, team.slug, members, team.description or "", remarks=remarks
         )
@@ -122,13 +131,4 @@ def _repository_roles(api: SourceApi, url: str, warnings: list[str]) -> Iterator
 def _raise_to(role: Role, roles: dict[int, Role], holders: list[answers.RoleHolder]) -> None:
     for each in holders:
         if each.assignment != "indirect":
-            roles[each.id] = highest([role, roles.get(each.id)]) or role
-
-
-def _team_of_admins(people: set[int], organization: Organization) -> Team:
-    slug = "repository-admins"
-    while any(each.slug == slug for each in organization.teams.values()):
-        slug = f"all-{slug}"
-    remark = "it is new, and has those who administer all repositories but are no owners"
-    members: dict[int, Role] = dict.fromkeys(sorted(people), "read")
-    return Team(ADMINS_ID, slug, members, role_everywhere="admin", remarks=[remark])
+            roles[each.id] = highest(role, roles.get(each.id)) or role

@@ -7,21 +7,19 @@ from urllib.parse import quote
 
 from msgspec import UNSET
 
-from node.cli.client.errors import CommandError
-from node.cli.importing.hosts.api import TOKEN_VARIABLE, SourceApi
+from node.cli.client.progress import Progress, request_reporter
+from node.cli.importing.hosts.api import SourceApi
 from node.cli.importing.hosts.hosted import HostedRepository
 from node.cli.importing.hosts.listing import Host
 from node.cli.importing.people.github import answers, organization
 from node.cli.importing.people.github.answers import Account, Holder, Key, Profile, listed
-from node.cli.importing.people.github.organization import Organization
+from node.cli.importing.people.github.organization import EVERYBODY_ID, Organization
 from node.cli.importing.people.roster import Grants, Person, Roster, SshKey
 from node.records.access.records import Role
 
 
 def read(api: SourceApi, host: Host, repositories: Sequence[HostedRepository]) -> Roster:
     """Raises ``CommandError``."""
-    if not api.token:
-        raise CommandError(f"GitHub shows people only to a token; put one into {TOKEN_VARIABLE}")
     caller_id = _caller_id(api, host)
     url = f"{host.api}/orgs/{quote(host.owner, safe='')}"
     answer = api.get(url)
@@ -33,14 +31,14 @@ def read(api: SourceApi, host: Host, repositories: Sequence[HostedRepository]) -
     else:
         owner = api.get(_user_url(host, host.owner)).require(Account, "a user")
         owner_id = owner.id
-        found = Organization(logins={owner.id: owner.login})
+        found = Organization({owner.id: owner.login}, admins={owner.id})
 
-    reader = _Reader(api, host, found, None if is_organization else owner_id)
+    reader = _Reader(api, host, found)
     grants: dict[str, Grants] = {}
     for each in repositories:
         if each.disabled:
             continue
-        grants[each.path] = reader.grants_in(each.path)
+        grants[each.path] = reader.grants_in(each)
         if wiki := each.wiki:
             grants[wiki.path] = replace(grants[each.path], deploy_keys=())
     return Roster(
@@ -59,24 +57,22 @@ def read(api: SourceApi, host: Host, repositories: Sequence[HostedRepository]) -
 
 
 class _Reader:
-    def __init__(
-        self, api: SourceApi, host: Host, found: Organization, user_id: int | None
-    ) -> None:
-        """``user_id`` is the owner's, unless that is an organization. ``found`` gains the logins of
-        the outside collaborators."""
+    def __init__(self, api: SourceApi, host: Host, found: Organization) -> None:
+        """``found`` gains the logins of the outside collaborators."""
         self._api = api
         self._host = host
         self._found = found
-        self._user_id = user_id
+        self._progress = Progress(request_reporter())
         self._remarks = defaultdict[int, set[str]](set)
         self.team_remarks = defaultdict[int, set[str]](set)
 
-    def grants_in(self, path: str) -> Grants:
-        url = self._host.api_url(path)
-        teams = self._teams_in(url) if self._user_id is None else {}
-        people = self._people_in(url, teams)
-        if self._user_id is not None:
-            people[self._user_id] = "admin"
+    def grants_in(self, repository: HostedRepository) -> Grants:
+        self._progress.report(f"reading who has access to {repository.path}")
+        url = self._host.api_url(repository.path)
+        teams = self._teams_in(url) if self._found.teams else {}
+        if self._found.teams and (repository.private is False or repository.is_internal):
+            teams[EVERYBODY_ID] = "read"
+        people = self._people_in(url, teams) | dict.fromkeys(self._found.admins, "admin")
         keys = [
             SshKey(each.key, each.title or "", may_write=not each.read_only)
             for each in listed(self._api, f"{url}/keys", Key, "deploy keys")
@@ -87,6 +83,7 @@ class _Reader:
     def person(self, person_id: int, login: str) -> Person:
         """The profile is read last. It shows that the keys were not those of a new holder of the
         name."""
+        self._progress.report(f"reading the keys of {login}")
         url = _user_url(self._host, login)
         first = self._api.get(f"{url}/keys?per_page=100")
         keys = [SshKey(each.key) for each in self._api.items_if_any(first, Key, "keys")]
