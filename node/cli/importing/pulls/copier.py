@@ -25,7 +25,7 @@ from node.cli.importing.pointers import some_of
 from node.cli.importing.pulls.cluster import ClusterPulls, NotTaken
 from node.cli.importing.pulls.commits import Commits
 from node.cli.importing.pulls.gitea.source import GiteaPulls
-from node.cli.importing.pulls.github.source import GithubPulls
+from node.cli.importing.pulls.github.source import GithubPulls, obstacle
 from node.cli.importing.pulls.model import Listed, PullSource, SourcePull, Unreadable
 from node.cli.importing.pulls.reader import read_all
 from node.cli.importing.pulls.translation import translated
@@ -90,6 +90,7 @@ class PullCopier:
             self._url, move.name, source_digest(move.source), imported.folder.copy
         )
         try:
+            self._check_source()
             self._read_versions(cluster)
         except NotTaken as error:
             move.notes.append(f"its pull requests stay behind: {error}")
@@ -125,6 +126,11 @@ class PullCopier:
         entry = tally(total, [f"#{number}" for number in differing], [])
         entry["equal"] = max(entry["equal"] - unnamed, 0)
         return {"pull_requests": entry | {"written": self._written}}
+
+    def _check_source(self) -> None:
+        is_github = self._host.product == GITHUB
+        if is_github and (reason := obstacle(self._api, self._host, self._move.hosted.path)):
+            raise NotTaken(reason)
 
     def _count(self) -> int | None:
         return left_behind.pull_requests(self._api, self._host, self._move.hosted)

@@ -133,8 +133,6 @@ class SourcePull(Struct, frozen=True, kw_only=True):
     merged_by: Person | None = None
     pushers: Sequence[Person] = ()
     """Who has pushed or written its commits. It may be empty after a merge."""
-    reviewers: Sequence[Person] = ()
-    """Those who were asked for a review, and have not given it."""
     reviews: Sequence[SourceReview] = ()
     comments: Sequence[SourceComment] = ()
     attachments: int | None = 0
@@ -142,7 +140,7 @@ class SourcePull(Struct, frozen=True, kw_only=True):
 
     @property
     def people(self) -> set[Person]:
-        named = {self.author, self.merged_by, *self.pushers, *self.reviewers}
+        named = {self.author, self.merged_by, *self.pushers}
         named.update(each.author for each in (*self.reviews, *self.comments))
         named.update(each.dismissal.by for each in self.reviews if each.dismissal)
         named.update(each.resolved_by for each in self.comments)

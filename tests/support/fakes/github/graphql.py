@@ -15,12 +15,13 @@ interface Actor { login: String! }
 type User implements Actor { login: String! databaseId: Int }
 type Bot implements Actor { login: String! }
 type Mannequin implements Actor { login: String! }
-type Commit { oid: GitObjectID! }
+type Commit { oid: GitObjectID! author: GitActor committer: GitActor }
+type GitActor { user: User }
 type PageInfo { hasNextPage: Boolean! endCursor: String }
 type Query { nodes(ids: [ID!]!): [Node]! }
 type PullRequest implements Node {
   id: ID!
-  maintainerCanModify: Boolean!
+  commits(first: Int, after: String): PullRequestCommitConnection!
   mergedBy: Actor
   mergeCommit: Commit
   comments: IssueCommentConnection!
@@ -30,6 +31,8 @@ type PullRequest implements Node {
     first: Int, after: String, itemTypes: [PullRequestTimelineItemsItemType!]
   ): PullRequestTimelineItemsConnection!
 }
+type PullRequestCommitConnection { pageInfo: PageInfo! nodes: [PullRequestCommit] }
+type PullRequestCommit { commit: Commit! }
 type IssueCommentConnection { totalCount: Int! }
 type PullRequestReviewConnection { pageInfo: PageInfo! nodes: [PullRequestReview] }
 type PullRequestReview {
@@ -80,7 +83,7 @@ def _pull(pull):
         threads.setdefault(each.get("in_reply_to_id", each["id"]), []).append(each)
     return {
         "__typename": "PullRequest",
-        "maintainerCanModify": pull.maintainer_can_modify,
+        "commits": _list(_commit(*each) for each in pull.commits),
         "mergedBy": _actor(pull.merged_by),
         "mergeCommit": pull.merge_commit and {"oid": pull.merge_commit},
         "comments": {"totalCount": len(pull.comments)},
@@ -109,6 +112,12 @@ def _actor(user):
         return None
     login = user["login"].removesuffix("[bot]")
     return {"__typename": user.get("type", "User"), "login": login, "databaseId": user["id"]}
+
+
+def _commit(author, committer):
+    return {
+        "commit": {"author": {"user": _actor(author)}, "committer": {"user": _actor(committer)}}
+    }
 
 
 def _review(review):

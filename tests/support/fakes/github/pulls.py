@@ -26,7 +26,8 @@ class FakePull:
     resolvers: dict = field(default_factory=dict)
     merged_by: dict | None = None
     merge_commit: str | None = None
-    maintainer_can_modify: bool = False
+    commits: list = field(default_factory=list)
+    """The author and the committer of each."""
 
 
 class FakePulls:
@@ -53,8 +54,8 @@ class FakePulls:
             "updated_at": now,
             "closed_at": None,
             "merged_at": None,
-            "head": {"ref": branch, "sha": head, "repo": fork and {"id": fork}},
-            "base": {"ref": "main", "sha": base, "repo": {"id": 1}},
+            "head": {"ref": branch, "sha": head, "repo": fork and self._repository(fork)},
+            "base": {"ref": "main", "sha": base, "repo": self._repository(1)},
         }
         self.pulls[number] = FakePull(listed | fields)
         return self.pulls[number]
@@ -135,6 +136,9 @@ class FakePulls:
                 pull = self.pulls.get(int(number))
                 return (200, pull.listed, {}) if pull else NOT_FOUND
         return None
+
+    def _repository(self, number):
+        return {"id": number, "full_name": self.path if number == 1 else "eve/fork"}
 
     def _comment(self, pull, body):
         url = f"https://github.example.org/{self.path}/pull/{pull.listed['number']}#r1"

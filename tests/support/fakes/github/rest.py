@@ -1,6 +1,7 @@
 """What GitHub's answers have in common: accounts, times and pages."""
 
 from datetime import UTC, datetime
+from math import ceil
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 NOT_FOUND = 404, {"message": "Not Found"}, {}
@@ -30,6 +31,10 @@ def page_of(items, query, *, pages_max=300):
     size = min(int(query.get("per_page", 30)), 100)
     if page > pages_max:
         return 422, {"message": "Pagination is limited for this resource."}, {}
-    link = f'<http://127.0.0.1/unused?{urlencode(query | {"page": page + 1})}>; rel="next"'
-    headers = {"Link": link} if len(items) > page * size else {}
+    last = ceil(len(items) / size)
+    links = (
+        f'<http://127.0.0.1/unused?{urlencode(query | {"page": number})}>; rel="{name}"'
+        for name, number in (("next", page + 1), ("last", last))
+    )
+    headers = {"Link": ", ".join(links)} if page < last else {}
     return 200, items[(page - 1) * size : page * size], headers

@@ -57,8 +57,7 @@ def github():
 
 
 def test_a_merged_pull_request_keeps_its_texts_people_times_and_commits(github):
-    asked = {"requested_reviewers": [BOB], "requested_teams": [{"slug": "web"}]}
-    github.merge(github.open(7, body="Fixes #3\r\n", **asked), MERGE)
+    github.merge(github.open(7, body="Fixes #3\r\n"), MERGE)
     assert github.read()[7] == SourcePull(
         number=7,
         author=Person("ada", 1),
@@ -74,7 +73,7 @@ def test_a_merged_pull_request_keeps_its_texts_people_times_and_commits(github):
         base_oid=BASE,
         merge_commit=MERGE,
         merged_by=Person("bob", 2),
-        reviewers=[Person("bob", 2)],
+        pushers=[],
         reviews=[],
         comments=[],
     )
@@ -87,10 +86,16 @@ def test_a_draft_stays_open_and_the_commit_of_a_trial_merge_is_no_outcome(github
     assert found == [("open", True, ""), ("closed", False, "")]
 
 
-@pytest.mark.parametrize(("fork", "is_from_fork"), [(1, False), (2, True), (None, True)])
-def test_a_branch_of_a_fork_is_not_taken_for_the_repositorys_own(github, fork, is_from_fork):
+@pytest.mark.parametrize(("fork", "path"), [(1, ""), (2, "eve/fork"), (None, "")])
+def test_a_branch_of_a_fork_is_not_taken_for_the_repositorys_own(github, fork, path):
     github.open(1, fork=fork)
-    assert github.read()[1].is_from_fork is is_from_fork
+    found = github.read()[1]
+    assert (found.is_from_fork, found.fork_path) == (fork != 1, path)
+
+
+def test_the_authors_and_committers_of_all_commits_count_as_pushers(github):
+    github.open(1).commits = [(ADA, None)] * 100 + [(None, BOB)]
+    assert github.read()[1].pushers == [Person("ada", 1), Person("bob", 2)]
 
 
 @pytest.mark.parametrize(
@@ -291,7 +296,7 @@ def test_what_graphql_hides_is_not_taken_for_nothing(github):
 @pytest.mark.slow
 def test_the_fakes_answers_fit_githubs_schemas():
     github = FakePulls()
-    pull = github.open(1, requested_reviewers=[BOB], requested_teams=[{"slug": "web"}])
+    pull = github.open(1)
     github.merge(pull, MERGE)
     github.dismiss(pull, github.review(pull, "APPROVED"), None)
     reply = {"in_reply_to_id": 1, "original_start_line": 20, "start_side": "LEFT", "line": 22}

@@ -30,6 +30,7 @@ def person(account: Account | None) -> Person:
 
 class _Repository(Struct, frozen=True):
     id: int
+    full_name: str = ""
 
 
 class _Branch(Struct, frozen=True):
@@ -37,10 +38,6 @@ class _Branch(Struct, frozen=True):
     sha: str
     repo: _Repository | None = None
     """It is ``None`` if the fork was deleted."""
-
-
-class _Team(Struct, frozen=True):
-    slug: str
 
 
 class Pull(Struct, frozen=True):
@@ -57,8 +54,6 @@ class Pull(Struct, frozen=True):
     draft: bool = False
     closed_at: datetime | None = None
     merged_at: datetime | None = None
-    requested_reviewers: tuple[Account | None, ...] | None = None
-    requested_teams: tuple[_Team, ...] | None = None
 
 
 class Comment(Struct, frozen=True):

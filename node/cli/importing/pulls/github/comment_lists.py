@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from typing import Literal
 
 from node.cli.client.errors import CommandError
+from node.cli.client.progress import Progress, request_reporter
 from node.cli.client.repositories import next_page
 from node.cli.importing.hosts.api import SourceApi
 from node.cli.importing.pulls.github.answers import Comment
@@ -40,8 +41,10 @@ class CommentList[Kind: Comment]:
         self._kept = {}
         self.changed_ms = {}
         room = KEPT_MAX
+        progress = Progress(request_reporter())
         try:
-            for comment in self._since(since_ms):
+            for read, comment in enumerate(self._since(since_ms)):
+                progress.report(f"{read:,} comments read from {self._url}/comments")
                 number = comment.number
                 if number is None:
                     continue

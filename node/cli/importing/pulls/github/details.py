@@ -1,9 +1,9 @@
-"""Asks GraphQL for what REST shows only for one pull request at a time, or not at all: the reviews
-and their dismissals, the merge, who has resolved a thread, and the numbers of comments."""
+"""Asks GraphQL for what REST shows only for one pull request at a time, or not at all: reviews,
+dismissals, the merge, the commits' authors, resolved threads and numbers of comments."""
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
-from typing import Annotated
+from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
@@ -20,14 +20,18 @@ _VERDICTS: dict[str, Verdict] = {"APPROVED": "approved", "CHANGES_REQUESTED": "c
 # first page of threads is short.
 QUERY = """
 query(
-  $ids: [ID!]!, $threads: Int!, $afterReview: String, $afterThread: String, $afterDismissal: String
+  $ids: [ID!]!, $threads: Int!,
+  $afterCommit: String, $afterReview: String, $afterThread: String, $afterDismissal: String
 ) {
   nodes(ids: $ids) {
     ... on PullRequest {
-      maintainerCanModify
       mergedBy { ...account }
       mergeCommit { oid }
       comments { totalCount }
+      commits(first: 100, after: $afterCommit) {
+        pageInfo { hasNextPage endCursor }
+        nodes { commit { author { user { ...account } } committer { user { ...account } } } }
+      }
       reviews(first: 100, after: $afterReview) {
         pageInfo { hasNextPage endCursor }
         nodes { fullDatabaseId author { ...account } state body submittedAt commit { oid } }
@@ -104,6 +108,19 @@ class _Commit(_Node):
     oid: str
 
 
+class _Signature(_Node):
+    user: Account | None
+
+
+class _Authorship(_Node):
+    author: _Signature | None
+    committer: _Signature | None
+
+
+class _ListedCommit(_Node):
+    commit: _Authorship
+
+
 class _Review(_Numbered):
     author: Account | None
     state: str
@@ -132,17 +149,33 @@ class _Dismissal(_Node):
 
 
 class Details(_Node):
-    maintainer_can_modify: bool
     merged_by: Account | None
     merge_commit: _Commit | None
     comments: _List[object]
+    commits: _List[_ListedCommit]
     reviews: _List[_Review]
     review_threads: _List[_Thread]
     timeline_items: _List[_Dismissal]
 
     @property
+    def lists(self) -> dict[str, _List[Any]]:
+        """The lists that have pages, by the query's variable for their cursors."""
+        return {
+            "afterCommit": self.commits,
+            "afterReview": self.reviews,
+            "afterThread": self.review_threads,
+            "afterDismissal": self.timeline_items,
+        }
+
+    @property
     def line_comment_count(self) -> int:
         return sum(each.comments.total_count for each in self.review_threads)
+
+    def committers(self) -> list[Person]:
+        """GitHub does not tell who has pushed, but it knows most authors by their addresses."""
+        commits = [each.commit for each in self.commits]
+        signatures = [each for commit in commits for each in (commit.author, commit.committer)]
+        return list(dict.fromkeys(person(each.user) for each in signatures if each and each.user))
 
     def resolvers(self) -> dict[int, Person]:
         """Returns who has resolved each thread, by the ID of its first comment."""
@@ -174,26 +207,17 @@ def details_of(graphql: Graphql, ids: Sequence[str]) -> list[Details | None]:
 
 
 def _completed(graphql: Graphql, node_id: str, found: Details) -> Details | None:
-    reviews = found.reviews
-    threads = found.review_threads
-    dismissals = found.timeline_items
+    lists = found.lists
     for _ in range(PAGES_MAX):
-        if not (reviews.continues or threads.continues or dismissals.continues):
+        if not any(each.continues for each in lists.values()):
             return found
-        (page,) = _ask(
-            graphql,
-            [node_id],
-            threads=100,
-            afterReview=reviews.cursor,
-            afterThread=threads.cursor,
-            afterDismissal=dismissals.cursor,
-        )
+        cursors = {name: each.cursor for name, each in lists.items()}
+        (page,) = _ask(graphql, [node_id], threads=100, **cursors)
         if page is None:
             return None
-        reviews.extend(page.reviews)
-        threads.extend(page.review_threads)
-        dismissals.extend(page.timeline_items)
-    raise CommandError(f"the reviews of a pull request have not ended after {PAGES_MAX:,} pages")
+        for name, each in lists.items():
+            each.extend(page.lists[name])
+    raise CommandError(f"the lists of a pull request have not ended after {PAGES_MAX:,} pages")
 
 
 def _ask(graphql: Graphql, ids: Sequence[str], **variables: object) -> list[Details | None]:

@@ -4,9 +4,10 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import takewhile
 
-from node.cli.importing.hosts.api import Response, SourceApi
+from node.cli.importing.hosts.api import TOKEN_VARIABLE, Response, SourceApi
 from node.cli.importing.hosts.graphql import Graphql
 from node.cli.importing.hosts.listing import Host
+from node.cli.importing.protection.reading import of_gitquorum
 from node.cli.importing.pulls.github.answers import Comment, LineComment, Pull, person
 from node.cli.importing.pulls.github.comment_lists import CommentList
 from node.cli.importing.pulls.github.details import Details, details_of
@@ -89,6 +90,7 @@ class GithubPulls:
             *(each.body for each in comments),
             *(each.body for each in reviews),
         ]
+        is_from_fork = pull.head.repo != pull.base.repo
         is_merged = pull.merged_at is not None
         return SourcePull(
             number=pull.number,
@@ -102,12 +104,13 @@ class GithubPulls:
             closed_ms=ms_of(pull.merged_at or pull.closed_at),
             base=pull.base.ref,
             branch=pull.head.ref,
-            is_from_fork=pull.head.repo != pull.base.repo,
+            is_from_fork=is_from_fork,
+            fork_path=pull.head.repo.full_name if is_from_fork and pull.head.repo else "",
             head_oid=pull.head.sha,
             base_oid=pull.base.sha,
             merge_commit=details.merge_commit.oid if is_merged and details.merge_commit else "",
             merged_by=person(details.merged_by) if is_merged else None,
-            reviewers=[person(each) for each in pull.requested_reviewers or () if each],
+            pushers=[] if is_merged else details.committers(),
             reviews=reviews,
             comments=comments,
             attachments=_attachments_in(texts),
@@ -127,6 +130,15 @@ class GithubPulls:
                     reply_to=each.in_reply_to_id,
                     resolved_by=resolvers.get(each.id),
                 )
+
+
+def obstacle(api: SourceApi, host: Host, path: str) -> str | None:
+    """Tells why a host with GitHub's REST API cannot be asked with GraphQL."""
+    if not api.token:
+        return f"GitHub shows them only to a token, so put one into {TOKEN_VARIABLE}"
+    if of_gitquorum(api, host, path):
+        return "the source is a gitquorum cluster, from which only a backup brings them"
+    return None
 
 
 def _attachments_in(texts: Iterable[str]) -> int:
