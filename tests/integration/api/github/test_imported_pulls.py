@@ -102,13 +102,17 @@ async def test_a_merged_pull_request_keeps_all_that_was_said_and_is_marked(t, ol
     said = [*reviews, first, reply, *await t.rita.get("issues/12/comments")]
     assert {(each["imported"], each["author_association"]) for each in said} == {(True, "NONE")}
     assert [each["number"] for each in await t.rita.get(f"commits/{old.main}/pulls")] == [12]
+    fields = "imported reviews(first: 1) {nodes {imported}} comments(first: 1) {nodes {imported}}"
+    query = f'{{repository(owner: "acme", name: "web") {{pullRequest(number: 12) {{{fields}}}}}}}'
+    assert (await t.rita("POST", "/api/graphql", {"query": query})).body.count(b":true") == 3
     assert await t.propose("next") == 13
 
     rita = await browser(t, "rita")
     page = (await rita.get(f"/{WEB}/pull/12")).body.decode()
-    assert page.count(">Imported<") == 2 + len(said) + 1
+    assert ">Imported<" in page
+    assert page.count(">imported<") == len(["description", *said, "resolution"])
     assert "author:dave" not in page
-    assert "carol merged this pull request into main" in await rita.reads(f"/{WEB}/pull/12")
+    assert "carol merged this pull request into main as" in await rita.reads(f"/{WEB}/pull/12")
     assert await events(rita, f"/{WEB}/pull/12") == []
     assert "Because." in await rita.reads(f"/{WEB}/pull/12/files")
     assert "Fix a typo" in await rita.reads(f"/{WEB}/pull/12/commits")
