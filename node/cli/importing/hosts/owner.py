@@ -20,7 +20,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -207,7 +207,7 @@ class _Run:
             read={move.hosted.path: move.name.lower() for move in waiting},
             unread={move.name.lower() + suffix for move in unread for suffix in ("", WIKI_SUFFIX)},
             caller=self.caller["account"],
-            owned_by=partial(sources.repositories_below, self.url),
+            repositories=cache(partial(sources.repositories_by_owner, self.url)),
         )
         return Transfer(self.url, host, roster, target, plan, is_update=wanted.update)
 

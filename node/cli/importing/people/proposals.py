@@ -36,9 +36,11 @@ class Target:
     unread: Collection[str]
     """The names of the source's other repositories, which stay as they are."""
     caller: str
-    owned_by: Callable[[str], list[str]]
-    """Lists the repositories below a name, which need not be an account's or a group's.
-    Those in the trash count."""
+    repositories: Callable[[], Mapping[str, list[str]]]
+    """Lists the cluster's repositories by their owners. Only a run with newcomers needs that."""
+
+    def owned_by(self, name: str) -> list[str]:
+        return self.repositories().get(name, [])
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,4 +169,4 @@ class Proposer:
     def _has_other_repositories(self) -> bool:
         owned = self._target.owned_by(self._target.owner)
         own = {*self._target.read.values(), *self._target.unread}
-        return any(name.lower() not in own for name in owned)
+        return any(name not in own for name in owned)

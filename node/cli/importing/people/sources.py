@@ -1,10 +1,12 @@
 """Finds out who the people of an import are: from the source, or from earlier imports."""
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from itertools import chain
 
 from node.cli.client.errors import CommandError, Exit
-from node.cli.client.records import owned_by, records
-from node.cli.client.repositories import trashed
+from node.cli.client.records import records
+from node.cli.client.repositories import each_listed, trashed
 from node.cli.client.rest import get
 from node.cli.importing.hosts.api import TOKEN_VARIABLE, SourceApi
 from node.cli.importing.hosts.hosted import HostedRepository
@@ -51,8 +53,14 @@ def roster_at(api: SourceApi, host: Host, repositories: Sequence[HostedRepositor
         ) from error
 
 
-def repositories_below(url: str, name: str) -> list[str]:
-    return [*owned_by(url, name), *(each["repo_id"] for each in trashed(url, name))]
+def repositories_by_owner(url: str) -> Mapping[str, list[str]]:
+    """Returns names in lower case, also those in the trash. An owner need not be an account."""
+    found = defaultdict[str, list[str]](list)
+    live = (each["repo_id"].lower() for each in each_listed(url))
+    deleted = (each["repo_id"].lower() for each in trashed(url))
+    for name in chain(live, deleted):
+        found[name.partition("/")[0]].append(name)
+    return found
 
 
 def remembered(url: str, caller: WhoAmI, host: Host, owner: str) -> Directory:
