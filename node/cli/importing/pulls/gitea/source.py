@@ -130,7 +130,6 @@ class GiteaPulls:
             merge_commit=pull.merge_commit_sha or "",
             merged_by=author_of(pull.merged_by, merged_at) if merged_at else None,
             pushers=() if pull.merged else discussion.pushers(),
-            reviewers=discussion.reviewers() if pull.is_open else (),
             reviews=reviews,
             comments=comments,
             attachments=self._attachments(entry, texts),
