@@ -73,7 +73,9 @@ def read(
     for team, role in found.inherited(teams).items():
         found.teams[team] = replace(found.teams[team], role_everywhere=role)
     found.admins = {each for each, role in people.items() if role == "admin"} - owners
-    found.members = people | dict.fromkeys(found.admins, "write") | dict.fromkeys(owners, "admin")
+    found.members = {each: "write" if role == "admin" else role for each, role in people.items()}
+    for each in owners:
+        found.members[each] = "admin"
     return found
 
 

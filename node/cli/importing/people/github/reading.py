@@ -72,7 +72,9 @@ class _Reader:
         teams = self._teams_in(url) if self._found.teams else {}
         if self._found.teams and (repository.private is False or repository.is_internal):
             teams[EVERYBODY_ID] = "read"
-        people = self._people_in(url, teams) | dict.fromkeys(self._found.admins, "admin")
+        people = self._people_in(url, teams)
+        for admin in self._found.admins:
+            people[admin] = "admin"
         keys = [
             SshKey(each.key, each.title or "", may_write=not each.read_only)
             for each in listed(self._api, f"{url}/keys", Key, "deploy keys")
