@@ -141,6 +141,8 @@ class PullCopier:
 
     def _copy_changes(self, imported: Imported, cluster: ClusterPulls) -> None:
         started_ms = self._api.time_ms
+        if not self._cursor:
+            self._reporter.progress("reading its pull requests")
         commits = Commits(imported.source, imported.folder.copy)
         writer = Writer(self._url, self._job, self._host, imported, cluster, self._reporter)
         pairs = read_all(self._source, self._unknown(), self._probe)

@@ -6,9 +6,8 @@ reads those again that are open and have reviews.
 """
 
 import re
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import cached_property, partial
 from itertools import islice, takewhile
 
@@ -19,6 +18,7 @@ from node.cli.importing.hosts.gitea_pages import Pages
 from node.cli.importing.hosts.listing import Host
 from node.cli.importing.pulls.gitea import answers
 from node.cli.importing.pulls.gitea.answers import User, person
+from node.cli.importing.pulls.gitea.comment_scan import CommentScan
 from node.cli.importing.pulls.gitea.discussion import Discussion, verdict_of
 from node.cli.importing.pulls.model import Listed, Person, SourcePull, ms_of
 
@@ -48,43 +48,27 @@ class GiteaPulls:
         self._pages = Pages(api, host.api)
 
     def listing(self, since_ms: int) -> Iterator[Entry]:
-        edits, assets = self._scan_comments(since_ms)
-        if not since_ms:
-            url = f"{self._url}/issues?state=all&type=pulls"
-            for issue in self._pages.items(url, answers.Issue, "pull requests"):
-                assets[issue.number].update(each.uuid for each in issue.assets or ())
-        for pull in self._changed(since_ms, set(edits)):
-            updated_ms = max(ms_of(pull.updated_at), edits.get(pull.number, 0))
+        scan = CommentScan(self._pages, self._url, since_ms)
+        for pull in self._changed(since_ms, set(scan.edits)):
+            updated_ms = max(ms_of(pull.updated_at), scan.edits.get(pull.number, 0))
             hides_changes = pull.is_open and pull.review_comments != 0
             yield Entry(
                 number=pull.number,
                 updated_ms=updated_ms,
                 stamp="" if hides_changes else msgspec.json.encode((updated_ms, pull)).decode(),
                 pull=pull,
-                assets=None if since_ms else frozenset(assets.get(pull.number, ())),
+                assets=scan.assets(pull.number),
                 is_recent=updated_ms >= since_ms,
             )
+        if scan.error:
+            raise scan.error
 
     def read(self, entries: Sequence[Entry]) -> list[SourcePull]:
         return [self._read(each) for each in entries]
 
-    def _scan_comments(self, since_ms: int) -> tuple[dict[int, int], defaultdict[int, set[str]]]:
-        """Returns the time of the latest edit and the attachments, each by pull request."""
-        edits: dict[int, int] = {}
-        assets = defaultdict[int, set[str]](set)
-        since = datetime.fromtimestamp(since_ms // 1000, UTC)
-        url = f"{self._url}/issues/comments?since={since:%Y-%m-%dT%H:%M:%SZ}"
-        for comment in self._pages.items(url, answers.Comment, "comments"):
-            number = comment.number
-            if number and comment.updated_at > comment.created_at:
-                edits[number] = max(edits.get(number, 0), ms_of(comment.updated_at))
-            if number and comment.assets:
-                assets[number].update(each.uuid for each in comment.assets)
-        return edits, assets
-
     def _changed(self, since_ms: int, edited: set[int]) -> Iterator[answers.Pull]:
         if not since_ms:
-            yield from self._pulls("all", "oldest")
+            yield from self._pulls("all", "newest")
             return
         latest = self._pulls("closed", "recentupdate")
         recent = takewhile(lambda each: ms_of(each.updated_at) >= since_ms, latest)
