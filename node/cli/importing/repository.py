@@ -96,6 +96,8 @@ class Job:
     missing_files: bool = False
     missing_rules: bool = False
     missing_pulls: bool = False
+    with_pulls: bool = False
+    """Whether the caller goes on to import the pull requests."""
     rules: SourceRules | None = None
     """The source's protection rules, if the caller has read them."""
     head: str | None = None
@@ -208,7 +210,9 @@ class _Import:
         listing = self._source.listing()
         self._last_number = max(self._job.last_issue, last_in(listing))
         # Validate the source's refs before creating the repository.
-        selection = select(listing, skip_invalid=self._job.skip_invalid_refs)
+        selection = select(
+            listing, skip_invalid=self._job.skip_invalid_refs, with_pulls=self._job.with_pulls
+        )
         candidates = (self._job.head, branch_in(listing))
         head = next((ref for ref in candidates if ref in selection.refs), None)
         if not self._job.has_reviewed_events:

@@ -16,6 +16,7 @@ from node.protocol.model.names import (
 )
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import recovered_ref
+from node.protocol.model.proposal_refs import PULL_REF_PREFIX
 from node.protocol.model.reserved_refs import NAMES_RESERVED, is_reserved
 from node.storage.git.refs import COMPONENT_BYTES_MAX, storable
 
@@ -55,13 +56,16 @@ class Selection:
         return sorted({_pattern(ref) for ref in self.refs} - {"refs/heads/*", "refs/tags/*"})
 
 
-def select(listing: str, *, skip_invalid: bool) -> Selection:
-    """Selects the refs to import. Raises ``CommandError`` if the source cannot be imported."""
+def select(listing: str, *, skip_invalid: bool, with_pulls: bool = False) -> Selection:
+    """Selects the refs to import. Raises ``CommandError`` if the source cannot be imported.
+    ``with_pulls`` says that the commits of pull requests are imported in another way."""
     selection = Selection()
     skipped = Counter[tuple[str, str]]()
     invalid = []
     for value, _, ref in (line.partition("\t") for line in listing.split("\n")):
         if not ref.startswith("refs/") or ref.endswith("^{}"):
+            continue
+        if with_pulls and ref.startswith(PULL_REF_PREFIX):
             continue
         if ref.startswith(INCOMPLETE_PREFIXES):
             raise CommandError(

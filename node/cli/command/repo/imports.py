@@ -182,6 +182,8 @@ def import_(
         raise CommandError(problem, Exit.USAGE)
     if exclude and not all_:
         raise CommandError("--exclude needs --all", Exit.USAGE)
+    if missing_pulls and not all_:
+        raise CommandError("--missing-pulls needs --all", Exit.USAGE)
     if public and not all_:
         raise CommandError(
             f"--public needs --all; after this import, run: gitquorum repo edit {name} --public",

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from functools import cached_property
+from typing import Any
 
 from msgspec import Struct
 
@@ -28,7 +29,7 @@ class Pages:
         """Yields every item that stays in its place, some perhaps twice. If Gitea fails to show
         some, the error is raised after all others. ``url`` ends with its query, or with ``?``."""
         page = 1
-        total = None
+        total: int | None = None
         broken = 0
         for _ in range(PAGES_MAX):
             found = self._get(url, self._size, page)
@@ -36,7 +37,7 @@ class Pages:
                 items = self._singly(url, page, shape, what)
                 is_last = len(items) < self._size
             else:
-                items = found.require(list[shape | None], f"a list of {what}")  # type: ignore[valid-type]
+                items = items_in(found, shape, what)
                 before = total
                 total = found.total
                 if before and total and total < before:
@@ -70,7 +71,7 @@ class Pages:
             found = self._get(url, 1, place)
             if found.status == 500:
                 items.append(None)
-            elif item := found.require(list[shape | None], f"a list of {what}"):  # type: ignore[valid-type]
+            elif item := items_in(found, shape, what):
                 items += item
             else:
                 break
@@ -83,3 +84,9 @@ class Pages:
         return self._api.get(
             f"{url}{separator}limit={size}&page={page}", lambda answer: answer.status == 500
         )
+
+
+def items_in[Item](answer: Response, shape: type[Item], what: str) -> list[Item | None]:
+    """Gitea sends ``null`` for an item that it cannot load, and for some empty lists."""
+    whole: Any = list[shape | None] | None  # type: ignore[valid-type]
+    return answer.require(whole, f"a list of {what}") or []

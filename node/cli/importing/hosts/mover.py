@@ -89,7 +89,8 @@ class Mover:
                 archived=move.hosted.archived,
             )
 
-        job = replace(job, last_issue=last_issue(self.api, self.host, move))
+        with_pulls = self.host.product in SOURCES and not move.wiki_of
+        job = replace(job, last_issue=last_issue(self.api, self.host, move), with_pulls=with_pulls)
         with importing(self.url, job, reporter) as imported:
             report = imported.report
             move.report = report
@@ -134,7 +135,7 @@ class Mover:
             self._copiers[move.name] = copier
 
     def _copy_pulls(self, move: Move, job: Job, imported: Imported, reporter: Reporter) -> None:
-        if move.wiki_of or self.host.product not in SOURCES or not imported.report.refs:
+        if not (job.with_pulls and imported.report.refs):
             return
         copier = PullCopier(self.url, self.host, self.api, move, job, self.directory, reporter)
         if copier.copy(imported) and move.result == "unchanged":

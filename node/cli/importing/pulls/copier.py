@@ -8,7 +8,7 @@ past a pull request that has failed.
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import AbstractContextManager, closing, nullcontext
 from itertools import batched
 from typing import Any
 
@@ -155,7 +155,7 @@ class PullCopier:
         latest = max(self._listed.values(), default=0)
         cursor = max(min(started_ms, latest, *failed), 0)
         if cursor > self._cursor:
-            with despite_archived(self._url, self._move.name):
+            with self._despite_archived():
                 cluster.store_cursor(cursor)
 
     def _unknown(self) -> Iterator[Listed]:
@@ -217,7 +217,7 @@ class PullCopier:
             )
             for (pull, version), span in zip(batch, commits.spans(pulls), strict=True)
         ]
-        with despite_archived(self._url, self._move.name):
+        with self._despite_archived():
             writer.write(outgoing)
         for each in outgoing:
             number = each.pull.number
@@ -227,6 +227,11 @@ class PullCopier:
                 self._problems[number] = each.problem
             for note in each.notes:
                 self._notes[note].append(number)
+
+    def _despite_archived(self) -> AbstractContextManager[None]:
+        """A job for a cluster without access control has no settings."""
+        has_settings = self._job.archived is not None
+        return despite_archived(self._url, self._move.name) if has_settings else nullcontext()
 
     def _changed_meanwhile(self) -> list[int]:
         since_ms = max(self._cursor - OVERLAP_MS, 1)

@@ -141,7 +141,8 @@ class SourcePull(Struct, frozen=True, kw_only=True):
     @property
     def people(self) -> set[Person]:
         named = {self.author, self.merged_by, *self.pushers}
-        named.update(each.author for each in (*self.reviews, *self.comments))
+        named.update(each.author for each in self.reviews)
+        named.update(each.author for each in self.comments)
         named.update(each.dismissal.by for each in self.reviews if each.dismissal)
         named.update(each.resolved_by for each in self.comments)
         return {each for each in named if each}

@@ -7,7 +7,7 @@ from itertools import batched
 from node.cli.client.errors import CommandError, Exit
 from node.cli.importing.pulls.model import Listed, PullSource, SourcePull, Unreadable
 
-AHEAD_MAX = 200
+AHEAD_MAX = 100
 
 
 def read_all[Entry: Listed](

@@ -10,7 +10,7 @@ from node.cli.importing.pulls import copier
 from node.cli.importing.pulls.cluster import ClusterPulls
 from node.records.pulls.records import BODY_LENGTH_MAX
 from tests.support.cluster.harness import git
-from tests.support.fakes.gitea_pulls import ADA, GiteaPulls
+from tests.support.fakes.gitea_pulls import ADA, BOB, GiteaPulls
 from tests.support.fakes.source_host import migration
 
 pytestmark = pytest.mark.slow
@@ -58,6 +58,7 @@ async def test_an_update_reads_only_what_may_have_changed(moving):
             "issues": 0,
             "pull_requests": 0,
         }
+        assert not any("refs/pull/" in each for each in move.found["web"]["notes"])
         first = await read(move, "pulls/1")
         assert (first["state"], first["head"]["sha"]) == ("open", head)
         assert first["user"]["login"] == "ada[imported]"
@@ -114,6 +115,7 @@ async def test_a_pull_request_that_gitea_cannot_list_does_not_hide_its_page(movi
         assert move.found["web"]["left_behind"]["pull_requests"] == 1
 
 
+@pytest.mark.long
 async def test_an_interrupted_import_reads_only_the_rest(moving, monkeypatch):
     monkeypatch.setattr(copier, "BATCH_PULLS", 2)
     async with moving() as move:
@@ -174,6 +176,32 @@ async def test_a_person_who_gets_an_account_later_is_credited(moving, monkeypatc
         assert await move.run("--update") == {"web": "updated"}
         assert old.take_read() == {1}
         assert (await read(move, "pulls/1"))["user"]["login"] == "lovelace"
+
+
+@pytest.mark.long
+async def test_the_account_that_migrated_a_repository_to_gitea_is_credited_with_nothing_older(
+    moving,
+):
+    async with moving() as move:
+        old = GiteaPulls(move)
+        head = old.add(1, merged=True, merged_by=ADA)
+        old.change(1, merge_commit_sha=head, merged_at=old.pulls[1]["created_at"])
+        old.add(2, user=BOB)
+        old.add(3)
+        old.repository["original_url"] = "https://older.example.org/acme/web"
+        old.repository["created_at"] = old.pulls[3]["created_at"]
+        await move.run()
+        authors = [(await read(move, f"pulls/{each}"))["user"]["login"] for each in (1, 2, 3)]
+        assert authors == ["unknown[imported]", "bob[imported]", "ada[imported]"]
+
+
+@pytest.mark.long
+async def test_gitlab_says_that_merge_requests_stay_behind(moving):
+    async with moving(product="gitlab") as move:
+        move.add_empty("web")
+        move.answer("web", "/merge_requests", [{}], **{"X-Total": "7"})
+        printed = await move.shell.run(f"repo import --all {move.host.url}/acme")
+        assert "7 merge requests\nmerge requests stay behind" in printed.out
 
 
 @pytest.mark.long

@@ -82,7 +82,6 @@ def test_a_pending_review_stays_behind_unless_a_migration_has_made_it_so():
     ]
     found = discussion(reviews)
     assert [each.body for each in found.reviews()] == ["Migrated"]
-    assert found.reviewers() == [person(ADA)]
 
 
 @pytest.fixture

@@ -7,8 +7,8 @@ from contextlib import suppress
 from datetime import UTC, datetime
 
 from node.cli.client.errors import CommandError
+from node.cli.importing.hosts.gitea_pages import Pages
 from node.cli.importing.pulls.gitea import answers
-from node.cli.importing.pulls.gitea.pages import Pages
 from node.cli.importing.pulls.model import ms_of
 
 

@@ -71,12 +71,6 @@ class Discussion:
     def comments(self) -> list[SourceComment]:
         return sorted((*self._conversation(), *self._threads()), key=lambda each: each.id)
 
-    def reviewers(self) -> list[Person]:
-        """Returns who is still asked for a review. The list of pull requests adds all who have
-        given one."""
-        asked = (each for each in self._reviews.values() if each.state == "REQUEST_REVIEW")
-        return [self._author_of(each.user, each.submitted_at) for each in asked if each.user]
-
     def pushers(self) -> list[Person]:
         return list(dict.fromkeys(person(each.user) for each in self._of_type("pull_push")))
 

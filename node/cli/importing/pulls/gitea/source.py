@@ -14,7 +14,7 @@ from itertools import islice, takewhile
 import msgspec
 
 from node.cli.importing.hosts.api import SourceApi
-from node.cli.importing.hosts.gitea_pages import Pages
+from node.cli.importing.hosts.gitea_pages import Pages, items_in
 from node.cli.importing.hosts.listing import Host
 from node.cli.importing.pulls.gitea import answers
 from node.cli.importing.pulls.gitea.answers import User, person
@@ -91,7 +91,8 @@ class GiteaPulls:
         discussion = Discussion(*self._said(pull), author_of)
         reviews = list(discussion.reviews())
         comments = discussion.comments()
-        texts = [pull.body or "", *(each.body for each in (*reviews, *comments))]
+        texts = [pull.body or "", *(each.body for each in reviews)]
+        texts += (each.body for each in comments)
         head = pull.head
         fork = head.repo if head.repo and head.repo.id != pull.base.repo.id else None
         merged_at = pull.merged_at if pull.merged else None
@@ -124,7 +125,7 @@ class GiteaPulls:
     ) -> tuple[list[answers.Review], dict[int, list[answers.LineComment]], list[answers.Event]]:
         reviews = []
         url = f"{self._url}/pulls/{pull.number}/reviews"
-        if pull.is_open or pull.review_comments != 0:
+        if pull.review_comments != 0:
             reviews = list(self._pages.items(f"{url}?", answers.Review, "reviews"))
         line_comments = {
             review.id: self._all(f"{url}/{review.id}/comments", answers.LineComment)
@@ -148,12 +149,12 @@ class GiteaPulls:
         url = f"{self._url}/issues/{pull.number}"
         issue = self._api.get(url).require(answers.Issue, "a pull request")
         comments = self._all(f"{url}/comments", answers.Comment) if pull.comments != 0 else []
-        return frozenset(asset.uuid for each in (issue, *comments) for asset in each.assets or ())
+        lists = [issue.assets, *(each.assets for each in comments)]
+        return frozenset(asset.uuid for assets in lists for asset in assets or ())
 
     def _all[Item](self, url: str, shape: type[Item]) -> list[Item]:
-        """Without a page number, Gitea sends the whole list. It sends ``null`` for an empty one."""
-        found = self._api.get(url).require(list[shape | None] | None, "a list")  # type: ignore[valid-type, arg-type]
-        return [each for each in found or () if each is not None]
+        """Without a page number, Gitea sends the whole list."""
+        return [each for each in items_in(self._api.get(url), shape, "items") if each is not None]
 
     def _author_of(self, repository: answers.Repository, user: User | None, at: datetime) -> Person:
         """Gitea's migration files the texts of people who have no account under the account that
@@ -161,13 +162,12 @@ class GiteaPulls:
         author = person(user)
         if not repository.original_url or at >= repository.created_at:
             return author
-        if self._migrator is None:
-            return Person(author.login)
-        return UNKNOWN if author == self._migrator else author
+        return UNKNOWN if self._migrator in (author, None) else author
 
     @cached_property
     def _migrator(self) -> Person | None:
-        """The migration has also filed every merge under its account."""
+        """The migration has also filed every merge under its account. Without a merge, that
+        may be any account."""
         for pull in islice(self._pulls("closed", "oldest"), MIGRATED_EXAMINED_MAX):
             if pull.merged and pull.merged_at and pull.merged_at < pull.base.repo.created_at:
                 return person(pull.merged_by)
