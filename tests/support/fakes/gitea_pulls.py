@@ -66,6 +66,12 @@ class GiteaPulls:
         url = f"https://old.example.org/acme/web/pulls/{number}"
         return self._event(number, "comment", body=body, pull_request_url=url)
 
+    def merge(self, number, by):
+        head = self.pulls[number]["head"]["sha"]
+        self.change(number, merged=True, merged_by=by, merge_commit_sha=head)
+        self.pulls[number]["merged_at"] = self.pulls[number]["updated_at"]
+        self._event(number, "merge_pull", user=by)
+
     def edit(self, text, **fields):
         """This does not move the time of the pull request."""
         text |= {"updated_at": stamp(next(self._clock))} | fields
@@ -101,7 +107,7 @@ class GiteaPulls:
         query = dict(parse_qsl(query))
         if answer := self.before(path, query):
             return answer
-        pulls = list(self.pulls.values())
+        pulls = [each | {"merged_by": None} for each in self.pulls.values()]
         match [int(each) if each.isdecimal() else each for each in path.split("/")]:
             case ["pulls"]:
                 if query.get("sort") == "recentupdate":

@@ -154,7 +154,8 @@ class PullCopier:
         failed = [] if self._job.missing_pulls else [self._listed[each] for each in self._problems]
         latest = max(self._listed.values(), default=0)
         cursor = max(min(started_ms, latest, *failed), 0)
-        if cursor > self._cursor:
+        # A run that has found nothing new writes only if that shortens the next one.
+        if cursor > self._cursor + (0 if self._written else OVERLAP_MS):
             with self._despite_archived():
                 cluster.store_cursor(cursor)
 

@@ -50,7 +50,7 @@ async def test_an_update_reads_only_what_may_have_changed(moving):
             old.add(number)
         on_line = old.review(1, "REQUEST_CHANGES", f"![](/attachments/{UUID})", line=1)
         comment = old.comment(2, "Frist")
-        old.comment(3, "Stays")
+        old.merge(3, BOB)
         old.comment(4, "Latest")
         assert await move.run() == {"web": "imported"}
         assert move.found["web"]["left_behind"] == {
@@ -62,6 +62,8 @@ async def test_an_update_reads_only_what_may_have_changed(moving):
         first = await read(move, "pulls/1")
         assert (first["state"], first["head"]["sha"]) == ("open", head)
         assert first["user"]["login"] == "ada[imported]"
+
+        assert (await read(move, "pulls/3"))["merged_by"]["login"] == "bob[imported]"
 
         before = await version(move)
         old.take_read()
@@ -184,8 +186,8 @@ async def test_the_account_that_migrated_a_repository_to_gitea_is_credited_with_
 ):
     async with moving() as move:
         old = GiteaPulls(move)
-        head = old.add(1, merged=True, merged_by=ADA)
-        old.change(1, merge_commit_sha=head, merged_at=old.pulls[1]["created_at"])
+        old.add(1)
+        old.merge(1, ADA)
         old.add(2, user=BOB)
         old.add(3)
         old.repository["original_url"] = "https://older.example.org/acme/web"

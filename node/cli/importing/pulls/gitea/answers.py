@@ -26,6 +26,10 @@ class Repository(Struct, frozen=True):
     original_url: str = ""
     """Where Gitea has migrated it from."""
 
+    def has_migrated(self, at: datetime) -> bool:
+        """Whether what happened at this time has come from another host."""
+        return bool(self.original_url) and at < self.created_at
+
 
 class Base(Struct, frozen=True):
     label: str
@@ -56,6 +60,7 @@ class Pull(Struct, frozen=True, kw_only=True):
     merged: bool = False
     merge_commit_sha: str | None = None
     merged_by: User | None = None
+    """Gitea 1.25 leaves it out of lists."""
     created_at: datetime
     updated_at: datetime
     closed_at: datetime | None = None

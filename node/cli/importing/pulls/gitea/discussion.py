@@ -71,6 +71,9 @@ class Discussion:
     def comments(self) -> list[SourceComment]:
         return sorted((*self._conversation(), *self._threads()), key=lambda each: each.id)
 
+    def merger(self) -> Person | None:
+        return next((person(each.user) for each in self._of_type("merge_pull")), None)
+
     def pushers(self) -> list[Person]:
         return list(dict.fromkeys(person(each.user) for each in self._of_type("pull_push")))
 

@@ -1,4 +1,4 @@
-"""Lists the pull requests of a repository on Gitea, and reads each with as few requests as it can.
+"""Lists the pull requests of a repository on Gitea, and reads what was said in each.
 
 A pull request's ``updated_at`` does not move when a comment is edited, deleted or resolved, or when
 a branch is renamed. So an update also lists the edited comments and all open pull requests, and
@@ -113,7 +113,7 @@ class GiteaPulls:
             head_oid=head.sha,
             base_oid=pull.merge_base,
             merge_commit=pull.merge_commit_sha or "",
-            merged_by=author_of(pull.merged_by, merged_at) if merged_at else None,
+            merged_by=(discussion.merger() or self._merger(pull)) if pull.merged else None,
             pushers=() if pull.merged else discussion.pushers(),
             reviews=reviews,
             comments=comments,
@@ -132,11 +132,20 @@ class GiteaPulls:
             for review in reviews
             if review.comments_count and verdict_of(review)
         }
-        has_texts = any(each.body or each.dismissed or each.comments_count for each in reviews)
-        if pull.merged and pull.comments == 0 and not has_texts:
-            return reviews, line_comments, []
         events = self._all(f"{self._url}/issues/{pull.number}/timeline", answers.Event)
         return reviews, line_comments, events
+
+    def _merger(self, pull: answers.Pull) -> Person:
+        """For a merge that has left no event."""
+        if pull.merged_at and pull.base.repo.has_migrated(pull.merged_at):
+            return UNKNOWN
+        return self._stated_merger(pull)
+
+    def _stated_merger(self, pull: answers.Pull) -> Person:
+        if pull.merged_by is None:
+            found = self._api.get(f"{self._url}/pulls/{pull.number}")
+            pull = found.require(answers.Pull, "a pull request")
+        return person(pull.merged_by)
 
     def _attachments(self, entry: Entry, texts: Sequence[str]) -> int | None:
         """Gitea lists no attachments of reviews, so the links in the texts count too."""
@@ -160,7 +169,7 @@ class GiteaPulls:
         """Gitea's migration files the texts of people who have no account under the account that
         ran it, and the API hides their names."""
         author = person(user)
-        if not repository.original_url or at >= repository.created_at:
+        if not repository.has_migrated(at):
             return author
         return UNKNOWN if self._migrator in (author, None) else author
 
@@ -169,6 +178,6 @@ class GiteaPulls:
         """The migration has also filed every merge under its account. Without a merge, that
         may be any account."""
         for pull in islice(self._pulls("closed", "oldest"), MIGRATED_EXAMINED_MAX):
-            if pull.merged and pull.merged_at and pull.merged_at < pull.base.repo.created_at:
-                return person(pull.merged_by)
+            if pull.merged and pull.merged_at and pull.base.repo.has_migrated(pull.merged_at):
+                return self._stated_merger(pull)
         return None
