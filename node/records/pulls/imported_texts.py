@@ -77,8 +77,7 @@ class TextCopier:
 
     def _give_ids(self) -> None:
         """A conversation is shown in the order of the IDs."""
-        texts = (*self._given.reviews, *self._given.comments)
-        for key in map(_key_of, sorted(texts, key=lambda each: each.created_ms)):
+        for key in map(_key_of, self._given.texts):
             if key in self._copies:
                 continue
             if len(self._copies) < COPIES_MAX:
@@ -119,9 +118,9 @@ class TextCopier:
         elif given.lines:
             comment = replace(comment, anchor=self._anchor(given.lines))
         if comment.anchor:
+            self._commits.add(comment.anchor.head)
             comment = replace(comment, kind="line", review=self._review_of(given))
             self._threads[given.key] = comment
-            self._commits.add(comment.anchor.head)
         self._put(comment, copy)
         if comment.anchor and not comment.reply_to:
             self._take_resolution(comment.id, given.resolved_by)

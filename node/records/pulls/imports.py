@@ -132,8 +132,8 @@ class Importer:
         conversion = _Conversion(self, fitted(given), before)
         edited = conversion.run()
         differences = tuple(dict.fromkeys(conversion.differences))
-        outcome = "updated" if before else "created"
-        return Converted(Result(given.number, outcome, differences), edited)
+        result = Result(given.number, "updated" if before else "created", differences)
+        return Converted(result, edited)
 
     def _why_invalid(self, given: SourcePull) -> str:
         forks = [given.fork, *(each.lines.fork for each in given.comments if each.lines)]

@@ -141,8 +141,15 @@ class SourcePull(_Message, frozen=True):
         """All that it names."""
         lines = [each.lines for each in self.comments if each.lines]
         named = {self.head_commit, self.base_commit, self.merge_commit}
-        named.update(each.commit for each in (*self.reviews, *lines))
+        named.update(each.commit for each in self.reviews)
+        named.update(each.commit for each in lines)
         return {each for each in named if each}
+
+    @property
+    def texts(self) -> list[SourceReview | SourceComment]:
+        """The reviews and the comments, oldest first."""
+        texts: list[SourceReview | SourceComment] = [*self.reviews, *self.comments]
+        return sorted(texts, key=lambda each: each.created_ms)
 
 
 class Batch(_Message, frozen=True):
@@ -202,8 +209,7 @@ def fitted(pull: SourcePull) -> SourcePull:
     room = _Room()
     title = room.shortened(_one_line(pull.title), TITLE_LENGTH_MAX)
     body = room.shortened(pull.body, BODY_LENGTH_MAX)
-    by_time = sorted((*pull.reviews, *pull.comments), key=lambda each: each.created_ms)
-    kept = [each for each in map(room.admitted, by_time) if each]
+    kept = [each for each in map(room.admitted, pull.texts) if each]
     return replace(
         pull,
         title=title or f"Pull request {pull.number}",

@@ -128,7 +128,7 @@ class PullImports:
             await self.writer.take_hidden(attempt, {COUNTER_REF}.union(*refs))
             prepared = await store.prepare_many(register, attempt.now_ms, records, counter)
             outcome = await self.writer.commit(attempt, prepared, staged=staged)
-            return outcome and Written(results, register, outcome)
+            return Written(results, register, outcome) if outcome else None
 
         return await self.writer.run(caller, Right.ADMIN, once)
 
