@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import dataclass
+from functools import cached_property
 from http.cookiejar import CookieJar
 from itertools import count
 from pathlib import Path
@@ -25,10 +26,36 @@ class Client:
     token: str
     """Empty for somebody who has not signed in."""
 
+    @property
+    def is_gitea(self):
+        return self.api == "/api/v1"
+
+    @property
+    def _headers(self):
+        return {"Authorization": f"token {self.token}"} if self.token else {}
+
     def request(self, method, path, body=None, **options):
-        headers = {"Authorization": f"token {self.token}"} if self.token else {}
         url = f"{self.url}{self.api}{path}"
-        return _http.request(method, url, json=body, headers=headers, **options)
+        return _http.request(method, url, json=body, headers=self._headers, **options)
+
+    def page(self, path):
+        """Returns a page of the cluster's web UI, after redirects."""
+        headers = {"Accept": "text/html", "Cookie": self._cookie}
+        redirects = urllib3.Retry(connect=0, read=0, redirect=2)
+        answer = _http.request("GET", self.url + path, headers=headers, retries=redirects)
+        assert answer.status == 200, (path, answer.status)
+        return answer.data.decode()
+
+    @cached_property
+    def _cookie(self):
+        answer = _http.request(
+            "POST",
+            f"{self.url}/-/sign-in",
+            fields={"token": self.token},
+            headers={"Accept": "text/html", "Origin": self.url},
+            encode_multipart=False,
+        )
+        return answer.headers["Set-Cookie"].partition(";")[0]
 
     def call(self, method, path, /, **body):
         answer = self.request(method, path, body or None)

@@ -109,6 +109,7 @@ class Organization:
         self.folder = folder
         self.url = server.url
         self.admin = Client(server.url, "/api/v1", server.token)
+        self.anybody = Client(server.url, "/api/v1", "")
         self._browsers = {}
         self._tokens_file = folder / "tokens.json"
         self.tokens = {}

@@ -21,7 +21,7 @@ from tests.cluster.clients.moving_in.organization import (
     WEB,
     Organization,
 )
-from tests.cluster.clients.moving_in.texts import BODIES, LONG, TITLES
+from tests.cluster.clients.moving_in.texts import BODIES, LONGEST, TITLES
 from tests.support.cluster.harness import git
 from tests.support.cluster.people import History
 from tests.support.waiting import wait
@@ -46,6 +46,10 @@ def build(acme: Organization, size):
     for pull in pulls:
         pull.play()
     _finish(acme)
+
+
+def attachments_among(acme, size):
+    return 2 * sum(Pull(acme, index, size).discussion is attachments for index in range(size))
 
 
 def _finish(acme):
@@ -75,7 +79,7 @@ class Pull:
         self.odd_path = f"{'docs' if index % 4 == 0 else 'misc'}/ä b#{index}.md"
         self.branch = f"topic/{index}" if index % 5 else f"für-{index}+#"
         self.repository = f"{self.author}/web" if self.kind.origin == "fork" else WEB
-        self.number = 0
+        self.number = index + 1 + sum(map(_follows_an_issue, range(index + 1)))
         self._texts = cycle(BODIES[index % len(BODIES) :] + BODIES[: index % len(BODIES)])
 
         # After each merge, Gitea examines all open pull requests of the base.
@@ -95,7 +99,7 @@ class Pull:
         return next(self._texts)
 
     def play(self):
-        if self.index % 7 == 2:
+        if _follows_an_issue(self.index):
             self.acme[OUTSIDER].call("POST", f"{ROUTE}/issues", title="A bug", body="It breaks.")
         self._open()
         self.discussion(self)
@@ -108,12 +112,12 @@ class Pull:
         body = "" if self.index % 10 == 9 else self.text()
         if self.kind.origin == "agit":
             self._push("first")
-            self.number = author.get(f"{ROUTE}/pulls?limit=1")[0]["number"]
-            author.call("PATCH", self.route, title=title, body=body)
+            opened = author.call("PATCH", self.route, title=title, body=body)
         else:
             head = self.branch if self.repository == WEB else f"{self.author}:{self.branch}"
             fields = {"title": title, "body": body, "head": head, "base": self.base}
-            self.number = author.call("POST", f"{ROUTE}/pulls", **fields)["number"]
+            opened = author.call("POST", f"{ROUTE}/pulls", **fields)
+        assert opened["number"] == self.number
 
     def revise(self, version):
         """Pushes another version, and waits until Gitea has noticed."""
@@ -146,6 +150,10 @@ class Pull:
         fields = {"attachment": ("trace.txt", b"A trace")}
         answer = self.acme[name].request("POST", f"{ROUTE}/{route}/assets", fields=fields)
         return answer.json()["browser_download_url"]
+
+
+def _follows_an_issue(index):
+    return index % 7 == 2
 
 
 # ---------------------------------------------------------------- discussions
@@ -316,7 +324,7 @@ def make_conflict(pull):
 def talk_at_length(pull):
     """Comments and reviews need more than a page. One round of this is enough."""
     if pull.index < len(KINDS):
-        pull.say("rita", LONG)
+        pull.say("rita", LONGEST)
         for number in range(52):
             pull.say("dana", f"Comment {number}")
             pull.review("rita", "COMMENT", text=f"Review {number}")

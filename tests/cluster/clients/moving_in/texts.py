@@ -21,5 +21,5 @@ BODIES = (
     "null",
 )
 
-LONG = "A line of a pasted log.\n" * 3000
-"""It is longer than what the cluster accepts from a person."""
+LONGEST = "A log's line, ü\n" * 4096
+"""It has as many characters as a text in the cluster may have."""
