@@ -1,7 +1,11 @@
 """Reads pull requests from either server, into values that are equal if the move was faithful."""
 
 import re
+import tempfile
 from datetime import datetime
+from pathlib import Path
+
+from tests.support.cluster.harness import git
 
 _VERDICTS = {"APPROVED": "APPROVED", "REQUEST_CHANGES": "CHANGES_REQUESTED", "COMMENT": "COMMENTED"}
 """Gitea also lists unsent reviews, and requests for one."""
@@ -26,7 +30,10 @@ def in_gitea(client, repository, login_here, numbers=None):
     """``login_here`` gives the name under which the cluster should show a person."""
     route = f"/repos/{repository}"
     numbers = numbers or [each["number"] for each in client.pages(f"{route}/pulls", state="all")]
-    return {number: _from_gitea(client, route, login_here, number) for number in numbers}
+    with tempfile.TemporaryDirectory() as folder:
+        clone = Path(folder)
+        git("clone", "--quiet", "--mirror", client.remote(repository), ".", cwd=clone)
+        return {number: _from_gitea(client, route, clone, login_here, number) for number in numbers}
 
 
 def in_cluster(client, repository):
@@ -34,12 +41,14 @@ def in_cluster(client, repository):
     return {pull["number"]: _from_cluster(client, repository, pull["number"]) for pull in listed}
 
 
-def _from_gitea(client, repository, login_here, number):
+def _from_gitea(client, repository, clone, login_here, number):
     route = f"{repository}/pulls/{number}"
     pull = client.get(route)  # the list does not say who has merged it
-    events = client.get(f"{repository}/issues/{number}/timeline")
+    timeline = client.get(f"{repository}/issues/{number}/timeline")
+    events = [each for each in timeline if each]  # Gitea sends null for one that it cannot show
     sent = {each["review_id"]: each["created_at"] for each in events if each["type"] == "review"}
-    dismissed = {each["review_id"] for each in events if each["type"] == "dismiss_review"}
+    dismissals = [each for each in events if each["type"] == "dismiss_review"]
+    dismissed = {each["review_id"] for each in dismissals}
     reviews = [each for each in client.pages(f"{route}/reviews") if each["state"] in _VERDICTS]
 
     lines = []
@@ -58,12 +67,18 @@ def _from_gitea(client, repository, login_here, number):
         threads.setdefault(place, []).append(comment)
 
     # The reason for a dismissal becomes a comment.
-    comments = [each for each in events if each["type"] in ("comment", "dismiss_review")]
-    # ``head`` describes the branch, which may have moved on.
-    [head] = client.get(f"{repository}/git/refs/pull/{number}/head")
-    return _common(client, route, pull, login_here) | {
+    said = client.get(f"{repository}/issues/{number}/comments")
+    comments = sorted(said + dismissals, key=lambda each: each["id"])
+    # The API's ``head`` follows the branch, and its list of commits fails if the base is gone.
+    change = f"{pull['merge_base']}..refs/pull/{number}/head"
+    commits = git("rev-list", "--topo-order", change, cwd=clone).out.split()
+    sizes = git("diff", "--numstat", "-z", change, cwd=clone).out.split("\0")[:-1]
+    files = [each.split("\t") for each in sizes]
+    return _common(pull, login_here) | {
         "base": pull["base"]["label"],
-        "head": head["object"]["sha"],
+        "head": commits[0],
+        "commits": sorted(commits),
+        "files": sorted((path, int(added), int(removed)) for added, removed, path in files),
         "comments": [_text(each, login_here) for each in comments],
         "edited": [_time(each["updated_at"]) for each in comments],
         "reviews": [
@@ -94,9 +109,12 @@ def _from_cluster(client, repository, number):
         threads.setdefault(comment.get("in_reply_to_id", comment["id"]), []).append(comment)
     # The API does not say whether a thread is resolved. This is the page's path in Gitea.
     page = client.page(f"/{repository}/pulls/{number}")
-    return _common(client, route, pull, str) | {
+    files = client.pages(f"{route}/files")
+    return _common(pull, str) | {
         "base": pull["base"]["ref"],
         "head": pull["head"]["sha"],
+        "commits": sorted(each["sha"] for each in client.pages(f"{route}/commits")),
+        "files": sorted((each["filename"], each["additions"], each["deletions"]) for each in files),
         "comments": [_text(each, str) for each in comments],
         "edited": [_time(each["updated_at"]) for each in comments],
         "reviews": [
@@ -114,9 +132,7 @@ def _from_cluster(client, repository, number):
     }
 
 
-def _common(client, route, pull, login):
-    commits = client.pages(f"{route}/commits", verification="false", files="false")
-    files = client.pages(f"{route}/files")
+def _common(pull, login):
     return {
         "title": pull["title"],
         "body": pull["body"] or "",
@@ -127,8 +143,6 @@ def _common(client, route, pull, login):
         "ended": _time(pull["merged_at"] or pull["closed_at"]),
         "merger": pull["merged_by"] and login(pull["merged_by"]["login"]),
         "merge_commit": pull["merge_commit_sha"],
-        "commits": sorted(each["sha"] for each in commits),
-        "files": sorted((each["filename"], each["additions"], each["deletions"]) for each in files),
     }
 
 
