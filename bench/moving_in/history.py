@@ -69,6 +69,9 @@ def fill(program: str, folder: Path, count: int) -> None:
         for pull in pulls:
             _insert_pull(database, pull, *commits[pull])
         _insert(database, "issue_index", group_id=1, max_index=count)
+        # Without statistics, SQLite chooses by the order in which Gitea has created its indexes.
+        # That is random, and some servers then read all comments for each review.
+        database.execute("ANALYZE")
 
 
 def _path(file: int) -> str:
