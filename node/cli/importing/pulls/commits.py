@@ -16,6 +16,7 @@ from pathlib import Path
 from node.cli.client.errors import CommandError
 from node.cli.client.sending.local import LocalGitFailed, LocalRepository
 from node.cli.importing.pulls.model import SourcePull
+from node.cli.importing.selection import select
 from node.cli.importing.source import Remote
 
 FETCHED_AT_ONCE = 400
@@ -56,11 +57,14 @@ class Commits:
         self._copy = copy
         self._local = LocalRepository(copy)
         self._heads: dict[int, str] = {}
+        self.refs: Mapping[str, str] = {}
+        """The source's refs that an import would copy, as of ``list_heads``."""
 
     def list_heads(self) -> None:
         """Reads the refs of the pull requests. Unlike Gitea's API, they stay at the last head."""
-        found = _HEAD.findall(self._source.listing())
-        self._heads = {int(number): oid for oid, number in found}
+        listing = self._source.listing()
+        self._heads = {int(number): oid for oid, number in _HEAD.findall(listing)}
+        self.refs = select(listing, skip_invalid=True, with_pulls=True).refs
 
     def spans(self, pulls: Sequence[SourcePull]) -> list[Span]:
         named = {oid for pull in pulls for oid in self._named(pull) if _OID.fullmatch(oid)}

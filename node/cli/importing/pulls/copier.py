@@ -7,7 +7,7 @@ past a pull request that has failed.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import AbstractContextManager, closing, nullcontext
 from itertools import batched
 from typing import Any
@@ -35,6 +35,7 @@ from node.cli.importing.repository import Imported, Job
 from node.cli.importing.settings import despite_archived
 from node.common.import_source import source_digest
 from node.common.text.wording import counted, some
+from node.records.pulls.records import branch_ref
 
 SOURCES: Mapping[str, Callable[[SourceApi, Host, str], PullSource[Any]]] = {
     GITEA: GiteaPulls,
@@ -148,7 +149,9 @@ class PullCopier:
         pairs = read_all(self._source, self._unknown(), self._probe)
         with closing(pairs):
             for batch in batched(self._new(pairs), BATCH_PULLS, strict=False):
-                self._write(batch, commits, writer)
+                self._list_heads(commits, max(pull.updated_ms for pull, _ in batch))
+                newer = commits.refs.keys() - imported.report.refs.keys()
+                self._write(list(self._with_branches(batch, newer)), commits, writer)
         if self._is_cut_short:
             return
         failed = [] if self._job.missing_pulls else [self._listed[each] for each in self._problems]
@@ -163,7 +166,7 @@ class PullCopier:
         """Yields the entries that must be read. A failure of the listing only ends it."""
         since_ms = max(self._cursor - OVERLAP_MS, 0)
         versions = self._versions
-        outdated = {each for each in versions if versions[each].lacks_accounts(self._directory)}
+        outdated = {number for number, each in versions.items() if self._is_outdated(each)}
         try:
             for entry in self._first_seen(self._source.listing(since_ms)):
                 if entry.number in outdated or not self._version_of(entry).is_of(entry):
@@ -180,6 +183,11 @@ class PullCopier:
                 self._fail([str(error)])
             else:
                 self._give_up(error)
+
+    def _is_outdated(self, version: Version) -> bool:
+        """Whether a pull request must be read again, although the source has not changed it."""
+        is_accepted = version.is_complete or self._job.missing_pulls
+        return not is_accepted or version.lacks_accounts(self._directory)
 
     def _first_seen(self, entries: Iterable[Listed]) -> Iterator[Listed]:
         for entry in entries:
@@ -201,14 +209,27 @@ class PullCopier:
             if not version.has_content_of(earlier):
                 yield pull, version
 
+    def _list_heads(self, commits: Commits, updated_ms: int) -> None:
+        """Lists them again if they may have moved. The source's clock shows whole seconds."""
+        if updated_ms >= self._heads_listed_ms - 1000:
+            self._heads_listed_ms = self._api.time_ms
+            commits.list_heads()
+
+    def _with_branches(
+        self, batch: Iterable[tuple[SourcePull, Version]], newer: Set[str]
+    ) -> Iterator[tuple[SourcePull, Version]]:
+        """Holds back an open pull request whose branch has yet to arrive, because it would become
+        a proposal for good."""
+        for pull, version in batch:
+            if pull.state == "open" and not pull.is_from_fork and branch_ref(pull.branch) in newer:
+                self._problems[pull.number] = "its branch is new; --update brings both"
+            else:
+                yield pull, version
+
     def _write(
         self, batch: Sequence[tuple[SourcePull, Version]], commits: Commits, writer: Writer
     ) -> None:
         pulls = [pull for pull, _ in batch]
-        # The source's clock shows whole seconds.
-        if max(each.updated_ms for each in pulls) >= self._heads_listed_ms - 1000:
-            self._heads_listed_ms = self._api.time_ms
-            commits.list_heads()
         outgoing = [
             Outgoing(
                 translated(pull, span, self._directory, str(version)),

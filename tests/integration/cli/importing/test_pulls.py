@@ -82,6 +82,7 @@ async def test_an_update_reads_only_what_may_have_changed(moving):
         assert move.found["web"]["left_behind"]["attachments"] == 1
 
 
+@pytest.mark.long
 async def test_a_bad_pull_request_holds_up_only_itself_and_is_tried_again(moving):
     async with moving() as move:
         old = GiteaPulls(move)
@@ -104,6 +105,24 @@ async def test_a_bad_pull_request_holds_up_only_itself_and_is_tried_again(moving
         assert await numbers(move) == [1, 2, 3, 4]
         assert move.found["web"]["comparison"]["pull_requests"]["differing"] == ["#3"]
         assert await move.run("--update --missing-pulls") == {"web": "unchanged"}
+        assert await move.run("--update", code=1) == {"web": "failed"}
+
+
+@pytest.mark.long
+async def test_a_pull_request_that_is_opened_during_the_import_waits_for_its_branch(moving):
+    async with moving() as move:
+        old = GiteaPulls(move)
+
+        def open_one(path, _):
+            if path == "pulls":
+                old.before = lambda *_: None
+                old.work.git("branch", "topic-1", old.add(1, state="open"))
+                old.pulls[1]["head"]["repo"] = old.repository
+
+        old.before = open_one
+        assert await move.run(code=1) == {"web": "failed"}
+        assert await move.run("--update") == {"web": "updated"}
+        assert (await read(move, "pulls/1"))["head"]["label"] == "acme:topic-1"
 
 
 @pytest.mark.long
