@@ -140,7 +140,7 @@ test-pods: setup clients .venv/kubernetes/bin/kubelet .venv/seaweedfs/bin/weed #
 bench: setup backend clients gitea ## stock git on a real history, against git http-backend and Gitea; REPOSITORY=PATH ARGS=--help
 	$(PY) -m bench.real $(if $(REPOSITORY),--repository '$(REPOSITORY)') $(ARGS)
 
-bench-ceiling bench-everyday bench-fleet bench-github_api bench-large bench-pulls bench-review: gitea
+bench-ceiling bench-everyday bench-fleet bench-github_api bench-large bench-moving_in bench-pulls bench-review: gitea
 bench-fleet: .venv/seaweedfs/bin/weed
 bench-%: setup ## a benchmark in bench/, such as bench-names; ARGS=--help
 	PATH="$$PATH:$(CURDIR)/.venv/gitea/bin:$(CURDIR)/.venv/seaweedfs/bin" $(PY) -m bench.$* $(ARGS)

@@ -11,7 +11,6 @@ not timed. Then a larger repository is imported once, and updated without a chan
 import argparse
 import json
 import os
-import resource
 import shutil
 import signal
 import statistics
@@ -62,13 +61,11 @@ def main() -> None:
                 move = partial(_import, cluster, source, folder, "large", options.large)
                 large_s = move()
                 update_s = move("--update")
-            peak_kib = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss
             result = {
                 "pulls": options.large,
                 "seconds": round(large_s, 1),
                 "ratio_to_smaller": round(large_s / medians["nodes"], 1),
                 "update_s": round(update_s, 1),
-                "largest_child_mib": peak_kib // 1024,
             }
             tell(result, True, "")
 
