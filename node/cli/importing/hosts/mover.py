@@ -89,7 +89,8 @@ class Mover:
                 archived=move.hosted.archived,
             )
 
-        with_pulls = self.host.product in SOURCES and not move.wiki_of
+        has_pulls = not move.wiki_of and move.hosted.has_pull_requests is not False
+        with_pulls = has_pulls and self.host.product in SOURCES
         job = replace(job, last_issue=last_issue(self.api, self.host, move), with_pulls=with_pulls)
         with importing(self.url, job, reporter) as imported:
             report = imported.report

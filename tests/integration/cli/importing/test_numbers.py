@@ -20,7 +20,7 @@ async def test_numbers_continue_above_the_issues_and_requests_of_the_source(
 ):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         source = tmp_path / "sources" / "web.git"
-        move.add("web")
+        move.add("web", has_pull_requests=False)
         git("update-ref", "refs/pull/12/head", "HEAD", cwd=source)
         move.answer("web", "/issues", [{"number": 40}, {"number": 41}])
         move.add("old", archived=True)
@@ -32,6 +32,7 @@ async def test_numbers_continue_above_the_issues_and_requests_of_the_source(
         assert await last_number(move, "single") == 12
         await move.run()
         assert await last_number(move, "web") == 41
+        assert "left out: refs/pull/*" in " ".join(move.found["web"]["notes"])
         assert "may reuse" in " ".join(move.found["silent"]["notes"])
 
         git("update-ref", "refs/pull/50/head", "HEAD", cwd=source)
