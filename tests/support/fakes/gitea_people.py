@@ -69,7 +69,7 @@ class GiteaPeople:
 
     def decide(self, source_name, choice):
         """Replaces the last two words of a line in the plan."""
-        line = rf"(?m)^(\w+ +\d+ +{re.escape(source_name)} +).*$"
+        line = rf"(?m)^(\w+ +-?\d+ +{re.escape(source_name)} +).*$"
         text, count = re.subn(line, rf"\g<1>{choice}", self.plan.read_text())
         assert count == 1
         self.plan.write_text(text)

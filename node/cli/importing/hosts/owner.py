@@ -37,8 +37,10 @@ from node.cli.importing.hosts.mover import Mover
 from node.cli.importing.hosts.outcome import OwnerOutcome, Preview
 from node.cli.importing.hosts.plan import Move, Naming, check_names
 from node.cli.importing.people import sources
+from node.cli.importing.people.marks import Records
 from node.cli.importing.people.outcome import PeopleOutcome
 from node.cli.importing.people.proposals import Target
+from node.cli.importing.people.repositories import fail_namesakes
 from node.cli.importing.people.transfer import Transfer
 from node.cli.importing.repository import Job
 from node.common.answers.access import WhoAmI
@@ -75,7 +77,7 @@ def import_all(
     run.copy()
     if transfer:
         with reporter.waiting("giving roles, keys and tokens …"):
-            transfer.grant({move.name.lower() for move in run.moves if move.report})
+            transfer.grant([move for move in run.moves if move.report])
     problem = ""
     moves = run.moves
     with reporter.waiting("comparing both sides …"):
@@ -196,15 +198,17 @@ class _Run:
         host = self.naming.host
         wanted = self.mover.wanted
         sources.check_ready(self.url, self.caller, host, self.api)
+        owner = self.naming.owner.lower()
         waiting = [move for move in self.moves if move.result == "waiting"]
+        unread = [move for move in self.moves if move.result not in ("waiting", "skipped")]
         with self.reporter.waiting("reading people and teams …"):
-            repositories = [move.hosted for move in waiting if not move.wiki_of]
-            roster = sources.roster_at(self.api, host, repositories)
-        unread = (move for move in self.moves if move.result not in ("waiting", "skipped"))
+            records = Records.read(self.url, host, entries=False)
+            fail_namesakes(self.url, waiting, records, owner)
+            roster = sources.roster_at(self.api, host, self.moves, records)
         target = Target(
-            owner=self.naming.owner.lower(),
+            owner=owner,
             is_chosen=bool(wanted.name),
-            read={move.hosted.path: move.name.lower() for move in waiting},
+            read={move.hosted.path: move.name.lower() for move in waiting if not move.code},
             unread={move.name.lower() + suffix for move in unread for suffix in ("", WIKI_SUFFIX)},
             caller=self.caller["account"],
             repositories=cache(partial(sources.repositories_by_owner, self.url)),

@@ -6,9 +6,9 @@ from datetime import UTC, datetime, timedelta
 from node.cli.client.records import Patch
 from node.cli.client.tokens import ACCOUNT_DAYS, FIRST
 from node.cli.importing.baseline import digest_of
-from node.cli.importing.people.decisions import Decision
+from node.cli.importing.people.decisions import CREATED, Decision, digest_of_creation
 from node.cli.importing.people.edits import Edit
-from node.cli.importing.people.marks import Holder, Origin, Records
+from node.cli.importing.people.marks import Holder, Origin, Records, Way
 from node.cli.importing.people.proposals import is_valid
 from node.cli.importing.people.roster import Person
 from node.records.access.addresses import is_address
@@ -28,29 +28,51 @@ def creations(
     for decision in decisions:
         if decision.result != "created":
             continue
-        marks = {records.key_of(decision.origin): digest_of("create")}
+        marks = _marks(decision, records, "create")
         record: Patch = {"kind": decision.origin.record_kind, "imported": marks}
         person = decision.subject.person
         if person and is_address(person.email) and person.email.lower() not in addresses:
             addresses.add(person.email.lower())
             record |= {"email": person.email, "mail_off": True}
-        patch = {decision.entry.name: record} | _tombstone(decision, former)
-        yield Edit(patch, f"{decision.entry.name} was not created")
+        patch = _unlinked(decision, records) | {decision.entry.name: record}
+        yield Edit(patch | _tombstone(decision, former), f"{decision.entry.name} was not created")
 
 
 def links(
     decisions: Sequence[Decision], records: Records, former: Mapping[str, str]
 ) -> Iterator[Edit]:
-    """The mark leaves the account or group that has had it."""
     for decision in decisions:
         if decision.result == "linked" and decision.planned:
             name, way = decision.planned
-            key = records.key_of(decision.origin)
-            patch: Patch = (
-                {decision.known.name: {"imported": {key: None}}} if decision.known else {}
-            )
-            patch[name] = {"imported": {key: digest_of(way)}}
+            patch = _unlinked(decision, records)
+            patch[name] = {"imported": _marks(decision, records, way)}
             yield Edit(patch | _tombstone(decision, former), f"{name} was not linked")
+
+
+def unlinks(
+    decisions: Sequence[Decision], records: Records, kept: Collection[str]
+) -> Iterator[Edit]:
+    """Undoes the links that an admin has replaced with ``skip``, because the account may be another
+    person's. ``kept`` names those that the plan of another owner still links."""
+    for decision in decisions:
+        known = decision.known
+        if known is None or known.way == "create" or known.name in kept:
+            continue
+        if decision.result == "skipped":
+            yield Edit(_unlinked(decision, records), f"{known.name} is still linked")
+
+
+def _marks(decision: Decision, records: Records, way: Way) -> Patch:
+    marks = {records.key_of(decision.origin): digest_of(way)}
+    if created := digest_of_creation(decision.subject):
+        marks[records.key_of(decision.origin, CREATED)] = created
+    return marks
+
+
+def _unlinked(decision: Decision, records: Records) -> Patch:
+    """Takes the marks from the account or group that has had them."""
+    keys = (records.key_of(decision.origin, what) for what in ("", CREATED))
+    return {decision.known.name: {"imported": dict.fromkeys(keys)}} if decision.known else {}
 
 
 def former_names(
@@ -101,6 +123,8 @@ def lockouts(decisions: Sequence[Decision], records: Records, caller: str) -> It
         elif mark and not is_locked(decision, records):
             patch = {"imported": {key: None}}
             patch |= {"disabled": False} if mark == disabling else {}
+        elif mark == disabling and not records[name].get("disabled"):
+            patch = {"imported": {key: _SET}}  # An admin has taken over.
         if patch:
             yield Edit({name: patch}, f"{name} was not enabled or disabled like the person")
 

@@ -9,11 +9,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
+from node.cli.importing.baseline import digest_of
 from node.cli.importing.people.marks import Holder, Origin, Records
 from node.cli.importing.people.plan_file import Entry
-from node.cli.importing.people.proposals import Subject, is_valid
+from node.cli.importing.people.proposals import Subject, Target, is_valid
 
 Result = Literal["created", "linked", "unchanged", "skipped", "undecided"]
+
+CREATED = "created"
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +30,8 @@ class Decision:
     """The one that is to be created or linked."""
     reason: str = ""
     """Why the line is undecided."""
+    is_essential: bool = False
+    """Whether not even an update can go on while the line is undecided."""
 
     @property
     def origin(self) -> Origin:
@@ -56,13 +61,20 @@ def decide(
     subjects: Sequence[Subject],
     entries: Mapping[Origin, Entry],
     records: Records,
-    owner: str,
+    target: Target,
+    owner: Origin,
     *,
     is_update: bool,
 ) -> list[Decision]:
-    judge = _Judge(records, owner, is_update=is_update)
+    judge = _Judge(records, target.owner, is_update=is_update)
     found = [judge.decide(each, entries[each.origin]) for each in subjects]
-    return _with_links_checked(_without_namesakes(found), records)
+    found = _with_links_checked(_without_namesakes(found), records)
+    return [_as_owner(each, records, target) if each.origin == owner else each for each in found]
+
+
+def digest_of_creation(subject: Subject) -> str | None:
+    created = subject.person and subject.person.created
+    return digest_of(created.timestamp()) if created else None
 
 
 class _Judge:
@@ -84,13 +96,18 @@ class _Judge:
                 "give another owner after the URL"
             )
         if entry.action == "skip":
-            return Decision(subject, entry, "skipped")
+            return Decision(subject, entry, "skipped", known)
+        if known and self._is_another_person(subject, known):
+            return replace(unchanged, known=None, is_essential=True).undecided(
+                f"{known.name} stands for another person who had this ID: write skip, or if this "
+                "is another server at the same address, give it another host name"
+            )
         if entry.action == "ask":
             return unchanged if known else undecided(self._advice(entry))
         if known and known.name == name:
             if entry.action == known.way or "create" in (entry.action, known.way):
                 return unchanged
-        elif known and entry.action == "create":
+        elif known and entry.action == known.way == "create":
             return undecided(
                 f"it is {known.name} here already: write that name, or run "
                 f"gitquorum {entry.origin.record_kind} rename {known.name} {entry.name}"
@@ -107,6 +124,12 @@ class _Judge:
             return self._holders.get(origin)
         way = self._records.way_of(self._owner, origin)
         return Holder(self._owner, way) if way else None
+
+    def _is_another_person(self, subject: Subject, known: Holder) -> bool:
+        marks = self._records[known.name].get("imported", {})
+        earlier = marks.get(self._records.key_of(subject.origin, CREATED))
+        now = digest_of_creation(subject)
+        return bool(earlier and now and earlier != now)
 
     def _obstacle(self, entry: Entry) -> str:
         kind = self._records.kind_of(entry.name)
@@ -133,6 +156,22 @@ class _Judge:
             f"{'person' if entry.origin.kind == 'user' else 'team'}, create with another name, "
             "or skip"
         )
+
+
+def _as_owner(decision: Decision, records: Records, target: Target) -> Decision:
+    """An account administers the repositories under its name, so it must be their owner's."""
+    decision = replace(decision, is_essential=True)
+    owner = records.present(target.owner)
+    is_meant = target.is_chosen or owner in (
+        target.caller,
+        decision.holder and decision.holder.name,
+    )
+    if is_meant or decision.result == "undecided" or records.kind_of(owner) in ("", "removed"):
+        return decision
+    return decision.undecided(
+        f"{owner} exists here, and would own the repositories: write link and that name, or give "
+        "the owner after the URL"
+    )
 
 
 def _without_namesakes(decisions: Sequence[Decision]) -> list[Decision]:

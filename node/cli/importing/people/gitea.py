@@ -8,6 +8,7 @@ this owner's repositories. Gitea removes a person whom the owner blocks from the
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from datetime import datetime
 from functools import partial
 from urllib.parse import quote
 
@@ -20,14 +21,12 @@ from node.cli.importing.hosts.gitea_pages import Pages
 from node.cli.importing.hosts.hosted import HostedRepository
 from node.cli.importing.hosts.listing import Host
 from node.cli.importing.people.roles import is_below
-from node.cli.importing.people.roster import Grants, Person, Roster, SshKey, Team
+from node.cli.importing.people.roster import Grants, Person, Roster, SshKey, Team, everybody_id
 from node.records.access.records import Role
 from node.records.access.teams import slug_of
 from node.records.catalog.wiki_edits import WIKI_SUFFIX
 
 READERS = 4
-EVERYBODY_ID = 0
-"""The ID of the team that stands for all who may read the repositories that are not private."""
 
 _ROLES: Mapping[str, Role] = {"read": "read", "write": "write", "admin": "admin", "owner": "admin"}
 _CODE = "repo.code"
@@ -40,6 +39,7 @@ class _User(Struct):
     id: int
     login: str
     email: str = ""
+    created: datetime | None = None
     is_admin: bool = False
     restricted: bool = False
     active: bool = True
@@ -143,9 +143,10 @@ class _Reader:
         accesses = in_threads(self._access, repositories, READERS)
         users = _by_id([*members, *_collaborators(accesses)])
         teams = list(map(self._team, self._teams))
+        everybody = everybody_id(organization.id)
         if any(not each.private for each in repositories):
             readers = members if organization.visibility == "private" else [*users.values()]
-            teams.append(self._everybody(readers))
+            teams.append(self._everybody(everybody, readers))
         admins = owners | {user.id for user in users.values() if user.is_admin}
         return Roster(
             organization.id,
@@ -153,7 +154,7 @@ class _Reader:
             people=in_threads(self._person, list(users.values()), READERS),
             teams=teams,
             members=dict.fromkeys(admins, "admin"),
-            repositories=self._grants(repositories, accesses, {}),
+            repositories=self._grants(repositories, accesses, {}, {everybody: "read"}),
             caller_id=self._caller.id,
             warnings=self._warnings(),
         )
@@ -169,7 +170,7 @@ class _Reader:
             owner.id,
             is_organization=False,
             people=in_threads(self._person, list(users.values()), READERS),
-            repositories=self._grants(repositories, accesses, dict.fromkeys(admins, "admin")),
+            repositories=self._grants(repositories, accesses, dict.fromkeys(admins, "admin"), {}),
             caller_id=self._caller.id,
             warnings=self._warnings(),
         )
@@ -214,13 +215,13 @@ class _Reader:
             remarks=list(team.remarks),
         )
 
-    def _everybody(self, users: Sequence[_User]) -> Team:
+    def _everybody(self, team_id: int, users: Sequence[_User]) -> Team:
         slug = "everybody"
         while any(slug_of(team.name) == slug for team in self._teams):
             slug += "-else"
         members: dict[int, Role] = {user.id: "read" for user in users if not user.restricted}
         about = "reads the repositories that are not private at the source"
-        return Team(EVERYBODY_ID, slug, members, about.capitalize(), remarks=[about])
+        return Team(team_id, slug, members, about.capitalize(), remarks=[about])
 
     def _access(self, repository: HostedRepository) -> _Access:
         url = self._host.api_url(repository.path)
@@ -247,13 +248,13 @@ class _Reader:
         repositories: Sequence[HostedRepository],
         accesses: Sequence[_Access],
         admins: Mapping[int, Role],
+        readers: dict[int, Role],
     ) -> dict[str, Grants]:
+        """``readers`` has the teams that read the repositories that are not private."""
         found = {}
         for repository, access in zip(repositories, accesses, strict=True):
             people = {user.id: role for user, role in access.collaborators if role} | dict(admins)
-            everybody: dict[int, Role] = {}
-            if self._teams and not repository.private:
-                everybody[EVERYBODY_ID] = "read"
+            everybody = {} if repository.private else readers
             code = everybody | _roles_of(access.teams, _CODE)
             wiki = everybody | _roles_of(access.teams, _WIKI)
             found[repository.path] = Grants(people, code, access.deploy_keys)
@@ -271,6 +272,7 @@ class _Reader:
             keys=keys,
             is_locked=(user.prohibit_login or not user.active) if is_visible else None,
             remarks=["a site admin, but no cluster admin here"] if user.is_admin else [],
+            created=user.created,
         )
 
 

@@ -3,7 +3,7 @@ A key that was removed here stays removed, and one that was added here is left a
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Any, NamedTuple
 from unicodedata import normalize
@@ -29,9 +29,13 @@ class Ring(NamedTuple):
 
 
 def removals(
-    records: Records, wanted: Mapping[Ring, Sequence[SshKey]], is_known: Callable[[Ring], bool]
+    records: Records,
+    wanted: Mapping[Ring, Sequence[SshKey]],
+    is_known: Callable[[Ring], bool],
+    locked: Collection[str],
 ) -> Iterator[Edit]:
-    """``is_known`` tells whether the source's keys for a ring have been read."""
+    """``is_known`` tells whether the source's keys for a ring have been read. A ``locked`` account
+    keeps the mark of a key that was removed here, so the end of the lockout does not add it."""
     for origin, marks in records.given().items():
         for mark in marks:
             ring = Ring(mark.record, origin)
@@ -43,6 +47,8 @@ def removals(
             present = records[mark.record].get("keys", {}).get(mark.label)
             if present and mark.digest in map(digest_of, _with_each_scope(present)):
                 patch["keys"] = {mark.label: None}
+            elif mark.record in locked:
+                continue
             yield Edit({mark.record: patch}, f"{mark.record} still has the key {mark.label}")
 
 

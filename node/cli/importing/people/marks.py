@@ -5,6 +5,8 @@ a mark or an admin's word in the plan identifies it, and never its name. Further
 digests of what was given because of that origin, so that an update can withdraw just that:
 
     user 12 of git.example.org                       how the account came to stand for the person
+    created for user 12 of git.example.org           when the person's account was created there
+    repository of git.example.org                    the ID of the repository that it is a copy of
     keys laptop for user 12 of git.example.org       an SSH key
     members acme-devs for org 5 of git.example.org   the account's role in a group
     grants bob for org 5 of git.example.org          a role in the record that has the mark
@@ -12,6 +14,7 @@ digests of what was given because of that origin, so that an update can withdraw
 A mark is written in one request with what it describes, so an interruption separates nothing.
 """
 
+import re
 from collections.abc import Iterator
 from typing import Literal, NamedTuple, cast, get_args
 
@@ -38,6 +41,10 @@ class Origin(NamedTuple):
     @property
     def record_kind(self) -> Literal["user", "group"]:
         return "user" if self.kind == "user" else "group"
+
+
+def is_id(text: str) -> bool:
+    return bool(re.fullmatch(r"-?[0-9]{1,19}", text))
 
 
 def origin_of(roster: Roster) -> Origin:
@@ -97,6 +104,10 @@ class Records:
         key = f"{origin.kind} {origin.id} of {self._site}"
         return f"{what} for {key}" if what else key
 
+    @property
+    def repository_key(self) -> str:
+        return f"repository of {self._site}"
+
     def has_mark(self, name: str, origin: Origin, what: str = "") -> bool:
         return self.key_of(origin, what) in self[name].get("imported", {})
 
@@ -109,7 +120,7 @@ class Records:
         for name, key, digest in self._marks():
             match key.split(" "):
                 case ["user" | "team" as kind, number, "of", _] if (
-                    "/" not in name and number.isdecimal() and digest in _WAYS
+                    "/" not in name and is_id(number) and digest in _WAYS
                 ):
                     origin = Origin(cast("Kind", kind), int(number))
                     found[origin] = Holder(name, _WAYS[digest])
@@ -120,8 +131,8 @@ class Records:
         found: dict[Origin, list[Mark]] = {}
         for name, key, digest in self._marks():
             match key.split(" "):
-                case [field, label, "for", "org" | "user" as kind, number, "of", _] if (
-                    number.isdecimal()
+                case [field, label, "for", "org" | "user" as kind, number, "of", _] if is_id(
+                    number
                 ):
                     mark = Mark(name, key, field, label, digest)
                     found.setdefault(Origin(cast("Kind", kind), int(number)), []).append(mark)

@@ -3,6 +3,7 @@
 
 from collections.abc import Iterator, Sequence
 
+from node.cli.importing.baseline import digest_of, is_as_written
 from node.cli.importing.people.decisions import Decision
 from node.cli.importing.people.edits import Edit
 from node.cli.importing.people.marks import Records
@@ -18,7 +19,8 @@ def team_names(
     decisions: Sequence[Decision], roster: Roster, records: Records, source_owner: str, owner: str
 ) -> Iterator[Edit]:
     """Gives each imported group its team's name, unless another group has that. A team keeps the
-    source's organization if that name is free here, because the files name that one."""
+    source's organization if that name is free here, because the files name that one. A name that
+    was changed here stays until the source changes it too."""
     keeps_name = is_valid(source_owner) and not records[source_owner]
     organization = source_owner if keeps_name else owner
     teams = {team.id: team for team in roster.teams}
@@ -27,14 +29,17 @@ def team_names(
         if decision.origin.kind == "team" and decision.holder and decision.holder.way == "create":
             team = teams[decision.origin.id]
             group = decision.holder.name
-            if (organization, slug_of(team.slug)) not in taken:
+            key = records.key_of(decision.origin, "name")
+            is_new = not is_as_written(records[group], key, team.slug)
+            if is_new and (organization, slug_of(team.slug)) not in taken:
                 taken[organization, slug_of(team.slug)] = group
                 fields = {
                     "organization": organization,
                     "name": team.slug[:NAME_LENGTH_MAX],
                     "about": team.about[:ABOUT_LENGTH_MAX],
                 }
-                yield Edit({group: {"team": fields}}, f"{group} did not get its team's name")
+                patch = {"team": fields, "imported": {key: digest_of(team.slug)}}
+                yield Edit({group: patch}, f"{group} did not get its team's name")
 
 
 def misread(decisions: Sequence[Decision], records: Records, source_owner: str) -> dict[str, str]:

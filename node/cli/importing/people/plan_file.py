@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Literal, cast, get_args
 
 from node.cli.client.errors import CommandError, Exit
-from node.cli.importing.people.marks import Kind, Origin
+from node.cli.importing.people.marks import Kind, Origin, is_id
 from node.common.text.files import InvalidFile, read_text
 from node.common.text.printable import printable
 from node.storage.files import fsync, write_private_text
@@ -18,7 +18,6 @@ from node.storage.files import fsync, write_private_text
 Action = Literal["create", "link", "link+keys", "skip", "ask"]
 
 BYTES_MAX = 32 * 1024**2
-ID_LENGTH_MAX = 19
 WIDTHS = (4, 6, 20, 9, 20)
 
 _HEADER = """\
@@ -121,7 +120,7 @@ def _entry(words: Sequence[str]) -> Entry:
             raise ValueError("expected five words, such as: user 12 bob create bob")
     if kind not in get_args(Kind):
         raise ValueError(f"expected org, team or user, but found {words[0]!r}")
-    if not (number.isdecimal() and len(number) <= ID_LENGTH_MAX):
+    if not is_id(number):
         raise ValueError(f"expected the ID at the source, but found {words[1]!r}")
     if action not in get_args(Action):
         raise ValueError(f"expected create, link, link+keys or skip, but found {words[3]!r}")

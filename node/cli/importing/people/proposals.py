@@ -140,7 +140,9 @@ class Proposer:
         if not target.is_chosen:
             if record.get("members", {}).keys() - {target.caller}:
                 return "ask", target.owner, "a group of this name exists, and has members"
-            if self._has_other_repositories():
+            if record.get("grants") or record.get("creators"):
+                return "ask", target.owner, "a group of this name exists, and gives roles"
+            if self._has_other_repositories() or self._is_grantee():
                 return "ask", target.owner, "its people would get roles in other repositories too"
         return "link" if record else "create", target.owner, ""
 
@@ -165,6 +167,11 @@ class Proposer:
         if self._has_other_repositories() if is_owner else self._target.owned_by(name):
             return "this name owns repositories here"
         return ""
+
+    def _is_grantee(self) -> bool:
+        records = self._records.all.values()
+        roles = (each.get(field, {}) for each in records for field in ("grants", "creators"))
+        return any(self._target.owner in each for each in roles)
 
     def _has_other_repositories(self) -> bool:
         owned = self._target.owned_by(self._target.owner)

@@ -8,8 +8,9 @@ from node.cli.importing.people import accounts, keys
 from node.cli.importing.people.approvers import notes_on_readers
 from node.cli.importing.people.decisions import Decision
 from node.cli.importing.people.edits import Edit, write_edits
+from node.cli.importing.people.freeze import Assignment, Freeze, freeze_between
 from node.cli.importing.people.keys import Ring
-from node.cli.importing.people.marks import Origin, Records, origin_of
+from node.cli.importing.people.marks import Holder, Origin, Records, origin_of
 from node.cli.importing.people.outcome import PeopleOutcome
 from node.cli.importing.people.proposals import Target
 from node.cli.importing.people.roles import Roles, Slot, wanted_roles
@@ -31,15 +32,21 @@ class Rights:
     outcome: PeopleOutcome
 
     def withdraw(self) -> None:
-        # What a locked-out person has made stops with the account, and an admin settles it later.
-        locks = list(accounts.lockouts(self.decisions, self.records, self.target.caller))
-        self.outcome.refusals += write_edits(self.url, self.records, locks, settles_later=True)
-
         roles = self._roles()
         slots = roles.withdrawn(self._knows_role)
-        self.outcome.roles_withdrawn += self._write(roles.edits(slots))
-        self._note_leavers({slot.holder for slot in slots} - self._receiving)
-        self._write(keys.removals(self.records, self._keys(), self._knows_keys))
+        freeze = self._freeze(roles, slots)
+        # If people were demoted, then the lockouts are not the means of the freeze.
+        if not freeze or freeze.demoted:
+            self._lock_out()
+        if freeze:
+            self.outcome.refusals.append(freeze.problem)
+            return
+
+        locked = {each.holder.name for each in self.decisions if each.holder} - self._receiving
+        changed = self._write_roles(roles, slots, locked)
+        self.outcome.roles_withdrawn += len(changed)
+        self._note_leavers({slot.holder for slot in changed} - self._receiving)
+        self._write(keys.removals(self.records, self._keys(), self._knows_keys, locked))
 
     def grant(self, arrived: Collection[str]) -> None:
         """``arrived`` names the repositories that this run has imported. Any other may be a
@@ -49,8 +56,8 @@ class Rights:
             return "/" not in record or record in arrived
 
         roles = self._roles()
-        slots = (slot for slot in roles.raised() if is_there(slot.record))
-        self.outcome.roles_given += self._write(roles.edits(slots))
+        slots = [slot for slot in roles.raised() if is_there(slot.record)]
+        self.outcome.roles_given += len(self._write_roles(roles, slots))
 
         wanted = {ring: each for ring, each in self._keys().items() if is_there(ring.holder)}
         additions, notes = keys.additions(self.records, wanted)
@@ -79,8 +86,38 @@ class Rights:
         return {each.origin for each in self.decisions if each.holder}
 
     @cached_property
+    def _holders(self) -> dict[Origin, Holder]:
+        return self.records.holders()
+
+    @cached_property
     def _read(self) -> set[str]:
         return set(self.target.read.values())
+
+    def _lock_out(self) -> None:
+        """What the person has made stops with the account, and an admin settles it later."""
+        locks = list(accounts.lockouts(self.decisions, self.records, self.target.caller))
+        self.outcome.refusals += write_edits(self.url, self.records, locks, settles_later=True)
+
+    def _freeze(self, roles: Roles, withdrawn: Sequence[Slot]) -> Freeze | None:
+        """It counts neither the caller at the source, nor those whom an admin has excluded here."""
+
+        def in_force(changing: Iterable[Slot] = ()) -> Assignment:
+            found = roles.in_force(changing).items()
+            return {
+                slot: role
+                for slot, role in found
+                if "/" not in slot.record or slot.record in self._read
+            }
+
+        skipped = {each.origin for each in self.decisions if not each.holder}
+        counted = {
+            name
+            for origin, (name, _) in self._holders.items()
+            if origin.kind == "user" and origin.id != self.roster.caller_id
+            if origin not in skipped and not self.records[name].get("disabled")
+        }
+        after = in_force([*withdrawn, *roles.raised()])
+        return freeze_between(in_force(), after, self.target.owner, counted, self._receiving)
 
     def _knows_role(self, slot: Slot) -> bool:
         """A repository that the source no longer has still loses those who have left."""
@@ -94,7 +131,7 @@ class Rights:
     def _knows_keys(self, ring: Ring) -> bool:
         if "/" in ring.holder:
             return ring.origin == origin_of(self.roster) and ring.holder in self._read
-        return ring.origin in self._admitted
+        return ring.origin in self._admitted or ring.origin not in self._holders
 
     def _roles(self) -> Roles:
         wanted = wanted_roles(self.roster, self._receivers, self.target.read)
@@ -121,9 +158,13 @@ class Rights:
                 "to lock one out, run: gitquorum user disable NAME"
             )
 
-    def _write(self, edits: Iterable[Edit]) -> int:
-        """Returns how many of the edits were applied."""
-        listed = list(edits)
-        refusals = write_edits(self.url, self.records, listed)
-        self.outcome.refusals += refusals
-        return len(listed) - len(refusals)
+    def _write_roles(
+        self, roles: Roles, slots: Sequence[Slot], locked: Collection[str] = ()
+    ) -> list[Slot]:
+        """Returns the slots whose roles have changed."""
+        before = {slot: roles.present(slot) for slot in slots}
+        self._write(roles.edits(slots, locked))
+        return [slot for slot, role in before.items() if roles.present(slot) != role]
+
+    def _write(self, edits: Iterable[Edit]) -> None:
+        self.outcome.refusals += write_edits(self.url, self.records, list(edits))

@@ -1,23 +1,23 @@
 """Keeps the roles that an import has given equal to the source's.
 
 A role follows the source until an admin changes it here. Even then it never exceeds what the source
-has lowered it to, so a person who has left loses it. A role that an admin has given stays.
+has lowered it to, so a person who has left loses it. A role that was here before the import stays.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any, Literal, NamedTuple, cast
 
 from node.cli.client.records import Patch
 from node.cli.importing.baseline import digest_of
 from node.cli.importing.people.edits import Edit
-from node.cli.importing.people.marks import Origin, Records
+from node.cli.importing.people.marks import Mark, Origin, Records
 from node.cli.importing.people.roster import Roster
 from node.records.access.records import ROLES, Role
 
 Field = Literal["members", "grants", "creators"]
 
 _RANKS: tuple[str | None, ...] = (None, *ROLES)
-_BY_DIGEST = {digest_of(role): cast("Role", role) for role in ROLES}
+_BY_DIGEST = {digest_of([role, floor]): (role, floor) for role in ROLES for floor in _RANKS}
 
 
 class Slot(NamedTuple):
@@ -37,13 +37,30 @@ class Slot(NamedTuple):
 
 
 class Given(NamedTuple):
-    role: Role
-    key: str
+    role: Role | None
+    """The source's role at the last import."""
+    floor: Role | None
+    """The role that was here before the first import."""
+    key: str = ""
     """The key of the mark. It may have a former name."""
+
+    @property
+    def expected(self) -> Role | None:
+        """The role here, unless an admin has changed it since."""
+        return _higher(self.role, self.floor)
+
+    def updated(self, present: Role | None, wanted: Role | None) -> Role | None:
+        limit = _higher(wanted, self.floor)
+        is_lowered = is_below(limit, self.role) and is_below(limit, present)
+        return limit if present == self.expected or is_lowered else present
 
 
 def is_below(one: Role | None, other: Role | None) -> bool:
     return _RANKS.index(one) < _RANKS.index(other)
+
+
+def _higher(one: Role | None, other: Role | None) -> Role | None:
+    return other if is_below(one, other) else one
 
 
 def wanted_roles(
@@ -93,39 +110,66 @@ class Roles:
         ]
 
     def raised(self) -> list[Slot]:
-        def baseline(slot: Slot) -> Role | None:
-            return self.given[slot].role if slot in self.given else self._present(slot)
+        wanted = self._wanted.items()
+        return [slot for slot, role in wanted if is_below(self._baseline(slot).role, role)]
 
-        return [slot for slot, role in self._wanted.items() if is_below(baseline(slot), role)]
+    def in_force(self, changing: Iterable[Slot] = ()) -> dict[Slot, Role | None]:
+        """Returns the roles that the import looks after, as they are once these have changed."""
+        found = {slot: self.present(slot) for slot in self.given}
+        return found | {slot: self._updated(slot) for slot in changing}
 
-    def edits(self, slots: Iterable[Slot]) -> Iterator[Edit]:
+    def edits(self, slots: Iterable[Slot], locked: Collection[str] = ()) -> Iterator[Edit]:
+        """If an admin has lowered the role of a ``locked`` account, its mark stays. The end of the
+        lockout would otherwise bring the role back."""
         for slot in slots:
             wanted = self._wanted.get(slot)
-            given = self.given.get(slot)
-            present = self._present(slot)
-            follows = given is None or given.role == present
-            role = wanted if follows or is_below(wanted, present) else present
+            given = self._baseline(slot)
+            present = self.present(slot)
+            role = self._updated(slot)
 
             marked, subject = slot.marked
-            marks: Patch = {given.key: None} if given else {}
+            marks: Patch = {given.key: None} if given.key else {}
             if wanted:
-                marks[self._records.key_of(self._origin, subject)] = digest_of(wanted)
-            patch: Patch = {marked: {"imported": marks}}
+                marks[self._records.key_of(self._origin, subject)] = digest_of(
+                    [wanted, given.floor]
+                )
+            keeps_mark = slot.holder in locked and is_below(present, given.expected)
+            patch: Patch = {} if keeps_mark else {marked: {"imported": marks}}
             if role != present:
                 patch.setdefault(slot.record, {})[slot.field] = {slot.holder: role}
-            yield Edit(patch, f"the role of {slot.holder} in {slot.record} was not changed")
+            if patch:
+                yield Edit(patch, f"the role of {slot.holder} in {slot.record} was not changed")
 
-    def _present(self, slot: Slot) -> Role | None:
+    def present(self, slot: Slot) -> Role | None:
         record: Mapping[str, Any] = self._records[slot.record]
         return cast("Role | None", record.get(slot.field, {}).get(slot.holder))
 
+    def _baseline(self, slot: Slot) -> Given:
+        return self.given.get(slot) or Given(None, floor=self.present(slot))
+
+    def _updated(self, slot: Slot) -> Role | None:
+        return self._baseline(slot).updated(self.present(slot), self._wanted.get(slot))
+
 
 def given_by(records: Records, origin: Origin) -> Iterator[tuple[Slot, Given]]:
-    for mark in records.given().get(origin, ()):
-        role = _BY_DIGEST.get(mark.digest)
+    return _given_in(records, records.given().get(origin, ()))
+
+
+def served_by_others(records: Records, origin: Origin) -> set[str]:
+    """Returns the accounts and groups that have a role from another owner of the same host."""
+    marks = (mark for other, each in records.given().items() if other != origin for mark in each)
+    return {slot.holder for slot, _ in _given_in(records, marks)}
+
+
+def _given_in(records: Records, marks: Iterable[Mark]) -> Iterator[tuple[Slot, Given]]:
+    for mark in marks:
+        if mark.digest not in _BY_DIGEST:
+            continue
+        role, floor = cast("tuple[Role, Role | None]", _BY_DIGEST[mark.digest])
+        given = Given(role, floor, mark.key)
         other = records.present(mark.label)
         # A repository's admin can write its marks, so those must say nothing about other records.
-        if role and mark.field == "members" and "/" not in mark.record:
-            yield Slot(other, "members", mark.record), Given(role, mark.key)
-        elif role and mark.field in ("grants", "creators"):
-            yield Slot(mark.record, cast("Field", mark.field), other), Given(role, mark.key)
+        if mark.field == "members" and "/" not in mark.record:
+            yield Slot(other, "members", mark.record), given
+        elif mark.field in ("grants", "creators"):
+            yield Slot(mark.record, cast("Field", mark.field), other), given

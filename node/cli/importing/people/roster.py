@@ -7,6 +7,7 @@ Roles are already this cluster's, and never allow more than the source's. A host
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import datetime
 
 from node.records.access.records import Role
 
@@ -30,6 +31,8 @@ class Person:
     from the token, so an admin must decide."""
     remarks: Sequence[str] = ()
     """What will differ here, for the plan."""
+    created: datetime | None = None
+    """When the account was created. It tells apart two people who have had the same ID."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +49,12 @@ class Team:
     may_create: bool = False
     """Whether its members may create repositories of the owner."""
     remarks: Sequence[str] = ()
+
+
+def everybody_id(owner_id: int) -> int:
+    """Returns the ID of the team that stands for all people of an organization. It is negative, so
+    neither a real team nor that of another organization has it."""
+    return -owner_id
 
 
 @dataclass(frozen=True, slots=True)

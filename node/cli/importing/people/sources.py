@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from itertools import chain
 
 from node.cli.client.errors import CommandError, Exit
@@ -11,10 +12,12 @@ from node.cli.client.rest import get
 from node.cli.importing.hosts.api import TOKEN_VARIABLE, SourceApi
 from node.cli.importing.hosts.hosted import HostedRepository
 from node.cli.importing.hosts.listing import GITEA, GITHUB, Host
+from node.cli.importing.hosts.plan import Move
 from node.cli.importing.people import gitea, github
 from node.cli.importing.people.directory import NOBODY, Directory
 from node.cli.importing.people.marks import Records
-from node.cli.importing.people.roster import Roster
+from node.cli.importing.people.repositories import is_marked
+from node.cli.importing.people.roster import Roster, everybody_id
 from node.common.answers.access import WhoAmI
 from node.common.answers.members import UpgradeStatus
 from node.protocol.features import Feature
@@ -44,7 +47,26 @@ def check_ready(url: str, caller: WhoAmI, host: Host, api: SourceApi) -> None:
         raise CommandError(refusal)
 
 
-def roster_at(api: SourceApi, host: Host, repositories: Sequence[HostedRepository]) -> Roster:
+def roster_at(api: SourceApi, host: Host, moves: Sequence[Move], records: Records) -> Roster:
+    """Reads the people of the repositories that are about to be imported. On Gitea, the team of
+    everybody also depends on those that were imported earlier, and are excluded now."""
+    repositories = [move for move in moves if not move.wiki_of]
+    waiting = [move.hosted for move in repositories if move.result == "waiting"]
+    excluded = (move for move in repositories if move.result == "excluded")
+    earlier = [move.hosted for move in excluded if is_marked(move, records)]
+    if host.product != GITEA or not earlier:
+        return _read(api, host, waiting)
+
+    roster = _read(api, host, [*waiting, *earlier])
+    wanted = {origin.id for origin in records.holders() if origin.kind == "user"}.union(
+        *(team.members for team in roster.teams if team.id != everybody_id(roster.owner_id)),
+        *(roster.repositories[each.path].people for each in waiting),
+        [] if roster.is_organization else [roster.owner_id],
+    )
+    return replace(roster, people=[each for each in roster.people if each.id in wanted])
+
+
+def _read(api: SourceApi, host: Host, repositories: Sequence[HostedRepository]) -> Roster:
     try:
         return READERS[host.product](api, host, repositories)
     except CommandError as error:

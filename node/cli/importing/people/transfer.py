@@ -15,7 +15,8 @@ from node.cli.client.errors import CommandError, Exit
 from node.cli.client.progress import Reporter, announce
 from node.cli.client.writes import Ask, redone
 from node.cli.importing.hosts.listing import Host
-from node.cli.importing.people import accounts, mentions
+from node.cli.importing.hosts.plan import Move
+from node.cli.importing.people import accounts, mentions, repositories
 from node.cli.importing.people.decisions import Decision, decide
 from node.cli.importing.people.directory import Directory
 from node.cli.importing.people.edits import Edit, write_edits
@@ -24,7 +25,7 @@ from node.cli.importing.people.outcome import PeopleOutcome
 from node.cli.importing.people.plan_file import PlanFile
 from node.cli.importing.people.proposals import Proposer, Target, subjects_of
 from node.cli.importing.people.rights import Rights
-from node.cli.importing.people.roles import given_by
+from node.cli.importing.people.roles import given_by, served_by_others
 from node.cli.importing.people.roster import Roster
 from node.cli.importing.pointers import some_of
 from node.common.text.wording import counted
@@ -81,8 +82,8 @@ class Transfer:
         redone(self._admit)
         return redone(self._prepare)
 
-    def grant(self, arrived: Collection[str]) -> None:
-        redone(lambda: self._rights().grant(arrived))
+    def grant(self, arrived: Collection[Move]) -> None:
+        redone(lambda: self._grant(arrived))
 
     def _admit(self) -> None:
         records = Records.read(self._url, self._host)
@@ -95,8 +96,13 @@ class Transfer:
         if refusals and not self._is_update:
             raise self._stopped(refusals)
 
-        links = accounts.links(self._judged(records), records, names)
-        self.outcome.refusals = refusals + write_edits(self._url, records, list(links))
+        decisions = self._judged(records)
+        kept = served_by_others(records, origin_of(self._roster))
+        edits = [
+            *accounts.unlinks(decisions, records, kept),
+            *accounts.links(decisions, records, names),
+        ]
+        self.outcome.refusals = refusals + write_edits(self._url, records, edits)
 
     def _create(self, records: Records, creations: Iterable[Edit]) -> list[str]:
         """Only the owner may take a name that has repositories, which the plan has considered."""
@@ -129,6 +135,12 @@ class Transfer:
             misread=mentions.misread(decisions, records, source_owner),
         )
 
+    def _grant(self, arrived: Collection[Move]) -> None:
+        rights = self._rights()
+        marks = list(repositories.marks_of(arrived, rights.records))
+        self.outcome.refusals += write_edits(self._url, rights.records, marks)
+        rights.grant({move.name.lower() for move in arrived})
+
     def _rights(self) -> Rights:
         records = Records.read(self._url, self._host)
         decisions = [each.as_admitted() for each in self._judged(records)]
@@ -136,13 +148,15 @@ class Transfer:
 
     def _judged(self, records: Records) -> list[Decision]:
         entries = self._plan.entries
-        owner = self._target.owner
-        return decide(self._subjects, entries, records, owner, is_update=self._is_update)
+        owner = origin_of(self._roster)
+        return decide(
+            self._subjects, entries, records, self._target, owner, is_update=self._is_update
+        )
 
     def _check_decided(self) -> None:
         """An update goes on without the undecided people, so that it still withdraws roles."""
         lines = (each for each in self.outcome.decisions if each.result == "undecided")
-        if any(not self._is_update or each.origin.kind == "org" for each in lines):
+        if any(not self._is_update or each.is_essential for each in lines):
             raise self._stopped(self.outcome.undecided)
 
     def _stopped(self, reasons: list[str]) -> CommandError:

@@ -245,7 +245,7 @@ async def test_an_interruption_at_any_write_changes_nothing_in_the_result(hosted
 
         monkeypatch.setattr(edits, "EDITS_MAX", 1)
         monkeypatch.setattr(edits, "change", interrupted)
-        writes = 7 + 2 + 6 + 4 + 4  # records, names of teams, roles, keys and tokens
+        writes = 7 + 2 + 1 + 6 + 4 + 4  # records, names of teams, a mark, roles, keys and tokens
         for _ in range(writes):
             assert "killed" in await acme.printed("--yes", code=5)
         await acme.run()
@@ -349,3 +349,144 @@ async def test_only_a_cluster_admin_can_say_whom_an_account_stands_for(hosted, m
         monkeypatch.setattr(Feature.IMPORTED_PEOPLE, "level", 99)
         assert (await shell.rest("PATCH", "/access", claim)).status == 422
         assert "upgrade finalize" in await acme.printed("--yes", code=1)
+
+
+async def test_an_update_does_not_copy_a_freeze(hosted):
+    async with hosted() as acme:
+        acme.collaborate("web", "cora", "write")
+        acme.collaborate("web", "lena", "write")
+        await acme.run()
+
+        acme.teams["Devs"]["units_map"]["repo.code"] = "read"
+        acme.users["lena"]["prohibit_login"] = True
+        await acme.run(UPDATE, code=1)
+        assert "no longer lets bob, dana, lena push" in acme.result["problems"][0]
+        assert (await acme.records())["lena"]["disabled"]
+        assert (await acme.roles("web"))["bob"] == "write"
+
+        await acme.move.shell.run("repo grant acme/web acme-devs read")
+        await acme.run(UPDATE)
+        assert "lena" not in (await acme.records())["acme/web"]["grants"]
+
+
+async def test_the_members_of_another_organization_get_nothing_in_the_first(hosted):
+    async with hosted() as acme:
+        acme.move.describe("web")
+        await acme.run()
+        before = await acme.roles("web")
+
+        acme.organization["id"] += 1
+        acme.teams.clear()
+        acme.team("Owners", ["bert"], "owner")
+        acme.plan = acme.plan.with_name("beta.txt")
+        await acme.run("beta --yes")
+        assert await acme.roles("web") == before
+        assert (await acme.records())["beta-everybody"]["members"] == {"bert": "read"}
+
+
+@pytest.mark.long
+async def test_an_exclusion_takes_no_role_away_and_brings_no_newcomer(hosted):
+    async with hosted() as acme:
+        acme.organization["visibility"] = "public"
+        acme.move.add("open")
+        acme.collaborate("web", "cora", "write")
+        await acme.run()
+        before = await acme.roles("open")
+        assert before["cora"] == "read"
+
+        await acme.run(f"{UPDATE} --exclude open")
+        acme.collaborate("web", "newcomer", "write")
+        await acme.run(f"{UPDATE} --exclude web")
+        assert await acme.roles("open") == before
+        assert "newcomer" not in await acme.records()
+
+
+@pytest.mark.long
+async def test_the_name_of_a_new_repository_gives_no_role_in_an_older_one(hosted):
+    async with hosted() as acme:
+        acme.move.describe("web", private=True, id=1)
+        await acme.run()
+        await acme.move.shell.run("repo create acme/payroll")
+
+        acme.move.describe("web", private=True, id=2)
+        acme.move.add("payroll", private=True, id=3)
+        acme.move.add("own", private=True, id=4)
+        for name in acme.move.listed:
+            acme.collaborate(name, "eve", "admin")
+        results = await acme.run(UPDATE, code=1)
+        assert results == {"web": "failed", "payroll": "failed", "own": "imported"}
+        assert [name for name in results if "eve" in await acme.roles(name)] == ["own"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("correction", ["skip", "create robert"])
+async def test_a_wrong_link_can_be_undone(hosted, correction):
+    async with hosted() as acme:
+        await acme.move.here.edit({"bob": {"kind": "user"}})
+        await acme.printed("--dry-run")
+        acme.decide("bob", "link+keys bob")
+        await acme.run()
+
+        acme.decide("bob", correction)
+        await acme.run(UPDATE)
+        assert (await acme.records())["bob"] == {"kind": "user"}
+        assert "bob" not in await acme.roles("web")
+
+
+@pytest.mark.long
+async def test_what_was_changed_here_outlasts_updates_and_a_lockout(hosted):
+    async with hosted() as acme:
+        devs = {"kind": "group", "members": {"bob": "read"}}
+        await acme.move.here.edit({"bob": {"kind": "user"}, "acme-devs": devs})
+        await acme.printed("--dry-run")
+        acme.decide("bob", "link bob")
+        acme.decide("Devs", "link acme-devs")
+        await acme.run()
+        await acme.move.here.edit(
+            {
+                "acme-devs": {"members": None},
+                "acme-owners": {"team": {"name": "Leads"}},
+                "dana": {"keys": None},
+            }
+        )
+
+        for is_locked in (True, False):
+            acme.users["dana"]["prohibit_login"] = is_locked
+            await acme.run(UPDATE)
+        records = await acme.records()
+        assert await acme.roles("web") == {"olga": "admin"}
+        assert records["dana"].keys().isdisjoint({"keys", "disabled"})
+        assert records["acme-owners"]["team"]["name"] == "Leads"
+
+
+@pytest.mark.long
+async def test_another_person_with_the_same_id_gets_no_account(hosted):
+    async with hosted() as acme:
+        acme.users["bob"]["created"] = "2020-01-01T12:00:00Z"
+        await acme.run()
+        acme.users["bob"]["created"] = "2020-01-01T13:00:00+01:00"
+        await acme.run(UPDATE)
+        before = await acme.records()
+
+        acme.users["bob"]["created"] = "2026-01-01T12:00:00Z"
+        acme.keys["bob"] = [{"key": public_line(), "title": "new"}]
+        assert "another person who had this ID" in await acme.printed(UPDATE, code=1)
+        assert await acme.records() == before
+
+
+@pytest.mark.long
+async def test_a_namesake_of_the_owner_does_not_get_the_repositories(hosted):
+    async with hosted() as acme:
+        await acme.move.here.edit({"qa": {"kind": "user"}})
+        await acme.move.here.edit({"acme": {"kind": "group", "grants": {"qa": "read"}}})
+        assert "acme exists here: write link" in await acme.printed(UPDATE, code=1)
+
+        acme.plan.unlink()
+        acme.organization = None
+        acme.teams.clear()
+        acme.user("acme")
+        await acme.printed("--dry-run")
+        acme.decide("acme", "create other")
+        assert "would own the repositories" in await acme.printed(UPDATE, code=1)
+        await acme.run("other --yes")
+        assert "other/web" in await acme.records()

@@ -1,5 +1,7 @@
 """People, teams and roles as GitHub's REST API describes them."""
 
+from datetime import datetime
+
 from msgspec import UNSET, Struct, UnsetType
 
 from node.cli.importing.hosts.api import SourceApi
@@ -36,6 +38,7 @@ class Account(Struct, frozen=True):
 
 class Profile(Account, frozen=True):
     email: str | None = None
+    created_at: datetime | None = None
     suspended_at: str | UnsetType | None = UNSET
     """Only GitHub Enterprise Server has it."""
 

@@ -8,11 +8,8 @@ from node.cli.client.errors import CommandError
 from node.cli.importing.hosts.api import TOKEN_VARIABLE, SourceApi
 from node.cli.importing.people.github import answers
 from node.cli.importing.people.github.answers import ROLE_HERE, Account, highest, listed
-from node.cli.importing.people.roster import Team
+from node.cli.importing.people.roster import Team, everybody_id
 from node.records.access.records import Role
-
-EVERYBODY_ID = 0
-"""The ID of the team that stands for all members. No team on GitHub has it."""
 
 
 @dataclass(slots=True)
@@ -25,6 +22,8 @@ class Organization:
     admins: set[int] = field(default_factory=set)
     """Those who administer all repositories without being owners. They get a grant in each."""
     teams: dict[int, Team] = field(default_factory=dict)
+    everybody: int | None = None
+    """The ID of the team that stands for all members."""
     parents: dict[int, int] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
 
@@ -63,7 +62,8 @@ def read(
     found = Organization({each.id: each.login for each in members})
     _read_teams(api, url, found)
     slugs = {each.slug for each in found.teams.values()}
-    found.teams[EVERYBODY_ID] = _everybody(members, settings, slugs)
+    found.everybody = everybody_id(settings.id)
+    found.teams[found.everybody] = _everybody(members, settings, slugs)
 
     people: dict[int, Role] = {}
     teams: dict[int, Role] = {}
@@ -84,7 +84,7 @@ def _everybody(members: list[Account], settings: answers.Organization, slugs: se
     while slug in slugs:
         slug += "-else"
     return Team(
-        EVERYBODY_ID,
+        everybody_id(settings.id),
         slug,
         {each.id: "read" for each in members},
         "All members of the organization",

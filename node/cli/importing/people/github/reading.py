@@ -13,7 +13,7 @@ from node.cli.importing.hosts.hosted import HostedRepository
 from node.cli.importing.hosts.listing import Host
 from node.cli.importing.people.github import answers, organization
 from node.cli.importing.people.github.answers import Account, Holder, Key, Profile, listed
-from node.cli.importing.people.github.organization import EVERYBODY_ID, Organization
+from node.cli.importing.people.github.organization import Organization
 from node.cli.importing.people.roster import Grants, Person, Roster, SshKey
 from node.records.access.records import Role
 
@@ -70,8 +70,8 @@ class _Reader:
         self._progress.report(f"reading who has access to {repository.path}")
         url = self._host.api_url(repository.path)
         teams = self._teams_in(url) if self._found.teams else {}
-        if self._found.teams and (repository.private is False or repository.is_internal):
-            teams[EVERYBODY_ID] = "read"
+        if self._found.everybody and (repository.private is False or repository.is_internal):
+            teams[self._found.everybody] = "read"
         people = self._people_in(url, teams)
         for admin in self._found.admins:
             people[admin] = "admin"
@@ -98,7 +98,8 @@ class _Reader:
         is_server = self._host.api.endswith("/api/v3")
         is_unknown = is_server and profile.suspended_at is UNSET
         is_locked = None if is_unknown else bool(profile.suspended_at)
-        return Person(person_id, login, profile.email or "", keys, is_locked, remarks)
+        email = profile.email or ""
+        return Person(person_id, login, email, keys, is_locked, remarks, profile.created_at)
 
     def _teams_in(self, url: str) -> dict[int, Role]:
         roles = {}
