@@ -169,8 +169,8 @@ def _as_owner(decision: Decision, records: Records, target: Target) -> Decision:
     if is_meant or decision.result == "undecided" or records.kind_of(owner) in ("", "removed"):
         return decision
     return decision.undecided(
-        f"{owner} exists here, and would own the repositories: write link and that name, or give "
-        "the owner after the URL"
+        f"{owner} exists here, and would own the repositories: link it if that is the same "
+        "person, or give the owner after the URL"
     )
 
 

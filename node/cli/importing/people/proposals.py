@@ -170,7 +170,7 @@ class Proposer:
 
     def _is_grantee(self) -> bool:
         records = self._records.all.values()
-        roles = (each.get(field, {}) for each in records for field in ("grants", "creators"))
+        roles = (each.get("grants", {}) | each.get("creators", {}) for each in records)
         return any(self._target.owner in each for each in roles)
 
     def _has_other_repositories(self) -> bool:
