@@ -8,6 +8,8 @@ organization. Only a group's admins can see its members.
 
 import asyncio
 from collections.abc import Iterator
+from heapq import merge
+from itertools import groupby
 from typing import Annotated, Literal, cast
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -19,10 +21,18 @@ from api.problems import problem
 from node.protocol.model.ids import OwnerId, RepoId, number_of
 from node.records.access import parts
 from node.records.access.entries import Entries
-from node.records.access.records import Group, Record, Role
+from node.records.access.reach import Reach
+from node.records.access.records import ROLES, Group, Record, Role
 from node.records.access.records import Team as StoredTeam
 from node.records.access.roles import granted_groups
-from node.records.access.rules import CLUSTER, RIGHTS, SELF, Right, right_to_record
+from node.records.access.rules import (
+    CLUSTER,
+    RIGHTS,
+    SELF,
+    Right,
+    every_repository,
+    right_to_record,
+)
 from node.records.access.state import AccessState
 from node.records.access.teams import (
     Team,
@@ -168,13 +178,15 @@ async def remove_member(req: ApiRequest) -> None:
 
 async def of_repository(req: ApiRequest) -> list[Json]:
     access = req.access_state
-    grants = req.settings(req.register).grants
-    names = await by_name.page_of(
-        req, lambda after: ((name, name) for name in granted_groups(access, grants, after))
-    )
+    subject = access.lists.subject(req.register.repository)
+
+    def groups(after: str) -> Iterator[tuple[str, str]]:
+        names = merge(*(granted_groups(access, each, after) for each in access.grants_on(subject)))
+        return ((name, name) for name, _ in groupby(names))
+
     return [
-        shown(req, team, grants[name])
-        for name in names
+        shown(req, team, _role_in(access, subject, team.group) or "read")
+        for name in await by_name.page_of(req, groups)
         for team in granted(req, [access.present_owner(name)])
     ]
 
@@ -190,7 +202,8 @@ async def repositories(req: ApiRequest) -> list[Json]:
 
 async def repository(req: ApiRequest) -> Json | None:
     team = await _named(req, for_grant=True)
-    role = req.access_state.role_among(req.settings(req.register).grants, team.group)
+    access = req.access_state
+    role = _role_in(access, access.lists.subject(req.register.repository), team.group)
     if role is None:
         raise records.not_found()
     wants_details = ".repository" in req.request.headers.get("accept", "")
@@ -386,17 +399,27 @@ async def _roles(req: ApiRequest, team: Team) -> dict[RepoId, Role]:
     """Returns the roles that have been granted to the team, sorted by repository name."""
     access = req.access_state
     group = team.group
+    owners = [
+        each
+        for each in access.owners_naming([group])
+        if _role_in(access, every_repository(each), group)
+    ]
+    reach = Reach(frozenset(f"{name}/" for each in owners for name in access.names_of(each)))
+    of_owners = {name async for page in req.service.directory.names("", reach) for name, _ in page}
 
     def roles() -> dict[RepoId, Role]:
-        names = sorted(
-            {name for each in access.names_of(group) for name in access.names(Term.GRANTEE, each)}
-        )
-        granted = ((name, access.role_among(access.named(name).grants, group)) for name in names)
-        return {
-            RepoId(access.lists.id_of(name)): cast("Role", role) for name, role in granted if role
-        }
+        named = (access.names(Term.GRANTEE, each) for each in access.names_of(group))
+        names = sorted(name for name in of_owners.union(*named) if "/" in name)
+        granted = ((name, _role_in(access, name, group)) for name in names)
+        return {RepoId(access.lists.id_of(name)): role for name, role in granted if role}
 
     return await asyncio.to_thread(roles)
+
+
+def _role_in(access: AccessState, repository: str, group: str) -> Role | None:
+    """Returns the higher of the roles that the repository and its owner grant to the group."""
+    roles = (access.role_among(each, group) for each in access.grants_on(repository))
+    return cast("Role | None", max(filter(None, roles), key=ROLES.index, default=None))
 
 
 def _membership(req: ApiRequest, team: Team, account: str, role: str) -> Json:

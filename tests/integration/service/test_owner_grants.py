@@ -58,6 +58,24 @@ async def test_a_role_covers_later_repositories_and_follows_the_owner(tmp_path, 
         assert await listed(bob) == []
 
 
+async def test_githubs_api_shows_a_teams_role_in_all_repositories(tmp_path):
+    async with site(tmp_path) as here:
+        await here.edit(RECORDS | {"acme": group(ada="admin") | {"grants": {"devs": "write"}}})
+        await here.edit({"devs": {"members": {"ada": "admin"}}})
+        await here.create("acme/api", {"a": "1"})
+        await here.create("acme/web", {"a": "1"}, grants={"devs": "admin"})
+        await here.create("ada/own", {"a": "1"})
+        ada = Api(here, token="ada-all")
+
+        team = "/api/v3/orgs/acme/teams/devs"
+        roles = {each["name"]: each["role_name"] for each in await ada.get(f"{team}/repos")}
+        assert roles == {"api": "write", "web": "admin"}
+        await ada("GET", f"{team}/repos/acme/api", None, 204)
+        for name, permission in (("api", "push"), ("web", "admin")):
+            [found] = await ada.get(f"/api/v3/repos/acme/{name}/teams")
+            assert (found["slug"], found["permission"]) == ("devs", permission)
+
+
 async def test_an_admin_of_all_repositories_is_no_admin_of_the_owner(tmp_path):
     async with site(tmp_path) as here:
         await here.edit(RECORDS | {"acme": group(ada="admin") | {"grants": {"devs": "admin"}}})
